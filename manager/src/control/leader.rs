@@ -1,28 +1,25 @@
-//! Starts and stops the control loop together with the leadership, and waits for the next event.
+//! Starts and stops the control loop together with the leadership.
 //!
 //! A new leader first applies everything that was committed before its term. Then it accepts sessions, announces its
 //! leadership by gossip, and checks every node once.
 
-use std::time::Duration;
-
-use common::limits::{CONTROL_RETRY, FULL_PASS_PERIOD};
+use common::limits::CONTROL_RETRY;
 use common::object::Version;
 use common::shutdown::BackgroundTasks;
+use common::transport::Peer;
 use common::wire::join::KnownManager;
 use gossip::GossipHandle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::steps::RoleStepRunner;
+use super::ControlSettings;
 use super::term::LeaderTerm;
 use crate::contacts::contacts;
-use crate::decide::liveness::LivenessTimeouts;
 use crate::dispatch::follow::wake_sessions;
 use crate::dispatch::session::SessionLeadership;
 use crate::dispatch::{SessionEvent, Sessions};
 use crate::forward::Forward;
-use crate::metrics;
 
 /// The control loop of the leader, with the parts of the manager that it uses.
 pub struct ControlLoop {
@@ -82,72 +79,29 @@ impl ControlLoop {
 
     /// Runs the control loop for one term, until this manager loses the leadership.
     async fn lead(&mut self, term: u64) {
-        let tasks = self.tasks.clone();
         if let Err(error) = self.forward.catch_up().await {
             // Without a majority, this manager cannot act as the leader. `run` tries again after a pause.
             debug!(term, %error, "control loop not started");
             return;
         }
-        let store = self.forward.store.clone();
         if !self.wait_for_cluster(term).await {
             return;
         }
         info!(term, "became leader");
         self.contact_others().await;
-        let liveness = store.snapshot().cluster().map(|cluster| cluster.spec.liveness).unwrap_or_default();
-        let mut changes = self.gossip.subscribe();
-        let mut leadership = self.forward.raft.watch_leadership();
-        let mut state = LeaderTerm::new(
-            self.forward.clone(),
-            self.gossip.clone(),
-            self.sessions.clone(),
-            LivenessTimeouts::of(liveness),
-        );
-        let mut steps = RoleStepRunner::new(self.forward.clone(), self.tasks.child());
+        let settings = ControlSettings::new(Peer { node: self.forward.me, addr: self.forward.address });
+        let (forward, sessions) = (self.forward.clone(), self.sessions.clone());
+        let control =
+            LeaderTerm::new(settings, forward, sessions, Some(self.gossip.clone()), self.tasks.clone());
         let beside = self.tasks.child();
-        beside.spawn_until_stopped(wake_sessions(store.clone(), self.sessions.clone()));
+        beside.spawn_until_stopped(wake_sessions(self.forward.store.clone(), self.sessions.clone()));
         self.sessions.set_lead(SessionLeadership::Leader(CancellationToken::new()));
         let _ = self.gossip.announce_leader(term).await; // gossip may already have stopped
-        loop {
-            let now = *leadership.borrow_and_update();
-            if !now.is_me || now.term != term {
-                break;
-            }
-            let began = self.forward.clock.monotonic();
-            let failed = state.pass(&mut steps).await;
-            metrics::PASSES.add(self.forward.clock.monotonic().since(began));
-            if failed {
-                debug!(term, "decision not written, retrying");
-            }
-            let wait = state.next_in().unwrap_or(FULL_PASS_PERIOD).min(FULL_PASS_PERIOD);
-            let wait = if failed { wait.max(CONTROL_RETRY) } else { wait };
-            tokio::select! {
-                _ = leadership.changed() => {}
-                event = self.events.recv() => match event {
-                    Some(event) => state.handle_session_event(event),
-                    None => break,
-                },
-                update = changes.next() => match update {
-                    Some(update) => state.handle_gossip(update),
-                    None => break,
-                },
-                fed = state.next_changes() => state.process_changes(fed),
-                outcome = steps.finished() => state.step_finished(outcome),
-                () = pause(wait) => {}
-                () = tasks.stopping() => break,
-            }
-            // Handle all session events that have arrived in the meantime before the next pass.
-            while let Ok(event) = self.events.try_recv() {
-                state.handle_session_event(event);
-            }
-        }
-        steps.stop().await;
+        control.run(term, &mut self.events).await;
         beside.stop().await;
         info!(term, "stopped leading");
     }
-}
 
-impl ControlLoop {
     /// Waits until the store contains the cluster object. In a new cluster, this object and the first node are written
     /// shortly after the first leader is elected. Returns `false` if the leadership ends first.
     async fn wait_for_cluster(&self, term: u64) -> bool {
@@ -165,14 +119,5 @@ impl ControlLoop {
             }
         }
         true
-    }
-}
-
-/// Waits for the given time. If it is zero, only lets other async tasks of this process run.
-async fn pause(wait: Duration) {
-    if wait.is_zero() {
-        tokio::task::yield_now().await;
-    } else {
-        tokio::time::sleep(wait).await;
     }
 }

@@ -1,16 +1,29 @@
 //! The control loop of the leader: waits for events, takes a snapshot of the store, decides, and proposes the changes.
 //! It runs while this manager is the leader, and has no state that a new leader would miss.
 //!
-//! - `leader`: starts and stops the loop together with the leadership, and waits for the next event.
-//! - `term`: the state of the loop during one term, and one pass of decisions.
-//! - `steps`: carries out the steps of `decide::roles`.
-//! - `rotation`: carries out the steps of `decide::rotate_root`.
-//! - `services`: the part of the loop for services and tasks.
+//! The loop is a state machine without I/O, which the simulations also run:
+//! - `machine`: what to decide and when, and what follows from the result of a write. `interface`: its inputs and
+//!   outputs.
+//! - `nodes`, `roles`, `cluster`: the parts for node objects, the Raft group and the cluster object. The part for
+//!   services is `decide::Planner`.
 //! - `wake`: which nodes to check, and when.
+//!
+//! The shell around it waits, writes and logs:
+//! - `leader`: starts and stops the loop together with the leadership.
+//! - `term`: runs the state machine during one term.
+//! - `steps`: carries out changes to the Raft group in the background.
 
+mod cluster;
+mod interface;
 pub mod leader;
-pub mod rotation;
-pub mod services;
-pub mod steps;
+mod machine;
+mod nodes;
+mod roles;
+mod steps;
 pub mod term;
 pub mod wake;
+
+pub use interface::{
+    ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
+};
+pub use machine::ControlMachine;

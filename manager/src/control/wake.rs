@@ -1,4 +1,6 @@
 //! Schedule of the control loop: which nodes to check, and when.
+//!
+//! Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -86,7 +86,7 @@ pub enum SessionEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SessionId {
     pub node: NodeId,
-    session: u64,
+    pub session: u64,
 }
 
 /// Whether this manager accepts sessions.

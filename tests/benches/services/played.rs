@@ -6,23 +6,21 @@
 
 use std::sync::Arc;
 
-use common::limits::{FULL_PASS_PERIOD, PROPOSAL_CHANGES_MAX};
-use common::object::{
-    LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState, Version,
-};
+use common::limits::PROPOSAL_CHANGES_MAX;
+use common::object::{LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
 use common::shutdown::BackgroundTasks;
 use common::time::SystemClock;
-use common::transport::TransportStream;
+use common::transport::{Peer, TransportStream};
 use futures_util::future::try_join_all;
-use manager::control::services::ServiceControl;
+use manager::control::term::LeaderTerm;
+use manager::control::{ControlSettings, ControlTopic};
 use manager::decide::liveness::LivenessTimeouts;
+use manager::dispatch::Sessions;
 use manager::dispatch::follow::wake_sessions;
 use manager::dispatch::session::SessionLeadership;
-use manager::dispatch::{SessionEvent, Sessions};
 use manager::forward::Forward;
 use manager::secret_driver::SecretDrivers;
-use manager::store::{ClusterStore, FeedError, FeedResult, ProposedChange, Tables};
-use tokio::sync::mpsc;
+use manager::store::{ClusterStore, ProposedChange};
 
 use crate::group::RaftGroup;
 
@@ -65,11 +63,15 @@ impl SimulatedLeader {
 
 fn start_leader(forward: &Forward) -> (Sessions, BackgroundTasks) {
     let tasks = BackgroundTasks::new();
-    let (sessions, events) =
+    let (sessions, mut events) =
         Sessions::new(forward.store.clone(), SecretDrivers::default(), Arc::new(SystemClock));
     sessions.set_lead(SessionLeadership::Leader(tasks.token()));
     tasks.spawn_until_stopped(wake_sessions(forward.store.clone(), sessions.clone()));
-    tasks.spawn_until_stopped(run_leader(forward.clone(), sessions.clone(), events));
+    let me = Peer { node: forward.me, addr: forward.address };
+    let settings = ControlSettings { topics: &[ControlTopic::Services], ..ControlSettings::new(me) };
+    let control = LeaderTerm::new(settings, forward.clone(), sessions.clone(), None, tasks.clone());
+    let term = forward.raft.status().term;
+    tasks.spawn_until_stopped(async move { control.run(term, &mut events).await });
     tasks.spawn_until_stopped(ping_nodes(forward.store.clone(), sessions.clone()));
     (sessions, tasks)
 }
@@ -82,61 +84,6 @@ async fn ping_nodes(store: ClusterStore, sessions: Sessions) {
         for part in 0..PING_GROUPS {
             nodes.iter().skip(part).step_by(PING_GROUPS).for_each(|node| sessions.probe(*node));
             tokio::time::sleep(quiet / PING_GROUPS as u32).await;
-        }
-    }
-}
-
-/// Runs the leader's loop for services, without the other tasks of a leader.
-async fn run_leader(forward: Forward, sessions: Sessions, mut events: mpsc::Receiver<SessionEvent>) {
-    let store = forward.store.clone();
-    let tables = store.snapshot();
-    let mut processed = tables.version;
-    let mut services = ServiceControl::new(forward, sessions, &tables);
-    drop(tables);
-    let handle = |services: &mut ServiceControl, event| match event {
-        SessionEvent::Reports { from, number, reports } => services.reports(from, number, reports),
-        SessionEvent::Opened(_)
-        | SessionEvent::Closed(_)
-        | SessionEvent::Described { .. }
-        | SessionEvent::Goodbye(..)
-        | SessionEvent::Copied { .. } => {}
-    };
-    loop {
-        let tables: Tables = loop {
-            let tables = store.snapshot();
-            if tables.version <= processed {
-                break tables;
-            }
-            note(&mut services, store.feed().changes_after(processed), &store, &mut processed);
-        };
-        let passed = services.pass(&tables, processed).await;
-        note(&mut services, passed.fed, &store, &mut processed);
-        drop(tables);
-        let wait = services.next_in().unwrap_or(FULL_PASS_PERIOD);
-        tokio::select! {
-            event = events.recv() => match event {
-                Some(event) => handle(&mut services, event),
-                None => return,
-            },
-            () = store.feed().wait_for(Version(processed.0 + 1)) => {}
-            () = tokio::time::sleep(wait) => {}
-        }
-        while let Ok(event) = events.try_recv() {
-            handle(&mut services, event);
-        }
-    }
-}
-
-fn note(services: &mut ServiceControl, fed: FeedResult, store: &ClusterStore, processed: &mut Version) {
-    match fed {
-        Ok((changes, version)) => {
-            *processed = version;
-            changes.iter().for_each(|change| services.record_change(change));
-        }
-        Err(FeedError::Behind { .. }) => {
-            let tables = store.snapshot();
-            *processed = tables.version;
-            services.rebuild(&tables);
         }
     }
 }

@@ -1,0 +1,135 @@
+//! Inputs and outputs of `ControlMachine`.
+//!
+//! Pure.
+
+use std::time::Duration;
+
+use common::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
+use common::object::NodeId;
+use common::time::{Monotonic, Timestamp};
+use common::transport::Peer;
+use gossip::{GossipNode, GossipUpdate};
+
+use crate::decide::liveness::SessionActivity;
+use crate::decide::roles::RoleStep;
+use crate::decide::rotate_root::RotationStep;
+use crate::decide::{NodeReason, ServiceReason};
+use crate::dispatch::SessionEvent;
+use crate::raft::MemberStatus;
+use crate::store::{ClusterStore, ProposedChange};
+
+/// Settings of the control loop. Only simulations and benchmarks change the values of `new`.
+#[derive(Clone, Copy, Debug)]
+pub struct ControlSettings {
+    /// The leader's own node.
+    pub me: Peer,
+    /// Topics of a pass, in the order of their decisions.
+    pub topics: &'static [ControlTopic],
+    /// Maximum number of tasks that one decision creates or changes.
+    pub tasks_max: usize,
+    pub full_pass_period: Duration,
+}
+
+impl ControlSettings {
+    pub fn new(me: Peer) -> Self {
+        // Nodes come first, so that the tasks of a lost node are replaced in the same pass.
+        let topics =
+            &[ControlTopic::Nodes, ControlTopic::Roles, ControlTopic::Cluster, ControlTopic::Services];
+        Self { me, topics, tasks_max: DECISION_TASKS_MAX, full_pass_period: FULL_PASS_PERIOD }
+    }
+}
+
+/// Subject of one decision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ControlTopic {
+    /// States and descriptions of nodes.
+    Nodes,
+    /// Promotions and demotions.
+    Roles,
+    /// The cluster object.
+    Cluster,
+    /// Services and tasks.
+    Services,
+}
+
+/// An event that starts a pass. Changes in the store need no event, because the state machine reads the change feed.
+#[derive(Clone, Debug)]
+pub enum ControlEvent {
+    Session(SessionEvent),
+    Gossip(GossipUpdate),
+    RoleStepEnded { succeeded: bool },
+}
+
+/// The time and the leader's observations at the moment of a call. The state machine only reads them.
+pub struct ControlView<'a> {
+    pub store: &'a ClusterStore,
+    pub now: Monotonic,
+    pub wall: Timestamp,
+    /// Returns the activity on a node's session, or `None` if the node has no session.
+    pub session: &'a dyn Fn(NodeId) -> Option<SessionActivity>,
+    /// Returns by how many milliseconds a node's clock is ahead of the leader's clock, if this is known.
+    pub clock_ahead_ms: &'a dyn Fn(NodeId) -> Option<i64>,
+    pub gossip: &'a dyn Fn(NodeId) -> Option<GossipNode>,
+    /// `true` if a majority of the managers has recently responded to the leader.
+    pub has_majority: bool,
+    /// Members of the Raft group, ordered by Raft ID.
+    pub members: &'a [MemberStatus],
+    /// Index of the last entry in the leader's Raft log.
+    pub last_log: u64,
+}
+
+impl<'a> ControlView<'a> {
+    /// Returns the view of a leader that has a majority and no observations.
+    pub fn new(store: &'a ClusterStore, now: Monotonic, wall: Timestamp) -> Self {
+        Self {
+            store,
+            now,
+            wall,
+            session: &|_| None,
+            clock_ahead_ms: &|_| None,
+            gossip: &|_| None,
+            has_majority: true,
+            members: &[],
+            last_log: 0,
+        }
+    }
+
+    /// Returns `true` if the node is alive and its manager is running.
+    pub(super) fn runs_manager(&self, node: NodeId) -> bool {
+        (self.gossip)(node).is_some_and(|member| member.state.is_active() && member.id.manager)
+    }
+}
+
+/// What the caller must do after a decision.
+#[derive(Debug, Default)]
+pub struct ControlDecision {
+    /// Proposals to write, one inner list each. They can be written concurrently. The result of each must be passed to
+    /// `ControlMachine::proposal_ended`.
+    pub proposals: Vec<Vec<ProposedChange>>,
+    /// Nodes to probe over their sessions.
+    pub probes: Vec<NodeId>,
+    /// Step to start in the background. Its result must be passed as `ControlEvent::RoleStepEnded`.
+    pub role_step: Option<PlannedRoleStep>,
+    pub reasons: Vec<ControlReason>,
+}
+
+/// One step of a promotion or demotion.
+#[derive(Debug)]
+pub struct PlannedRoleStep {
+    pub step: RoleStep,
+    /// Changes to propose after the step has changed the Raft group, or immediately if it does not change the group.
+    pub changes: Vec<ProposedChange>,
+}
+
+/// Explanation of a decision, for the log.
+#[derive(Debug)]
+pub enum ControlReason {
+    NodeState(NodeReason),
+    RoleDelayed(NodeReason),
+    /// A step of the CA rotation. `left` is the number of nodes that the rotation waits for.
+    Rotation {
+        step: RotationStep,
+        left: usize,
+    },
+    Service(ServiceReason),
+}

@@ -1,0 +1,304 @@
+//! The control loop of one term as a state machine: what to decide and when, and what follows from a write.
+//!
+//! Pure. It reads the store and its change feed, but never writes to them.
+//!
+//! ```text
+//! idle ──event, change in the store, or `next_at`──▶ pass ──no topic is left──▶ idle
+//! pass ──`next_topic`, `decide`──▶ writing ──`proposal_ended` for each proposal──▶ pass
+//! ```
+//!
+//! A pass makes at most one decision for each topic. Each decision begins after the proposals of the previous one have
+//! ended, so that the leader's writes do not conflict with each other.
+
+use common::limits::CONTROL_RETRY;
+use common::object::{Cluster, Version};
+use common::random::Random;
+use common::time::{Monotonic, Timestamp};
+use gossip::{GossipEvent, GossipUpdate};
+
+use super::cluster::decide_cluster;
+use super::nodes::NodeControl;
+use super::roles::RoleControl;
+use super::{ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView};
+use crate::decide::{Ctx, Planner};
+use crate::dispatch::SessionEvent;
+use crate::dispatch::session::SessionId;
+use crate::store::{AppliedChange, ClusterStore, FeedError, ProposedChange, Tables};
+
+pub struct ControlMachine {
+    settings: ControlSettings,
+    /// Events for the next pass. They must not affect a decision that is being written. The caller limits their number:
+    /// it passes events only between passes, from bounded queues.
+    inbox: Vec<ControlEvent>,
+    /// All changes up to this version of the store were processed.
+    processed: Version,
+    /// `true` if an event or a change has arrived since the last pass began.
+    is_woken: bool,
+    next_pass: Monotonic,
+    next_full_pass: Monotonic,
+    pass: Option<ControlPass>,
+    writing: Option<PendingDecision>,
+    nodes: NodeControl,
+    roles: RoleControl,
+    is_cluster_dirty: bool,
+    planner: Planner,
+    /// Session and number of the reports that the planner has received, but that may not be in the store yet.
+    unwritten_reports: Vec<(SessionId, u64)>,
+    written_reports: Vec<(SessionId, u64)>,
+}
+
+struct ControlPass {
+    topics_left: std::slice::Iter<'static, ControlTopic>,
+    has_failed: bool,
+}
+
+/// A decision whose proposals are being written.
+struct PendingDecision {
+    topic: ControlTopic,
+    proposals_left: usize,
+    has_failed: bool,
+}
+
+impl ControlMachine {
+    /// Creates the state of a new leader. Its first pass is due immediately and checks all objects.
+    pub fn new(settings: ControlSettings, tables: &Tables, now: Monotonic) -> Self {
+        Self {
+            settings,
+            inbox: Vec::new(),
+            processed: tables.version,
+            is_woken: false,
+            next_pass: now,
+            next_full_pass: now,
+            pass: None,
+            writing: None,
+            nodes: NodeControl::new(settings.me.node, now),
+            roles: RoleControl::default(),
+            is_cluster_dirty: false,
+            planner: Planner::new(tables),
+            unwritten_reports: Vec::new(),
+            written_reports: Vec::new(),
+        }
+    }
+
+    pub fn receive(&mut self, event: ControlEvent) {
+        self.inbox.push(event);
+        self.is_woken = true;
+    }
+
+    /// Returns the time at which `next_topic` must be called, unless the store changes earlier. Returns `None` while
+    /// proposals are being written.
+    pub fn next_at(&self, now: Monotonic) -> Option<Monotonic> {
+        let at = if self.is_woken || self.pass.is_some() { now } else { self.next_pass.max(now) };
+        self.writing.is_none().then_some(at)
+    }
+
+    /// Begins or continues a pass, and returns the topic for which `decide` must be called. Returns `None` if the pass
+    /// has ended, if no pass is due, or while proposals are being written.
+    pub fn next_topic(
+        &mut self,
+        store: &ClusterStore,
+        now: Monotonic,
+        wall: Timestamp,
+    ) -> Option<ControlTopic> {
+        self.read_feed(store);
+        if self.next_at(now)? > now {
+            return None;
+        }
+        let mut pass = self.pass.take().unwrap_or_else(|| self.begin_pass(store, now));
+        if let Some(topic) = pass.topics_left.find(|topic| self.due_at(**topic, now, wall) == Some(now)) {
+            self.pass = Some(pass);
+            return Some(*topic);
+        }
+        let due = self.settings.topics.iter().filter_map(|topic| self.due_at(*topic, now, wall));
+        let earliest = if pass.has_failed { now.plus(CONTROL_RETRY) } else { now };
+        self.next_pass = due.fold(self.next_full_pass, Monotonic::min).max(earliest);
+        None
+    }
+
+    /// Makes the decision that `next_topic` has announced. Also returns the tables on which the decision is based.
+    pub fn decide(
+        &mut self,
+        topic: ControlTopic,
+        view: &ControlView<'_>,
+        random: &mut dyn Random,
+    ) -> (ControlDecision, Tables) {
+        let tables = self.processed_tables(view.store);
+        let has_failed = topic == ControlTopic::Nodes && !view.has_majority;
+        let decision = match topic {
+            ControlTopic::Nodes => self.nodes.decide(&tables, view),
+            ControlTopic::Roles => self.roles.decide(&tables, view, self.settings.me),
+            ControlTopic::Cluster => {
+                self.is_cluster_dirty = false;
+                decide_cluster(&tables, view.wall, random)
+            }
+            ControlTopic::Services => {
+                let mut ctx = Ctx { now: view.wall, random, tasks_max: self.settings.tasks_max };
+                let decision = self.planner.decide(&tables, &mut ctx);
+                let reasons = decision.reasons.into_iter().map(ControlReason::Service).collect();
+                ControlDecision { proposals: decision.proposals, reasons, ..ControlDecision::default() }
+            }
+        };
+        self.writing = Some(PendingDecision { topic, proposals_left: decision.proposals.len(), has_failed });
+        self.end_decision_if_written();
+        (decision, tables)
+    }
+
+    /// Records the result of a proposal of the last decision. `is_written` must be `false` if the result is unknown.
+    pub fn proposal_ended(&mut self, store: &ClusterStore, changes: &[ProposedChange], is_written: bool) {
+        let Some(writing) = &mut self.writing else { return };
+        writing.proposals_left -= 1;
+        writing.has_failed |= !is_written;
+        if !is_written && writing.topic == ControlTopic::Services {
+            self.planner.proposal_failed(changes);
+        }
+        // A large decision contains more changes than the change feed keeps, so read the feed in between.
+        self.read_feed(store);
+        self.end_decision_if_written();
+    }
+
+    /// Removes and returns the session and number of all reports that are in the store and can be acknowledged.
+    pub fn take_written_reports(&mut self) -> Vec<(SessionId, u64)> {
+        std::mem::take(&mut self.written_reports)
+    }
+
+    /// Makes the next pass check all objects, and makes this pass due.
+    pub fn request_full_pass(&mut self) {
+        self.next_full_pass = Monotonic::default();
+        self.is_woken = true;
+    }
+
+    /// Returns the version of the store up to which all changes were processed.
+    pub fn processed_version(&self) -> Version {
+        self.processed
+    }
+
+    pub fn planner(&self) -> &Planner {
+        &self.planner
+    }
+
+    fn begin_pass(&mut self, store: &ClusterStore, now: Monotonic) -> ControlPass {
+        self.is_woken = false;
+        for event in std::mem::take(&mut self.inbox) {
+            match event {
+                ControlEvent::Session(event) => self.handle_session_event(event, now),
+                ControlEvent::Gossip(GossipUpdate::Event(event)) => self.handle_gossip(event),
+                ControlEvent::Gossip(GossipUpdate::Missed) => self.check_all_but_services(store),
+                ControlEvent::RoleStepEnded { succeeded } => self.roles.step_ended(succeeded, now),
+            }
+        }
+        if now >= self.next_full_pass {
+            self.next_full_pass = now.plus(self.settings.full_pass_period);
+            self.planner.check_all();
+            self.check_all_but_services(store);
+        }
+        ControlPass { topics_left: self.settings.topics.iter(), has_failed: false }
+    }
+
+    /// Returns the time of the next decision about a topic, which is at least `now`. Returns `None` if only an event can
+    /// cause this decision.
+    fn due_at(&self, topic: ControlTopic, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
+        let at = match topic {
+            ControlTopic::Nodes => self.nodes.wake.next_at(now),
+            ControlTopic::Roles => self.roles.next_at(),
+            ControlTopic::Cluster => self.is_cluster_dirty.then_some(now),
+            ControlTopic::Services if !self.unwritten_reports.is_empty() => Some(now),
+            ControlTopic::Services => self.planner.next_at().map(|at| now.plus(at.since(wall))),
+        };
+        at.map(|at| at.max(now))
+    }
+
+    fn end_decision_if_written(&mut self) {
+        let ended = self.writing.take_if(|writing| writing.proposals_left == 0);
+        let Some(PendingDecision { topic, has_failed, .. }) = ended else { return };
+        match topic {
+            ControlTopic::Nodes => self.nodes.decision_ended(has_failed),
+            ControlTopic::Cluster => self.is_cluster_dirty |= has_failed,
+            ControlTopic::Services if !has_failed => self.written_reports.append(&mut self.unwritten_reports),
+            ControlTopic::Services | ControlTopic::Roles => {}
+        }
+        if let Some(pass) = &mut self.pass {
+            pass.has_failed |= has_failed;
+        }
+    }
+
+    fn handle_session_event(&mut self, event: SessionEvent, now: Monotonic) {
+        if matches!(event, SessionEvent::Opened(_)) {
+            self.roles.check();
+        }
+        if let SessionEvent::Reports { from, number, reports } = event {
+            reports.into_iter().for_each(|report| self.planner.report(from.node, report));
+            self.unwritten_reports.push((from, number));
+        } else if self.settings.topics.contains(&ControlTopic::Nodes) {
+            self.nodes.handle_session_event(event, now);
+        }
+    }
+
+    fn handle_gossip(&mut self, event: GossipEvent) {
+        match event {
+            GossipEvent::Up(member)
+            | GossipEvent::Rejoined(member)
+            | GossipEvent::Changed { member, .. }
+            | GossipEvent::Down(member)
+            | GossipEvent::Left(member) => {
+                self.nodes.wake.node(member.id.node);
+                self.roles.check();
+            }
+            GossipEvent::Suspected(member) => self.nodes.wake.node(member.id.node),
+            GossipEvent::Forgotten(node) => self.nodes.wake.node(node),
+            GossipEvent::LeaderHint(_) | GossipEvent::Denied(_) | GossipEvent::GenerationChanged { .. } => {}
+        }
+    }
+
+    /// Processes all changes up to the latest version of the tables, and returns these tables.
+    fn processed_tables(&mut self, store: &ClusterStore) -> Tables {
+        loop {
+            let tables = store.snapshot();
+            if tables.version <= self.processed {
+                return tables;
+            }
+            // The change feed can be slightly behind the tables. Repeat until all changes are processed.
+            self.read_feed(store);
+        }
+    }
+
+    /// Processes new changes in the store, regardless of which manager has written them. If the change feed has dropped
+    /// some changes, schedules a check of all objects.
+    fn read_feed(&mut self, store: &ClusterStore) {
+        match store.feed().changes_after(self.processed) {
+            Ok((changes, version)) => {
+                self.processed = version;
+                self.is_woken |= !changes.is_empty();
+                changes.iter().for_each(|change| self.record_change(store, change));
+            }
+            Err(FeedError::Behind { .. }) => {
+                let tables = store.snapshot();
+                self.processed = tables.version;
+                self.planner.rebuild(&tables);
+                self.check_all_but_services(store);
+                self.is_woken = true;
+            }
+        }
+    }
+
+    fn record_change(&mut self, store: &ClusterStore, change: &AppliedChange) {
+        self.planner.record_change(change);
+        if let AppliedChange::Node { before, after } = change {
+            let (before, after) = (before.as_deref(), after.as_deref());
+            self.nodes.record_change(before, after);
+            self.roles.record_change(before, after);
+            self.is_cluster_dirty = true;
+        } else if let AppliedChange::Cluster { before, after } = change {
+            self.is_cluster_dirty = true;
+            let liveness = |cluster: &Cluster| cluster.spec.liveness;
+            if before.as_deref().map(liveness) != after.as_deref().map(liveness) {
+                self.check_all_but_services(store); // scheduled checks used the old timeouts
+            }
+        }
+    }
+
+    fn check_all_but_services(&mut self, store: &ClusterStore) {
+        store.snapshot().nodes.iter().for_each(|node| self.nodes.wake.node(node.id));
+        self.roles.check();
+        self.is_cluster_dirty = true;
+    }
+}

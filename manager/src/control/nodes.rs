@@ -1,0 +1,175 @@
+//! The part of the control loop for node objects: keeps the observations that are not in the store, and passes them to
+//! `decide::nodes`.
+//!
+//! Pure. A new leader does not need this state: it checks every node again and receives new observations from the nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::limits::PROPOSAL_CHANGES_MAX;
+use common::object::{Node, NodeId};
+use common::time::Monotonic;
+use common::wire::session::GoodbyeReason;
+use gossip::MemberState;
+
+use super::wake::WakeSchedule;
+use super::{ControlDecision, ControlReason, ControlView};
+use crate::decide::health::{ManagerProgress, NodeMeasurements};
+use crate::decide::liveness::{GossipState, LivenessTimeouts, NodeSignals};
+use crate::decide::nodes::{NodesView, ReceivedDescription, RejectedCopy, decide_nodes};
+use crate::dispatch::SessionEvent;
+use crate::store::Tables;
+
+#[derive(Default)]
+pub struct NodeControl {
+    pub wake: WakeSchedule,
+    me: NodeId,
+    /// Time at which this manager became the leader or regained its majority.
+    leading_since: Monotonic,
+    /// Nodes of the decision that is being written.
+    decided: BTreeSet<NodeId>,
+    /// Time at which this leader noticed that a node's session is closed or silent. Nodes with an active session have
+    /// no entry.
+    lost_since: BTreeMap<NodeId, Monotonic>,
+    /// Descriptions that nodes have sent and that are not in the store yet.
+    described: BTreeMap<NodeId, ReceivedDescription>,
+    /// The last rejected copy of each node.
+    copies: BTreeMap<NodeId, RejectedCopy>,
+    /// How far the other managers have replicated the Raft log, and since when a manager is behind.
+    progress: ManagerProgress,
+    /// Nodes that have announced over their session that they are stopping or leaving the cluster. Gossip reports this
+    /// later.
+    goodbyes: BTreeMap<NodeId, GoodbyeReason>,
+}
+
+impl NodeControl {
+    pub fn new(me: NodeId, now: Monotonic) -> Self {
+        Self { me, leading_since: now, ..Self::default() }
+    }
+
+    pub fn handle_session_event(&mut self, event: SessionEvent, now: Monotonic) {
+        match event {
+            SessionEvent::Opened(node) => {
+                self.goodbyes.remove(&node);
+                self.lost_since.remove(&node);
+                self.wake.node(node);
+            }
+            SessionEvent::Closed(node) => {
+                self.lost_since.entry(node).or_insert(now);
+                self.wake.node(node);
+            }
+            SessionEvent::Described { node, description, addr } => {
+                self.described.insert(node, ReceivedDescription { description: *description, addr });
+                self.wake.node(node);
+            }
+            // If the leader's own node is stopping, it also announces this to the leader. Ignore the announcement,
+            // because this manager is still running.
+            SessionEvent::Goodbye(node, _) if node == self.me => {}
+            SessionEvent::Goodbye(node, reason) => {
+                self.goodbyes.insert(node, reason);
+                self.wake.node(node);
+            }
+            SessionEvent::Copied { node, addr } => {
+                self.copies.insert(node, RejectedCopy { addr, at: now });
+                self.wake.node(node);
+            }
+            SessionEvent::Reports { .. } => {}
+        }
+    }
+
+    /// Checks a node again if its stored state has changed. This includes changes by a write that seemed to have failed,
+    /// but was applied later.
+    pub fn record_change(&mut self, before: Option<&Node>, after: Option<&Node>) {
+        let state = |node: &Node| node.status.state;
+        if let Some(node) = after.or(before).filter(|_| before.map(state) != after.map(state)) {
+            self.wake.node(node.id);
+        }
+    }
+
+    /// Decides about all nodes whose check is due.
+    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+        let now = view.now;
+        self.decided = self.wake.take(now).nodes;
+        if !view.has_majority {
+            // Without a majority, this manager cannot write any decision. When the majority returns, other nodes may
+            // return, too. Give them the same time to reconnect as after a change of the leader.
+            self.leading_since = now;
+            self.progress = ManagerProgress::default();
+            return ControlDecision::default();
+        }
+        let patience =
+            LivenessTimeouts::of(tables.cluster().map(|cluster| cluster.spec.liveness).unwrap_or_default());
+        self.update_observations(tables, view, &patience);
+        let nodes_view = NodesView {
+            signals: &|node| self.signals_of(node, view),
+            measured: &|node| NodeMeasurements {
+                clock_ahead_ms: (view.clock_ahead_ms)(node),
+                log_behind_since: self.progress.behind_since(node, now),
+            },
+            lost_since: &self.lost_since,
+            described: &self.described,
+            copies: &self.copies,
+            leading_since: self.leading_since,
+            patience,
+            now,
+            wall: view.wall,
+        };
+        let decision = decide_nodes(tables, &self.decided, &nodes_view);
+        decision.wakes.into_iter().for_each(|(at, node)| self.wake.node_at(at, node));
+        ControlDecision {
+            proposals: decision.changes.chunks(PROPOSAL_CHANGES_MAX).map(<[_]>::to_vec).collect(),
+            probes: decision.probes,
+            role_step: None,
+            reasons: decision.reasons.into_iter().map(ControlReason::NodeState).collect(),
+        }
+    }
+
+    /// Checks all nodes of a failed decision again, because a single conflict rejects all changes of a proposal.
+    pub fn decision_ended(&mut self, has_failed: bool) {
+        for node in std::mem::take(&mut self.decided) {
+            match has_failed {
+                true => self.wake.node(node),
+                false => drop(self.described.remove(&node)),
+            }
+        }
+    }
+
+    fn update_observations(&mut self, tables: &Tables, view: &ControlView<'_>, patience: &LivenessTimeouts) {
+        for node in &self.decided {
+            if tables.nodes.get(*node).is_none() {
+                // The node was deleted, and its ID is never used again.
+                self.lost_since.remove(node);
+                self.goodbyes.remove(node);
+                self.copies.remove(node);
+            } else if (view.session)(*node).is_none_or(|session| session.is_silent(patience, view.now)) {
+                self.lost_since.entry(*node).or_insert(view.now);
+            } else {
+                self.lost_since.remove(node);
+            }
+        }
+        let others = view.members.iter().filter(|member| member.voter && member.node != self.me);
+        // Check only running managers. A stopped manager is a different problem, and gets time to catch up when it
+        // starts again.
+        let running = others.filter(|member| view.runs_manager(member.node));
+        let matched = running.map(|member| (member.node, member.matched));
+        self.progress.update(matched, view.last_log, view.now, view.wall);
+    }
+
+    fn signals_of(&self, node: NodeId, view: &ControlView<'_>) -> NodeSignals {
+        let goodbye = self.goodbyes.get(&node).copied();
+        let gossip = match goodbye {
+            _ if node == self.me => GossipState::Alive,
+            Some(GoodbyeReason::Leaves) => GossipState::Left,
+            Some(GoodbyeReason::Stops) => GossipState::Stopped,
+            None => match (view.gossip)(node).map(|member| member.state) {
+                None => GossipState::Unknown,
+                Some(MemberState::Alive) => GossipState::Alive,
+                Some(MemberState::Suspect) => GossipState::Suspect,
+                Some(MemberState::Down) => GossipState::Dead,
+                // Gossip does not report whether the node will return, so assume that it will.
+                Some(MemberState::Left) => GossipState::Stopped,
+            },
+        };
+        let session = if goodbye.is_some() { None } else { (view.session)(node) };
+        NodeSignals { session, gossip }
+    }
+}
