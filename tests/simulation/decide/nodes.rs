@@ -1,27 +1,30 @@
 //! Simulation of node states: nodes with gossip and sessions, and a leader that writes their states.
 //!
 //! Gossip runs in the simulator's world, which advances in steps of one millisecond. This file processes the events.
-//! `faults` causes faults, `raft` simulates elections and the quorum, and `talk` simulates the sessions.
+//! `faults` causes faults, `raft` simulates elections and the quorum, `talk` simulates the sessions, and
+//! `writes` runs the leader's control loop.
 
 mod faults;
 mod raft;
 mod talk;
+mod writes;
 
 use std::time::Duration;
 
-use common::limits::{CONTROL_RETRY, LEADER_WAIT, PROPOSAL_CHANGES_MAX};
 use common::object::{LivenessPreset, Node, NodeRole, NodeState};
 use common::random::{Random, SeededRandom};
 use common::time::{Monotonic, Timestamp};
 use common::wire::session::GoodbyeReason;
-use gossip::GossipEvent;
+use gossip::{GossipEvent, GossipUpdate};
+use manager::control::ControlEvent;
 use manager::decide::liveness::{self, LivenessTimeouts};
+use manager::dispatch::SessionEvent;
 use manager::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
-use super::leader::{SimulatedLeaderEvent, SimulatedLeaderSession, SimulatedNodeLeader};
+use self::writes::LeadingManager;
 use super::schedule::EventSchedule;
 use super::sessions::{NodeSessionPhase, SimulatedNodeSession};
-use crate::invariants::{heard_is_never_down, silent_is_down_soon, time_goes_forward::TimeGoesForward};
+use crate::invariants::{silent_is_down_soon, time_goes_forward::TimeGoesForward};
 use crate::simulator::world::{GossipWorld, MANAGERS};
 use crate::simulator::{ms, seconds};
 
@@ -42,7 +45,7 @@ pub struct NodeSimulation {
     /// Deviation of each manager's wall clock, in nanoseconds.
     pub skew: Vec<i64>,
     sessions: Vec<SimulatedNodeSession>,
-    leads: Vec<Option<SimulatedNodeLeader>>,
+    leads: Vec<Option<LeadingManager>>,
     raft: SimulatedRaft,
     well_since: Vec<Option<Monotonic>>,
     paused_until: Vec<Option<Monotonic>>,
@@ -206,51 +209,12 @@ impl NodeSimulation {
         format!("leader {:?} of {leads:?}, running {runs:?}, {:?}", self.raft.leader, self.sessions)
     }
 
-    /// Runs a full pass of the leader and returns the changes that it would write.
-    pub fn would_write(&mut self) -> Vec<ProposedChange> {
-        let leader = self.leader().expect("the cluster has a leader");
-        let (now, wall, tables) = (self.world.now, self.wall(leader), self.store.snapshot());
-        let lead = self.leads[leader].as_mut().expect("the manager is the leader");
-        lead.wake_all_nodes(&tables);
-        let pass = lead.run_pass(&tables, self.world.membership(leader), now, wall);
-        self.turn_soon(leader, Duration::ZERO);
-        pass.map(|pass| pass.changes).unwrap_or_default()
-    }
-
     fn process_gossip(&mut self) {
         for noticed in std::mem::take(&mut self.world.log) {
-            let node = match noticed.event {
-                GossipEvent::LeaderHint(hint) => {
-                    let leader = self.world.index_of(hint.node);
-                    self.leader_learned(noticed.by, leader);
-                    continue;
-                }
-                GossipEvent::Up(member)
-                | GossipEvent::Rejoined(member)
-                | GossipEvent::Changed { member, .. }
-                | GossipEvent::Suspected(member)
-                | GossipEvent::Down(member)
-                | GossipEvent::Left(member) => member.id.node,
-                GossipEvent::Forgotten(node) => node,
-                GossipEvent::Denied(_) | GossipEvent::GenerationChanged { .. } => continue,
-            };
-            self.notify_leader(noticed.by, SimulatedLeaderEvent::Gossip(node));
-        }
-    }
-
-    fn notify_leader(&mut self, manager: usize, event: SimulatedLeaderEvent) {
-        if let Some(lead) = &mut self.leads[manager] {
-            lead.inbox.push_back(event);
-            self.turn_soon(manager, Duration::ZERO);
-        }
-    }
-
-    fn turn_soon(&mut self, manager: usize, wait: Duration) {
-        let at = self.world.now.plus(wait);
-        let Some(lead) = &mut self.leads[manager] else { return };
-        if lead.writing.is_none() && lead.turn_at.is_none_or(|before| at < before) {
-            lead.turn_at = Some(at);
-            self.schedule.at(at, NodeSimulationEvent::Turn { manager, term: lead.term });
+            if let GossipEvent::LeaderHint(hint) = noticed.event {
+                self.leader_learned(noticed.by, self.world.index_of(hint.node));
+            }
+            self.notify_leader(noticed.by, ControlEvent::Gossip(GossipUpdate::Event(noticed.event)));
         }
     }
 
@@ -398,10 +362,10 @@ impl NodeSimulation {
                 let id = self.world.nodes[node].id;
                 if self.open_at(to, node, number).is_some() {
                     if let Some(parting) = goodbye {
-                        self.notify_leader(to, SimulatedLeaderEvent::Goodbye(id, parting));
+                        self.notify_leader(to, ControlEvent::Session(SessionEvent::Goodbye(id, parting)));
                     }
                     self.leads[to].as_mut().expect("the session is open").sessions.remove(&id);
-                    self.notify_leader(to, SimulatedLeaderEvent::Closed(id));
+                    self.notify_leader(to, ControlEvent::Session(SessionEvent::Closed(id)));
                 }
             }
             NodeSimulationEvent::Idle { node, to, number } => {
@@ -416,11 +380,7 @@ impl NodeSimulation {
             NodeSimulationEvent::Written { manager, term } => self.written(manager, term),
             NodeSimulationEvent::Elected { manager, term } => {
                 if self.raft.leader == Some(manager) && self.raft.term == term && self.runs(manager) {
-                    let me = self.world.nodes[manager].id;
-                    self.leads[manager] = Some(SimulatedNodeLeader::new(me, term, self.patience, now));
-                    self.world.with_membership(manager, |membership, now| membership.lead(now, term));
-                    self.leader_learned(manager, manager);
-                    self.turn_soon(manager, Duration::ZERO);
+                    self.begin_lead(manager, term);
                 }
             }
             NodeSimulationEvent::Raft => self.look_at_raft(),
@@ -439,87 +399,6 @@ impl NodeSimulation {
             // The node may have crashed and restarted since it announced its exit.
             NodeSimulationEvent::Exit(index) if self.stopping[index] => self.crash(index),
             NodeSimulationEvent::Exit(_) => {}
-        }
-    }
-
-    fn turn(&mut self, manager: usize, term: u64) {
-        let (now, wall, tables) = (self.world.now, self.wall(manager), self.store.snapshot());
-        let Some(lead) = self.leads[manager].as_mut() else { return };
-        if lead.term != term || lead.writing.is_some() || lead.turn_at.is_none_or(|at| at > now) {
-            return;
-        }
-        lead.turn_at = None;
-        let pass = lead.run_pass(&tables, self.world.membership(manager), now, wall);
-        for id in std::mem::take(&mut lead.pinged) {
-            if let Some(SimulatedLeaderSession { number, .. }) = lead.sessions.get(&id).copied() {
-                let node = self.world.index_of(id);
-                self.schedule.at(now, NodeSimulationEvent::Ask { node, to: manager, number });
-            }
-        }
-        match pass {
-            Some(pass) => {
-                lead.writing = Some(pass);
-                let commit = ms(1) + ms(7).mul_f64(self.random.fraction());
-                self.schedule.at(now.plus(commit), NodeSimulationEvent::Written { manager, term });
-            }
-            None => self.turn_at_next(manager),
-        }
-    }
-
-    fn turn_at_next(&mut self, manager: usize) {
-        let now = self.world.now;
-        let Some(lead) = &self.leads[manager] else { return };
-        let wait = if lead.inbox.is_empty() { lead.next_at(now).since(now) } else { Duration::ZERO };
-        self.turn_soon(manager, wait);
-    }
-
-    /// Completes the write of a pass if the manager still has a quorum. Otherwise, checks again later until the leader
-    /// gives up.
-    fn written(&mut self, manager: usize, term: u64) {
-        let now = self.world.now;
-        let is_leader = self.raft.leader == Some(manager) && self.raft.term == term;
-        let Some(lead) = self.leads[manager].as_mut().filter(|lead| lead.term == term) else { return };
-        let Some(pass) = lead.writing.take() else { return };
-        let mut all = false;
-        if is_leader && self.has_quorum(manager) {
-            all = true;
-            for group in pass.changes.chunks(PROPOSAL_CHANGES_MAX) {
-                let before = self.store.snapshot();
-                if self.apply(manager, group.to_vec()).is_err() {
-                    all = false;
-                    continue;
-                }
-                for change in group {
-                    let ProposedChange::Node(ObjectWrite::Update { value, .. }) = change else { continue };
-                    let from =
-                        before.nodes.get(value.id).expect("the node existed before the update").status.state;
-                    self.record_state_change(value, from, &pass);
-                }
-            }
-        } else if now.since(pass.begun) < LEADER_WAIT {
-            self.leads[manager].as_mut().expect("the manager is a leader").writing = Some(pass);
-            self.schedule.at(now.plus(ms(20)), NodeSimulationEvent::Written { manager, term });
-            return;
-        }
-        self.leads[manager].as_mut().expect("the manager is a leader").pass_ended(&pass.dirty, all);
-        match all {
-            true => self.turn_at_next(manager),
-            false => self.turn_soon(manager, CONTROL_RETRY),
-        }
-    }
-
-    fn record_state_change(&mut self, node: &Node, from: NodeState, pass: &super::leader::PendingNodePass) {
-        let index = self.world.index_of(node.id);
-        let to = node.status.state;
-        if from != to {
-            self.state_changes.push(NodeStateChange { at: self.world.now, node: index, to });
-        }
-        if from != to && to == NodeState::Down {
-            let truth = heard_is_never_down::ActualNodeState {
-                well_since: self.well_since[index],
-                heard_at: pass.heard.get(&node.id).copied(),
-            };
-            heard_is_never_down::check(node, truth, self.patience.probe_timeout, pass.begun);
         }
     }
 

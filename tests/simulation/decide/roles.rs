@@ -1,30 +1,34 @@
 //! Simulation of roles: users promote, demote, add and remove nodes while managers fail and return, and the leader
 //! applies the requested roles.
 //!
-//! The leader performs the same steps as `manager::control`, but without waiting: it calls `decide_roles` and performs
-//! one step at a time. Gossip is reduced to a flag for each node, which changes with a delay.
+//! The leader runs the real control loop for roles. Gossip is reduced to a flag for each node, which changes with a delay.
 
 mod people;
 
-use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::limits::{FULL_PASS_PERIOD, LEADER_WAIT, ROLE_STEP_WAIT, ROLES_CHECK_PERIOD};
+use common::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
 use common::object::cluster::Authority;
 use common::object::node::ManagerRecord;
 use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterId, Node, NodeId, NodeRole};
+use common::object::{Cluster, ClusterId, NodeId, NodeRole};
 use common::random::{Random, SeededRandom};
 use common::time::{Monotonic, Timestamp};
-use manager::control::wake::WakeSchedule;
-use manager::decide::roles::{GroupMember, RaftMembership, RoleStep, decide_roles};
+use common::transport::Peer;
+use gossip::GossipNode;
+use manager::control::{
+    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
+};
+use manager::decide::roles::RoleStep;
+use manager::raft::MemberStatus;
 use manager::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
 use super::group::{GroupSeat, SimulatedGroup, SimulatedMembershipChange};
 use super::schedule::EventSchedule;
 use crate::invariants::raft_ids_are_given_once::RaftIds;
 use crate::invariants::{group_is_never_lost, time_goes_forward::TimeGoesForward};
+use crate::simulator::control::{gossip_event, gossip_node, next_topic};
 use crate::simulator::ms;
 
 const TICK: Duration = ms(50);
@@ -59,11 +63,20 @@ pub struct RoleMachine {
     pub raft_id: Option<u64>,
 }
 
+impl RoleMachine {
+    fn peer(&self) -> Peer {
+        Peer { node: self.id, addr: self.addr }
+    }
+
+    fn in_gossip(&self) -> GossipNode {
+        gossip_node(self.peer(), self.raft_id.is_some(), self.seen)
+    }
+}
+
 struct RoleLeader {
     term: u64,
     machine: usize,
-    wake: WakeSchedule,
-    next_full_pass: Monotonic,
+    control: ControlMachine,
     step: Option<RunningRoleStep>,
 }
 
@@ -216,7 +229,8 @@ impl RoleSimulation {
                 let machine = &mut self.machines[machine];
                 if machine.seen != machine.up {
                     machine.seen = machine.up;
-                    self.wake();
+                    let event = gossip_event(machine.in_gossip());
+                    self.notify_leader(event);
                 }
             }
             RoleSimulationEvent::Follow { machine } => self.apply_role(machine),
@@ -224,87 +238,55 @@ impl RoleSimulation {
     }
 
     fn turn(&mut self) {
-        let now = self.now;
+        let view = ControlView::new(&self.store, self.now, self.wall());
         let Some(lead) = &mut self.lead else { return };
-        if now >= lead.next_full_pass {
-            lead.next_full_pass = now.plus(FULL_PASS_PERIOD);
-            lead.wake.roles();
-        }
-        if !lead.wake.take(now).roles || lead.step.is_some() {
-            return;
-        }
-        let leader = lead.machine;
-        let leader_id = self.machines[leader].id;
-        let seats = self.group.seats();
-        let Some(me) = seats.iter().rev().find(|(_, seat)| seat.node == leader_id).map(|(id, _)| *id) else {
-            return;
-        };
-        let seen = |node: NodeId| {
-            let machine = self.machines.iter().find(|machine| machine.id == node)?;
-            (node == leader_id || machine.seen).then_some(machine.addr)
-        };
-        let members: Vec<GroupMember> = seats
-            .iter()
-            .map(|(raft_id, seat)| GroupMember {
+        let Some(topic) = next_topic(&mut lead.control, &view) else { return };
+        let (seats, leader) = (self.group.seats(), self.machines[lead.machine].id);
+        let member = |(raft_id, seat): (&u64, &GroupSeat)| {
+            let lag = if self.group.leader == Some(*raft_id) {
+                Some(0)
+            } else {
+                self.lag.get(raft_id).copied().flatten()
+            };
+            let GroupSeat { node, addr, voter } = seat.clone();
+            let matched = lag.and(Some(0));
+            MemberStatus {
                 raft_id: *raft_id,
-                node: seat.node,
-                addr: seat.addr.clone(),
-                voter: seat.voter,
-                reachable: seen(seat.node).is_some(),
-                lag: if *raft_id == me { Some(0) } else { self.lag.get(raft_id).copied().flatten() },
-            })
-            .collect();
-        let reachable: BTreeSet<u64> =
-            members.iter().filter(|member| member.reachable).map(|member| member.raft_id).collect();
-        let tables = self.store.snapshot();
-        let decision = decide_roles(&tables, &RaftMembership { me, members }, &seen);
-        match decision.step {
-            Some(step) => {
-                group_is_never_lost::check_step(&step, &self.group, &|raft_id| reachable.contains(&raft_id));
-                self.begin_step(step, &tables);
+                node,
+                addr,
+                voter,
+                matched,
+                lag,
+                since_contact: None,
+                reverted: false,
             }
-            None if !decision.waiting.is_empty() => {
-                self.lead.as_mut().expect("there is a leader").wake.roles_at(now.plus(ROLES_CHECK_PERIOD));
-            }
-            None => {}
-        }
+        };
+        let machine = |node: NodeId| self.machines.iter().find(|machine| machine.id == node);
+        let view = ControlView {
+            gossip: &|node| machine(node).map(RoleMachine::in_gossip),
+            members: &seats.iter().map(member).collect::<Vec<_>>(),
+            ..view
+        };
+        let Some(planned) = lead.control.decide(topic, &view, &mut self.random).0.role_step else { return };
+        let is_seen = |node| node == leader || machine(node).is_some_and(|machine| machine.seen);
+        group_is_never_lost::check_step(&planned.step, &self.group, &|raft_id| is_seen(seats[&raft_id].node));
+        self.begin_step(planned);
     }
 
-    fn begin_step(&mut self, step: RoleStep, tables: &Tables) {
+    fn begin_step(&mut self, PlannedRoleStep { step, changes }: PlannedRoleStep) {
         self.steps.0 += 1;
         let (number, term, now) = (self.steps.0 as u64, self.group.term, self.now);
         let lead = self.lead.as_mut().expect("there is a leader");
         assert!(lead.step.is_none(), "a step is already running");
-        lead.step = Some(RunningRoleStep { number, began: now, then: Vec::new() });
+        lead.step = Some(RunningRoleStep { number, began: now, then: changes });
         self.schedule.at(now.plus(ROLE_STEP_WAIT), RoleSimulationEvent::StepTimeout { term, number });
-        let stored = |node: NodeId| tables.nodes.get(node).map(|node| Node::clone(node));
         let ask = match step {
-            RoleStep::Admit { node, addr } => {
-                let mut cluster = Cluster::clone(tables.cluster().expect("the cluster exists"));
-                let mut node = stored(node).expect("the node exists");
-                node.role = NodeRole::Manager;
-                node.manager = Some(ManagerRecord { raft_id: cluster.next_raft_id, addr: addr.to_string() });
-                cluster.next_raft_id += 1;
-                return self.write_later(vec![
-                    ProposedChange::Node(ObjectWrite::update(node)),
-                    ProposedChange::Cluster(ObjectWrite::update(cluster)),
-                ]);
-            }
-            RoleStep::Dismiss { node } => {
-                let mut node = stored(node).expect("the node exists");
-                node.role = NodeRole::Worker;
-                node.manager = None;
-                return self.write_later(vec![ProposedChange::Node(ObjectWrite::update(node))]);
-            }
+            RoleStep::Admit { .. } | RoleStep::Dismiss { .. } => return self.group_changed(),
             RoleStep::TransferLeadership { to } => {
                 let at = now.plus(ms(50) + ms(350).mul_f64(self.random.fraction()));
                 return self.schedule.at(at, RoleSimulationEvent::HandOver { term, number, to });
             }
-            RoleStep::UpdateAddress { raft_id, node, addr } => {
-                let mut node = stored(node).expect("the node exists");
-                node.manager = Some(ManagerRecord { raft_id, addr: addr.clone() });
-                lead.step.as_mut().expect("the step has just started").then =
-                    vec![ProposedChange::Node(ObjectWrite::update(node))];
+            RoleStep::UpdateAddress { raft_id, addr, .. } => {
                 SimulatedMembershipChange::Move { raft_id, addr }
             }
             RoleStep::AddLearner { raft_id, node, addr } => {
@@ -384,21 +366,15 @@ impl RoleSimulation {
         lead.step.as_ref().filter(|step| step.number == number)
     }
 
-    fn end_step(&mut self, well: bool) {
-        let now = self.now;
-        self.steps.1 += usize::from(!well);
-        let lead = self.lead.as_mut().expect("there is a leader");
-        lead.step = None;
-        match well {
-            true => lead.wake.roles(),
-            false => lead.wake.roles_at(now.plus(ROLES_CHECK_PERIOD)),
-        }
-        self.schedule.at(now, RoleSimulationEvent::Turn);
+    fn end_step(&mut self, succeeded: bool) {
+        self.steps.1 += usize::from(!succeeded);
+        self.lead.as_mut().expect("there is a leader").step = None;
+        self.notify_leader(ControlEvent::RoleStepEnded { succeeded });
     }
 
-    fn wake(&mut self) {
+    fn notify_leader(&mut self, event: ControlEvent) {
         if let Some(lead) = &mut self.lead {
-            lead.wake.roles();
+            lead.control.receive(event);
             self.schedule.at(self.now, RoleSimulationEvent::Turn);
         }
     }
@@ -416,9 +392,9 @@ impl RoleSimulation {
             };
             if place(&before) != place(&after) {
                 self.apply_role_later(index);
-                self.wake();
             }
         }
+        self.schedule.at(self.now, RoleSimulationEvent::Turn);
         outcome
     }
 
@@ -486,9 +462,10 @@ impl RoleSimulation {
         let machine = self.machines.iter().position(|machine| machine.raft_id == Some(leader));
         let (machine, term) = (machine.expect("the leader runs on a machine"), self.group.term);
         self.lag.clear();
-        let next_full_pass = self.now;
-        self.lead =
-            Some(RoleLeader { term, machine, wake: WakeSchedule::default(), next_full_pass, step: None });
+        let me = self.machines[machine].peer();
+        let settings = ControlSettings { topics: &[ControlTopic::Roles], ..ControlSettings::new(me) };
+        let control = ControlMachine::new(settings, &self.store.snapshot(), self.now);
+        self.lead = Some(RoleLeader { term, machine, control, step: None });
         // The first entry of the new leader also commits the pending change of the previous leader.
         self.schedule.at(self.now.plus(ms(20)), RoleSimulationEvent::Commit { term });
         self.schedule.at(self.now.plus(ms(20)), RoleSimulationEvent::Turn);

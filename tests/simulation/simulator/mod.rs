@@ -4,8 +4,10 @@
 //! - `world`: the nodes and the queue of events. `network`: delay and loss of datagrams.
 //! - `seeds`: selects the seeds to run. `SWARM_SIM_SEEDS=200` runs the first 200, `SWARM_SIM_SEEDS=200..400` a part of
 //!   them, and `SWARM_SIM_SEED=17` a single one.
+//! - `control`: helpers for the simulations that run the control loop of the leader.
 //! - `table`: summarizes measured durations.
 
+pub mod control;
 pub mod network;
 pub mod table;
 pub mod world;

@@ -134,6 +134,7 @@ impl NodeSimulation {
         node.spec.labels.insert("rack".into(), self.world.now.0.as_micros().to_string());
         self.apply(leader, vec![ProposedChange::Node(ObjectWrite::update(node))])
             .expect("the node has not changed");
+        self.turn_at(leader, self.world.now);
     }
 
     pub(super) fn stall_later(&mut self, index: usize, mean: Duration) {

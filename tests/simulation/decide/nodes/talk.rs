@@ -4,16 +4,28 @@
 use std::time::Duration;
 
 use common::limits::SESSION_CONNECT_WAIT;
-use manager::decide::liveness;
+use common::object::NodeDescription;
+use common::time::Monotonic;
+use manager::control::ControlEvent;
+use manager::decide::liveness::SessionActivity;
+use manager::dispatch::SessionEvent;
 
 use super::{IDLE, NodeSimulation, NodeSimulationEvent, PROBE};
-use crate::decide::leader::{SimulatedLeaderEvent, SimulatedLeaderSession};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};
 use crate::simulator::ms;
 use crate::simulator::world::MANAGERS;
 
 /// Interval at which a health check is repeated until the node responds.
 const PING_RETRY: Duration = ms(100);
+
+/// The leader's side of a session.
+#[derive(Clone, Copy, Debug)]
+pub struct SimulatedLeaderSession {
+    pub number: u64,
+    pub line: SessionActivity,
+    /// Time at which the connection last delivered any data.
+    pub alive_at: Monotonic,
+}
 
 impl NodeSimulation {
     /// Returns the manager's side of this session of a node, if it is open.
@@ -55,9 +67,14 @@ impl NodeSimulation {
             self.send(to, node, NodeSimulationEvent::Refused { node, number, leader });
             return;
         };
-        let line = liveness::SessionActivity::active_at(now);
+        let line = SessionActivity::active_at(now);
         lead.sessions.insert(id, SimulatedLeaderSession { number, line, alive_at: now });
-        self.notify_leader(to, SimulatedLeaderEvent::Opened(id));
+        let (description, addr) = (Box::new(NodeDescription::default()), "10.0.0.1:2377".into());
+        self.notify_leader(
+            to,
+            ControlEvent::Session(SessionEvent::Described { node: id, description, addr }),
+        );
+        self.notify_leader(to, ControlEvent::Session(SessionEvent::Opened(id)));
         self.schedule.at(now.plus(IDLE), NodeSimulationEvent::Idle { node, to, number });
         self.send(to, node, NodeSimulationEvent::Welcome { node, to, number });
     }
