@@ -11,7 +11,7 @@ use common::random::{Random, SeededRandom};
 use manager::decide::allocate::subnets;
 use manager::store::{ObjectWrite, ProposedChange};
 
-use super::world::ServiceWorld;
+use super::cluster::ServiceWorld;
 
 /// Creates a network with the requested subnet, or with one from the address pools. The name `ingress` creates the
 /// network for published ports.
@@ -111,7 +111,7 @@ pub fn run_on_small_network(seed: u64) {
         assert_eq!(tables.addresses().count(NetworkId((1 << 127) | 1)), wanted.min(13) as u64);
     }
     world.new_leader();
-    assert_eq!(world.pass(), Vec::<Vec<ProposedChange>>::new(), "a new leader must have nothing to do");
+    assert_eq!(world.pass(), Some(Vec::new()), "a new leader must have nothing to do");
 }
 
 /// Shows the virtual IP of a service, such as `web 10.0.0.2`, and then the addresses of its tasks that have not ended.

@@ -12,12 +12,12 @@ use common::random::{Random, SeededRandom};
 
 use manager::store::{ObjectWrite, ProposedChange, Tables};
 
+use super::cluster::{ServiceWorld, serves};
 use super::networks;
 use super::worker::TaskBehaviour;
-use super::world::{ServiceWorld, serves};
 
 const NODES: usize = 4;
-const NOTHING: Vec<Vec<ProposedChange>> = Vec::new();
+const NOTHING: Option<Vec<Vec<ProposedChange>>> = Some(Vec::new());
 const GOOD: [&str; 3] = ["good1", "good2", "good3"];
 const BAD: [&str; 3] = ["fails", "rejected", "never"];
 
@@ -227,7 +227,7 @@ impl RandomOperations {
         assert!(self.world.settle(), "the cluster does not converge");
         let tables = self.world.store.snapshot();
         assert_eq!(tables.services.len(), self.services.len(), "removed services must not exist");
-        let (mut tasks, mut services) = self.world.planner.known();
+        let (mut tasks, mut services) = self.world.control.planner().known();
         tasks.retain(|task| tables.tasks.get(*task).is_none());
         services.retain(|service| tables.services.get(*service).is_none());
         assert!(
@@ -270,8 +270,8 @@ impl RandomOperations {
     pub fn expect_nothing_to_do(&mut self) {
         // A full pass can still remove old specs that no task uses.
         let before = self.world.store.snapshot();
-        self.world.planner.check_all();
-        for change in self.world.pass().concat() {
+        self.world.control.request_full_pass();
+        for change in self.world.pass().expect("a full pass is due").concat() {
             let ProposedChange::Service(ObjectWrite::Update { value, .. }) = change else {
                 panic!("{change:?}")
             };
@@ -279,7 +279,7 @@ impl RandomOperations {
             expected.earlier.retain(|number, _| value.earlier.contains_key(number));
             assert_eq!(*value, expected);
         }
-        self.world.planner.check_all();
+        self.world.control.request_full_pass();
         assert_eq!(self.world.pass(), NOTHING, "second full pass");
         self.world.new_leader();
         assert_eq!(self.world.pass(), NOTHING, "first pass of a new leader");
@@ -311,7 +311,7 @@ pub fn run_with_faults(seed: u64, acts: usize) {
     let mut chaos = RandomOperations::new(seed);
     // With some seeds, a part of the proposals fails because of conflicts.
     chaos.world.failing = [0, 0, 5, 20][(seed % 4) as usize];
-    chaos.world.decided_max = decided_max(seed);
+    chaos.world.limit_decisions(decided_max(seed));
     for _ in 0..acts {
         chaos.act();
         assert!(chaos.world.largest <= PROPOSAL_CHANGES_MAX);
@@ -325,7 +325,7 @@ pub fn run_with_faults(seed: u64, acts: usize) {
 /// serving tasks within the limits of the update configuration.
 pub fn run_without_faults(seed: u64) {
     let mut chaos = RandomOperations::new(seed);
-    chaos.world.decided_max = decided_max(seed);
+    chaos.world.limit_decisions(decided_max(seed));
     let replicas = 2 + chaos.below(7);
     let parallelism = 1 + chaos.below(3);
     let order = chaos.pick(&[UpdateOrder::StopFirst, UpdateOrder::StartFirst]);

@@ -11,8 +11,8 @@ use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
 use common::object::volume::LOST_LABEL;
 use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
 
+use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;
-use super::world::ServiceWorld;
 use super::{networks, secrets, show};
 
 /// Runs a script and returns the output of its commands.

@@ -8,7 +8,7 @@ use common::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
 use manager::api::rotation_rules::{self, PayloadRotation};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
 
-use super::world::ServiceWorld;
+use super::cluster::ServiceWorld;
 
 pub fn create(world: &mut ServiceWorld, name: &str, value: &str) {
     let spec = PayloadSpec { name: name.into(), ..PayloadSpec::default() };

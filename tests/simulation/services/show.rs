@@ -5,7 +5,7 @@ use std::sync::Arc;
 use common::object::{NodeId, Task, TaskSlot, VolumeCopy};
 use manager::store::Tables;
 
-use super::world::ServiceWorld;
+use super::cluster::ServiceWorld;
 
 /// Lists the tasks of a service. Each slot starts with its newest task. Earlier tasks are only included with `history`.
 pub fn tasks(world: &ServiceWorld, name: &str, history: bool) -> Vec<String> {
@@ -52,7 +52,7 @@ pub fn service(world: &ServiceWorld, name: &str) -> Vec<String> {
     let service = world.service(name);
     let tables = world.store.snapshot();
     let serving =
-        tables.tasks_of_service(service.id).filter(|task| super::world::serves(&tables, task)).count();
+        tables.tasks_of_service(service.id).filter(|task| super::cluster::serves(&tables, task)).count();
     let image = &service.spec().task.container.image;
     let mut lines = vec![format!("{name}  {serving} serving  {image}")];
     if let Some(update) = &service.update {

@@ -1,50 +1,46 @@
-//! Simulated cluster: the planner, the store and the workers run one after the other, and every write is followed by
-//! checks.
+//! Simulated cluster: the control loop for services, the store and the workers run one after the other, and every write
+//! is followed by checks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::limits::DECISION_TASKS_MAX;
 use common::object::policy::UpdateOrder;
-use common::object::service::JobStatus;
-use common::object::{
-    LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task,
-    TaskState, Version, VolumeCopy,
-};
+use common::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
 use common::random::{Random, SeededRandom};
-use common::time::Timestamp;
+use common::time::{Monotonic, Timestamp};
 use common::wire::assignment::TaskReport;
-use manager::decide::{Ctx, Planner};
-use manager::store::{ClusterStore, FeedError, ObjectWrite, Proposal, ProposedChange, Rejection};
+use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
+use manager::dispatch::SessionEvent;
+use manager::dispatch::session::SessionId;
+use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::addresses_are_given_once;
 use crate::invariants::data_stays::DataNodes;
+use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
 
+const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
 /// Maximum time until a cluster must converge.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(3600);
-/// Maximum number of planner passes at the same point in time. More passes mean that decisions cause each other
-/// endlessly.
-const PASSES_PER_MOMENT_MAX: usize = 200;
+/// Interval of full passes. They never happen, because they would hide a missing wake-up of the planner.
+const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
 pub struct ServiceWorld {
     pub store: ClusterStore,
-    pub planner: Planner,
+    pub control: ControlMachine,
     pub now: Timestamp,
     pub nodes: BTreeMap<String, NodeId>,
     pub images: BTreeMap<String, TaskBehaviour>,
     /// Minimum and maximum number of tasks of each service that served at the same time, since `forget_served`.
     pub served: BTreeMap<ServiceId, (usize, usize)>,
-    workers: BTreeMap<NodeId, SimulatedWorker>,
-    data: DataNodes,
-    random: SeededRandom,
+    pub(super) workers: BTreeMap<NodeId, SimulatedWorker>,
+    pub(super) data: DataNodes,
+    pub(super) random: SeededRandom,
     index: u64,
-    seen: Version,
+    settings: ControlSettings,
     /// Interval of failing proposals: with 5, about one of five proposals is not written. 0 disables failures.
     pub failing: u64,
-    /// Maximum number of tasks per decision. With a low value, decisions are divided into several parts.
-    pub decided_max: usize,
     pub passes: usize,
     /// Number of changes in the largest proposal.
     pub largest: usize,
@@ -53,11 +49,13 @@ pub struct ServiceWorld {
 impl ServiceWorld {
     pub fn new(seed: u64) -> Self {
         let store = ClusterStore::new();
-        let planner = Planner::new(&store.snapshot());
+        let topics = &[ControlTopic::Services]; // the tests set the states of the nodes
+        let settings =
+            ControlSettings { topics, full_pass_period: NEVER, ..ControlSettings::new(peer(NodeId(0))) };
         Self {
+            control: ControlMachine::new(settings, &store.snapshot(), Monotonic::default()),
             store,
-            planner,
-            now: Timestamp(1_800_000_000_000_000_000),
+            now: EPOCH,
             nodes: BTreeMap::new(),
             images: BTreeMap::new(),
             served: BTreeMap::new(),
@@ -65,83 +63,10 @@ impl ServiceWorld {
             data: DataNodes::default(),
             random: SeededRandom::new(seed, "services"),
             index: 0,
-            seen: Version::default(),
+            settings,
             failing: 0,
-            decided_max: DECISION_TASKS_MAX,
             passes: 0,
             largest: 0,
-        }
-    }
-
-    pub fn add_node(&mut self, name: &str, edit: impl FnOnce(&mut Node)) {
-        let id = NodeId(self.nodes.len() as u128 + 1);
-        self.nodes.insert(name.into(), id);
-        self.workers.insert(id, SimulatedWorker::default());
-        let mut node = Node::new(id, NodeRole::Worker, NodeAvailability::Active);
-        node.status.state = NodeState::Ready;
-        let description = node.description.get_or_insert_default();
-        description.hostname = name.into();
-        description.runtimes = ["docker", "process", "fake"].map(String::from).to_vec();
-        description.resources.nano_cpus = 8_000_000_000;
-        description.resources.memory_bytes = 16 << 30;
-        edit(&mut node);
-        self.write(vec![ProposedChange::Node(ObjectWrite::create(node))])
-            .expect("the node does not exist yet");
-    }
-
-    pub fn edit_node(&mut self, name: &str, edit: impl FnOnce(&mut Node)) {
-        let id = self.nodes[name];
-        let mut node = Node::clone(self.store.snapshot().nodes.get(id).expect("the node exists"));
-        let before = node.status.state;
-        edit(&mut node);
-        if node.status.state != before {
-            node.status.since = self.now;
-        }
-        self.write(vec![ProposedChange::Node(ObjectWrite::update(node))]).expect("the node has not changed");
-    }
-
-    pub fn remove_node(&mut self, name: &str) {
-        let id = self.nodes.remove(name).expect("the node exists");
-        let read_at = self.store.snapshot().nodes.get(id).expect("the node exists").meta.version;
-        self.workers.remove(&id);
-        self.write(vec![ProposedChange::Node(ObjectWrite::Remove { id, read_at })])
-            .expect("the node has not changed");
-    }
-
-    pub fn create_service(&mut self, spec: ServiceSpec) {
-        let service = Service::new(ServiceId::generate(&mut self.random), spec, self.now);
-        self.write(vec![ProposedChange::Service(ObjectWrite::create(service))])
-            .expect("the service does not exist yet");
-    }
-
-    /// Changes the spec of a service like a user: clears the update status, and starts a job again.
-    pub fn update_service(&mut self, name: &str, edit: impl FnOnce(&mut ServiceSpec)) {
-        let now = self.now;
-        self.edit_service(name, |service| {
-            let mut spec = ServiceSpec::clone(service.spec());
-            edit(&mut spec);
-            service.replace_spec(Arc::new(spec), now);
-            service.update = None;
-            service.job =
-                service.job.map(|job| JobStatus { iteration: job.iteration + 1, last_execution: now });
-        });
-    }
-
-    pub fn edit_service(&mut self, name: &str, edit: impl FnOnce(&mut Service)) {
-        let mut service = Service::clone(&self.service(name));
-        edit(&mut service);
-        self.write(vec![ProposedChange::Service(ObjectWrite::update(service))])
-            .expect("the service has not changed");
-    }
-
-    /// Marks all copies of a volume as outdated, like `swarm volume release`.
-    pub fn release_volume(&mut self, name: &str) {
-        let data = LocalData::Volume(name.into());
-        self.data.release(&data);
-        for copy in self.store.snapshot().copies_of(&data) {
-            let copy = VolumeCopy { is_outdated: true, ..VolumeCopy::clone(copy) };
-            self.write(vec![ProposedChange::VolumeCopy(ObjectWrite::update(copy))])
-                .expect("the copy has not changed");
         }
     }
 
@@ -151,20 +76,13 @@ impl ServiceWorld {
 
     /// Replaces the leader. The new one only has the state in the store, and pending reports are lost.
     pub fn new_leader(&mut self) {
-        self.planner = Planner::new(&self.store.snapshot());
-        self.seen = self.store.snapshot().version;
+        self.control = ControlMachine::new(self.settings, &self.store.snapshot(), self.monotonic());
     }
 
-    pub fn kill(&mut self, task: &Task) {
-        if let Some(worker) = task.node.and_then(|node| self.workers.get_mut(&node)) {
-            worker.kill(task.id, self.now);
-        }
-    }
-
-    pub fn crash_node(&mut self, name: &str) {
-        if let Some(worker) = self.workers.get_mut(&self.nodes[name]) {
-            worker.crash();
-        }
+    /// Replaces the leader with one that changes at most `tasks_max` tasks per decision.
+    pub fn limit_decisions(&mut self, tasks_max: usize) {
+        self.settings.tasks_max = tasks_max;
+        self.new_leader();
     }
 
     /// Runs the cluster for this duration.
@@ -193,32 +111,28 @@ impl ServiceWorld {
 
     /// Processes everything that is due now, and returns the time of the next event.
     fn step(&mut self) -> Option<Timestamp> {
-        for _ in 0..PASSES_PER_MOMENT_MAX {
+        for _ in 0..DECISIONS_PER_MOMENT_MAX {
             let next = self.run_workers();
-            self.follow();
-            if self.planner.next_at().is_none_or(|at| at > self.now) {
-                return next.into_iter().chain(self.planner.next_at()).min();
+            if self.pass().is_none() {
+                let due = self.control.next_at(self.monotonic()).map(|at| EPOCH.plus(at.0));
+                return next.into_iter().chain(due).min();
             }
-            self.pass();
         }
         panic!("decisions cause each other endlessly at {}", self.now);
     }
 
-    /// Runs one pass of the planner, writes its decision, and returns the decided proposals.
-    pub fn pass(&mut self) -> Vec<Vec<ProposedChange>> {
+    /// Makes the next decision, writes it, and returns its proposals. Returns `None` if no decision is due.
+    pub fn pass(&mut self) -> Option<Vec<Vec<ProposedChange>>> {
+        let view = ControlView::new(&self.store, self.monotonic(), self.now);
+        let (decision, _) = next_decision(&mut self.control, &view, &mut self.random)?;
         self.passes += 1;
-        let tables = self.store.snapshot();
-        let mut ctx = Ctx { now: self.now, random: &mut self.random, tasks_max: self.decided_max };
-        let decision = self.planner.decide(&tables, &mut ctx);
-        for changes in decision.proposals.clone() {
+        for changes in &decision.proposals {
             self.largest = self.largest.max(changes.len());
             let fails = self.failing > 0 && self.random.next_u64().is_multiple_of(self.failing);
-            if fails || self.write(changes.clone()).is_err() {
-                self.planner.proposal_failed(&changes);
-            }
+            let is_written = !fails && self.write(changes.clone()).is_ok();
+            self.control.proposal_ended(&self.store, changes, is_written);
         }
-        self.follow();
-        decision.proposals
+        Some(decision.proposals)
     }
 
     pub fn write(&mut self, changes: Vec<ProposedChange>) -> Result<Version, Rejection> {
@@ -229,18 +143,8 @@ impl ServiceWorld {
         outcome
     }
 
-    /// Passes new changes in the store to the planner.
-    pub fn follow(&mut self) {
-        match self.store.feed().changes_after(self.seen) {
-            Ok((changes, version)) => {
-                changes.iter().for_each(|change| self.planner.record_change(change));
-                self.seen = version;
-            }
-            Err(FeedError::Behind { resume_at }) => {
-                self.planner.rebuild(&self.store.snapshot());
-                self.seen = resume_at;
-            }
-        }
+    fn monotonic(&self) -> Monotonic {
+        Monotonic(self.now.since(EPOCH))
     }
 
     /// Updates the tasks on all ready nodes, and returns the time of the next change.
@@ -268,7 +172,13 @@ impl ServiceWorld {
                     self.data
                         .check(&tables, task, *node, status.state)
                         .unwrap_or_else(|broken| panic!("{broken}"));
-                    self.planner.report(*node, TaskReport { task: task.id, status });
+                    let (from, reports) =
+                        (SessionId { node: *node, session: 0 }, vec![TaskReport { task: task.id, status }]);
+                    self.control.receive(ControlEvent::Session(SessionEvent::Reports {
+                        from,
+                        number: 0,
+                        reports,
+                    }));
                 }
                 next = next.into_iter().chain(at).min();
             }
