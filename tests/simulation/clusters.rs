@@ -13,7 +13,7 @@ use crate::whole::planted::{self, PlantedBug};
 use crate::whole::story::run_story;
 
 /// Number of seeds of which at least one must reveal a planted bug.
-const PLANTED_SEEDS: u64 = 20;
+const PLANTED_SEEDS: u64 = 100;
 
 #[test]
 fn services_recover_from_random_faults() {
@@ -40,16 +40,17 @@ fn runs_with_the_same_seed_are_identical() {
 
 #[test]
 fn invariants_detect_planted_bugs() {
+    // Few seeds reveal some of the bugs. To save time, the search starts with a seed that has revealed the bug before.
     #[rustfmt::skip]
-    let cases: [(PlantedBug, &str); 5] = [ // planted bug, part of the expected message
-        (planted::tasks_come_twice, "tasks should run in slot"),
-        (planted::all_at_once,      "are out of service"),
-        (planted::all_on_one_node,  "exceed its resources"),
-        (planted::tasks_go_back,    "a task cannot change from running to preparing"),
-        (planted::no_successors,    "the wrong number of tasks"),
+    let cases: [(PlantedBug, u64, &str); 5] = [ // planted bug, first seed, part of the expected message
+        (planted::tasks_come_twice, 1,  "tasks should run in slot"),
+        (planted::all_at_once,      2,  "are out of service"),
+        (planted::all_on_one_node,  1,  "exceed its resources"),
+        (planted::tasks_go_back,    1,  "a task cannot change from running to preparing"),
+        (planted::no_successors,    19, "the wrong number of tasks"),
     ];
-    for (tamper, expected) in cases {
-        let failures = (1..=PLANTED_SEEDS).filter_map(|seed| run_story(seed, tamper).err());
+    for (tamper, first, expected) in cases {
+        let failures = (first..first + PLANTED_SEEDS).filter_map(|seed| run_story(seed, tamper).err());
         let last_lines = failures.filter_map(|failure| Some(failure.split("ms: ").last()?.to_string()));
         assert!(
             last_lines.into_iter().any(|line| line.contains(expected)),

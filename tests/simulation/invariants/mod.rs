@@ -1,6 +1,7 @@
 //! Invariants that must hold after every event of a simulation. Each file checks one invariant and explains its
 //! purpose.
 
+pub mod acknowledged_is_stored;
 pub mod addresses_are_given_once;
 pub mod data_stays;
 pub mod group_is_never_lost;

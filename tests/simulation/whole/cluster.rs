@@ -5,23 +5,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::limits::{CONTROL_RETRY, DECISION_TASKS_MAX, FULL_PASS_PERIOD, RESYNC_PAUSE};
-use common::object::{LivenessPreset, Node, NodeAvailability, NodeId, NodeRole, NodeState, Version};
+use common::limits::{DECISION_TASKS_MAX, RESYNC_PAUSE};
+use common::object::cluster::Authority;
+use common::object::sensitive::Sensitive;
+use common::object::{
+    Cluster, ClusterId, LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
+    Version,
+};
 use common::random::{Random, SeededRandom};
-use common::time::{Monotonic, Timestamp};
-use manager::decide::Ctx;
-use manager::decide::liveness::{GossipState, LivenessTimeouts, NodeSignals, SessionActivity, assess_node};
-use manager::dispatch::{affected, mesh};
+use common::time::Timestamp;
+use manager::control::ControlEvent;
+use manager::dispatch::session::SessionId;
+use manager::dispatch::{SessionEvent, affected, mesh};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use worker::mesh::table::MeshTable;
 
-use super::leader::{PendingProposal, SimulatedClusterLeader};
 use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession, SimulatedLink};
 use super::machine::SimulatedMachine;
 use super::planted::PlantedBug;
 use super::rules::ClusterInvariants;
+use super::writes::ClusterLeadership;
 use crate::invariants::nothing_is_lost::ActualNodeTasks;
 use crate::invariants::payloads_stay_close::NodePayloads;
+use crate::simulator::control::{gossip_event, gossip_node, peer};
 
 pub const NODES: u128 = 5;
 /// Duration of one step of the simulation.
@@ -29,9 +35,6 @@ const TICK: Duration = Duration::from_millis(50);
 const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
 /// Time until gossip detects a failed node.
 const GOSSIP_LAG: Duration = Duration::from_millis(1_200);
-/// Maximum number of planner passes at the same point in time. More passes mean that decisions cause each other
-/// endlessly.
-const PASSES_PER_MOMENT_MAX: usize = 100;
 
 /// Frequency of failures of proposals and messages.
 #[derive(Clone, Copy, Debug, Default)]
@@ -54,17 +57,16 @@ pub struct SimulatedCluster {
     pub trace: Vec<String>,
     /// Description of the first violated invariant.
     pub broken: Option<String>,
-    leader: Option<SimulatedClusterLeader>,
-    next_leader_at: Duration,
-    random: SeededRandom,
-    ids: SeededRandom,
+    pub(super) leader: Option<ClusterLeadership>,
+    pub(super) next_leader_at: Duration,
+    pub(super) random: SeededRandom,
+    pub(super) ids: SeededRandom,
     rules: ClusterInvariants,
-    tamper: PlantedBug,
+    pub(super) tamper: PlantedBug,
     index: u64,
     sessions: u64,
     /// Newest version of the store whose changes were passed to the sessions.
     followed: Version,
-    patience: LivenessTimeouts,
 }
 
 impl SimulatedCluster {
@@ -87,9 +89,13 @@ impl SimulatedCluster {
             index: 0,
             sessions: 0,
             followed: Version::default(),
-            patience: LivenessTimeouts::of(LivenessPreset::Local),
             random: SeededRandom::new(random.next_u64(), "network"),
         };
+        let secret = || Sensitive::new(String::new());
+        let mut object =
+            Cluster::new(ClusterId(1), Authority::new(String::new(), secret(), secret(), secret()));
+        object.spec.liveness = LivenessPreset::Local;
+        cluster.write(vec![ProposedChange::Cluster(ObjectWrite::create(object))]);
         for number in 1..=NODES {
             let id = NodeId(number);
             let skew = Duration::from_millis(random.next_u64() % 60_000);
@@ -121,13 +127,12 @@ impl SimulatedCluster {
         let nodes: Vec<NodeId> = self.machines.keys().copied().collect();
         self.machines.values_mut().for_each(|machine| machine.advance(self.now));
         if self.leader.is_none() && self.now >= self.next_leader_at {
-            self.note("new leader");
-            self.leader = Some(SimulatedClusterLeader::new(&self.store.snapshot(), self.now));
+            self.elect_leader();
         }
         for node in &nodes {
             self.connect(*node);
             self.receive_from_node(*node);
-            self.judge(*node);
+            self.update_gossip(*node);
         }
         self.lead();
         self.follow();
@@ -151,7 +156,7 @@ impl SimulatedCluster {
     }
 
     /// Writes changes that were decided on the basis of `decided_on`. The store may have changed since then.
-    fn write_decided(&mut self, decided_on: &Tables, changes: Vec<ProposedChange>) -> bool {
+    pub(super) fn write_decided(&mut self, decided_on: &Tables, changes: Vec<ProposedChange>) -> bool {
         self.index += 1;
         let before = self.store.snapshot();
         let proposal = Proposal { id: self.index, at: self.wall(), changes: changes.clone() };
@@ -170,20 +175,6 @@ impl SimulatedCluster {
         outcome.is_ok()
     }
 
-    /// Removes the leader. Each of its pending proposals is either already in the log and still written, or lost.
-    pub fn lose_leader(&mut self, gap: Duration) {
-        let Some(leader) = self.leader.take() else { return };
-        self.note("leader lost");
-        for flight in leader.flights {
-            if flight.is_written && self.below(2) == 0 {
-                self.write_decided(&leader.decided_on, flight.changes);
-            }
-        }
-        self.next_leader_at = self.now + gap;
-        let nodes: Vec<NodeId> = self.links.keys().copied().collect();
-        nodes.into_iter().for_each(|node| self.break_link(node));
-    }
-
     /// Breaks the session of a node. Some of the pending messages still arrive.
     pub fn break_link(&mut self, node: NodeId) {
         let pause = Duration::from_millis(100 + self.below(900));
@@ -192,6 +183,9 @@ impl SimulatedCluster {
         let (up, down) = link.close(self.now, pause, &mut self.random);
         for message in up {
             self.handle_node_message(node, session.unwrap_or_default(), message);
+        }
+        if session.is_some() {
+            self.notify_leader(ControlEvent::Session(SessionEvent::Closed(node)));
         }
         for message in down {
             self.deliver(node, message);
@@ -210,6 +204,9 @@ impl SimulatedCluster {
             link.open(self.sessions);
             self.machines[&node].with_agent(|agent| agent.session_opened());
             self.note(format_args!("node {} opened a session", node.0));
+            let (description, addr) = (Box::new(description(node)), peer(node).addr.to_string());
+            self.notify_leader(ControlEvent::Session(SessionEvent::Described { node, description, addr }));
+            self.notify_leader(ControlEvent::Session(SessionEvent::Opened(node)));
         }
         let link = self.links.get_mut(&node).expect("every node has a link");
         if may && link.session.is_some() {
@@ -258,8 +255,7 @@ impl SimulatedCluster {
             (MessageToLeader::Reports { number, reports }, Some(leader)) => {
                 let ended = reports.iter().filter(|report| report.status.state.is_final());
                 self.rules.ended.extend(ended.map(|report| report.task));
-                reports.into_iter().for_each(|report| leader.planner.report(node, report));
-                leader.unwritten.push((node, session, number));
+                leader.receive_reports(SessionId { node, session }, number, reports);
             }
             (MessageToLeader::Resync, Some(_)) => {
                 if let Some(open) = self.links.get_mut(&node).and_then(|link| link.session.as_mut()) {
@@ -270,113 +266,14 @@ impl SimulatedCluster {
         }
     }
 
-    /// Determines the state of a node with `liveness::assess_node`, and writes it if it has changed. The control loop
-    /// alternates between nodes and services, so this never happens while proposals about services are being written.
-    fn judge(&mut self, id: NodeId) {
-        let Some(leader) = self.leader.as_ref().filter(|leader| leader.flights.is_empty()) else { return };
-        let (link, at) = (&self.links[&id], |at: Duration| Monotonic(at));
-        let reachable = self.machines[&id].is_up() && !link.is_cut;
-        let silent = link.heard_at.is_none_or(|heard| self.now > heard + GOSSIP_LAG);
-        let gossip = if !reachable && silent { GossipState::Dead } else { GossipState::Alive };
-        let heard_at = link.session.as_ref().and(link.heard_at).map(at);
-        let heard = NodeSignals { session: heard_at.map(SessionActivity::active_at), gossip };
-        let tables = self.store.snapshot();
-        let Some(node) = tables.nodes.get(id) else { return };
-        let lost = link.lost_at.map(at);
-        let verdict = assess_node(node, heard, at(leader.since), lost, &self.patience, at(self.now));
-        if verdict.state != node.status.state {
-            let mut node = Node::clone(node);
-            node.status.state = verdict.state;
-            node.status.message = verdict.message.into();
-            node.status.since = self.wall();
-            self.write(vec![ProposedChange::Node(ObjectWrite::update(node))]);
+    /// Updates the state of a node in gossip, which detects a failure after `GOSSIP_LAG`.
+    fn update_gossip(&mut self, node: NodeId) {
+        let link = self.links.get_mut(&node).expect("every node has a link");
+        let reachable = self.machines[&node].is_up() && !link.is_cut;
+        let is_down = !reachable && link.heard_at.is_none_or(|heard| self.now > heard + GOSSIP_LAG);
+        if std::mem::replace(&mut link.is_down, is_down) != is_down {
+            self.notify_leader(gossip_event(gossip_node(peer(node), false, !is_down)));
         }
-    }
-
-    /// Runs the control loop: handles the results of proposals, and then decides again until nothing is due.
-    fn lead(&mut self) {
-        for _ in 0..PASSES_PER_MOMENT_MAX {
-            let Some(mut leader) = self.leader.take() else { return };
-            self.complete_proposals(&mut leader);
-            leader.follow(&self.store);
-            let decided = self.decide(&mut leader);
-            self.leader = Some(leader);
-            if !decided {
-                return;
-            }
-        }
-        self.broken.get_or_insert("decisions cause each other endlessly".into());
-    }
-
-    /// Completes all proposals that are due: they are written or lost.
-    fn complete_proposals(&mut self, leader: &mut SimulatedClusterLeader) {
-        if leader.flights.is_empty() {
-            return;
-        }
-        let (due, rest) =
-            std::mem::take(&mut leader.flights).into_iter().partition(|flight| flight.at <= self.now);
-        leader.flights = rest;
-        let due: Vec<PendingProposal> = due;
-        for flight in due {
-            let changes = (self.tamper)(&self.store.snapshot(), flight.changes.clone());
-            let written =
-                flight.is_written && (changes.is_empty() || self.write_decided(&leader.decided_on, changes));
-            if !written || !flight.is_answered {
-                leader.planner.proposal_failed(&flight.changes);
-                leader.failed = true;
-                leader.retry_at = self.now + CONTROL_RETRY;
-            }
-        }
-        if leader.flights.is_empty() && !leader.failed {
-            self.acknowledge(leader);
-        }
-    }
-
-    fn acknowledge(&mut self, leader: &mut SimulatedClusterLeader) {
-        for (node, number, reported) in leader.unwritten.drain(..) {
-            let session = self.links.get_mut(&node).and_then(|link| link.session.as_mut());
-            if let Some(session) = session.filter(|session| session.number == number) {
-                let doubled = self.unkind.doubled;
-                session.down.send(self.now, MessageToNode::Reported(reported), &mut self.random, doubled);
-            }
-        }
-    }
-
-    /// Runs the planner if anything is due. Returns `true` if the decision needs no proposal or its proposals are
-    /// pending.
-    fn decide(&mut self, leader: &mut SimulatedClusterLeader) -> bool {
-        if !leader.flights.is_empty() || (leader.failed && self.now < leader.retry_at) {
-            return false;
-        }
-        if self.now >= leader.full_pass_at {
-            leader.full_pass_at = self.now + FULL_PASS_PERIOD;
-            leader.planner.check_all();
-        }
-        let tables = self.store.snapshot();
-        let now = self.wall().max(tables.newest);
-        if leader.unwritten.is_empty() && leader.planner.next_at().is_none_or(|at| at > now) {
-            return false;
-        }
-        leader.failed = false;
-        leader.decided_on = tables.clone();
-        let mut ctx = Ctx { now, random: &mut self.ids, tasks_max: self.decided_max };
-        let decision = leader.planner.decide(&tables, &mut ctx);
-        for why in &decision.reasons {
-            self.trace.push(format!("{:>7} reason: {why}", self.now.as_millis()));
-        }
-        if decision.proposals.is_empty() {
-            self.acknowledge(leader);
-            return true;
-        }
-        // There is only one log, so proposals are written in the order in which they were made.
-        let mut at = self.now;
-        for changes in decision.proposals {
-            at += Duration::from_millis([0, 0, 20, 150][self.below(4) as usize]);
-            let unlucky = self.unkind.proposals > 0 && self.below(self.unkind.proposals) == 0;
-            let is_written = !unlucky || self.below(2) == 0;
-            leader.flights.push(PendingProposal { at, changes, is_written, is_answered: !unlucky });
-        }
-        true
     }
 
     /// Marks the sessions whose assignments may have changed, like `manager::dispatch::follow`.
@@ -480,12 +377,17 @@ impl SimulatedCluster {
 fn node(id: NodeId) -> Node {
     let mut node = Node::new(id, NodeRole::Worker, NodeAvailability::Active);
     node.status.state = NodeState::Ready;
-    let description = node.description.get_or_insert_default();
-    description.hostname = format!("n{}", id.0);
-    description.runtimes = vec!["fake".into()];
+    node.description = Some(description(id));
+    node
+}
+
+/// Returns the description that a node sends when it opens a session.
+fn description(id: NodeId) -> NodeDescription {
+    let (hostname, runtimes) = (format!("n{}", id.0), vec!["fake".into()]);
+    let mut description = NodeDescription { hostname, runtimes, ..NodeDescription::default() };
     description.resources.nano_cpus = 8_000_000_000;
     description.resources.memory_bytes = 16 << 30;
-    node
+    description
 }
 
 /// Describes a change in one line.

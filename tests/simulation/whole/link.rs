@@ -80,7 +80,8 @@ pub struct SimulatedLink {
     pub is_cut: bool,
     pub retry_at: Duration,
     pub heard_at: Option<Duration>,
-    pub lost_at: Option<Duration>,
+    /// `true` if the node is down according to gossip.
+    pub is_down: bool,
 }
 
 impl SimulatedLink {
@@ -95,7 +96,6 @@ impl SimulatedLink {
             is_lost: false,
             may_ask_at: Duration::ZERO,
         });
-        self.lost_at = None;
     }
 
     /// Ends the session. Returns the pending messages that still arrive at the leader and at the node.
@@ -107,7 +107,6 @@ impl SimulatedLink {
     ) -> (Vec<MessageToLeader>, Vec<MessageToNode>) {
         self.retry_at = now + pause;
         let Some(mut session) = self.session.take() else { return Default::default() };
-        self.lost_at = Some(now);
         (session.up.cut(random), session.down.cut(random))
     }
 }
