@@ -21,7 +21,7 @@ mod nodes;
 mod roles;
 mod steps;
 pub mod term;
-pub mod wake;
+mod wake;
 
 pub use interface::{
     ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,

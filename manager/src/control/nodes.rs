@@ -88,7 +88,7 @@ impl NodeControl {
     /// Decides about all nodes whose check is due.
     pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
         let now = view.now;
-        self.decided = self.wake.take(now).nodes;
+        self.decided = self.wake.take(now);
         if !view.has_majority {
             // Without a majority, this manager cannot write any decision. When the majority returns, other nodes may
             // return, too. Give them the same time to reconnect as after a change of the leader.

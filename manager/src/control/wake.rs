@@ -12,26 +12,13 @@ use common::time::Monotonic;
 #[derive(Debug, Default)]
 pub struct WakeSchedule {
     dirty: BTreeSet<NodeId>,
-    roles: bool,
     later: BTreeSet<(Monotonic, NodeId)>,
     moment: BTreeMap<NodeId, Monotonic>,
-    roles_at: Option<Monotonic>,
-}
-
-/// The nodes and roles that one pass of the control loop must check.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct DueChecks {
-    pub nodes: BTreeSet<NodeId>,
-    pub roles: bool,
 }
 
 impl WakeSchedule {
     pub fn node(&mut self, node: NodeId) {
         self.dirty.insert(node);
-    }
-
-    pub fn roles(&mut self) {
-        self.roles = true;
     }
 
     /// Schedules a check of the node at `at`. This replaces the time that was scheduled before.
@@ -42,21 +29,16 @@ impl WakeSchedule {
         self.later.insert((at, node));
     }
 
-    pub fn roles_at(&mut self, at: Monotonic) {
-        self.roles_at = Some(self.roles_at.map_or(at, |before| before.min(at)));
-    }
-
     /// Returns the time of the next check, or `None` if none is scheduled.
     pub fn next_at(&self, now: Monotonic) -> Option<Monotonic> {
-        if self.roles || !self.dirty.is_empty() {
+        if !self.dirty.is_empty() {
             return Some(now);
         }
-        let node = self.later.first().map(|(at, _)| *at);
-        node.into_iter().chain(self.roles_at).min()
+        self.later.first().map(|(at, _)| *at)
     }
 
-    /// Removes and returns all checks that are due.
-    pub fn take(&mut self, now: Monotonic) -> DueChecks {
+    /// Removes and returns all nodes whose check is due.
+    pub fn take(&mut self, now: Monotonic) -> BTreeSet<NodeId> {
         while let Some((at, node)) = self.later.first().copied()
             && at <= now
         {
@@ -64,11 +46,7 @@ impl WakeSchedule {
             self.moment.remove(&node);
             self.dirty.insert(node);
         }
-        if self.roles_at.is_some_and(|at| at <= now) {
-            self.roles_at = None;
-            self.roles = true;
-        }
-        DueChecks { nodes: std::mem::take(&mut self.dirty), roles: std::mem::take(&mut self.roles) }
+        std::mem::take(&mut self.dirty)
     }
 }
 
@@ -88,21 +66,9 @@ mod tests {
         wake.node_at(at(3), NodeId(1));
         wake.node_at(at(2), NodeId(2));
         assert_eq!(wake.next_at(at(0)), Some(at(2)));
-        assert_eq!(wake.take(at(2)).nodes, BTreeSet::from([NodeId(2)]));
+        assert_eq!(wake.take(at(2)), BTreeSet::from([NodeId(2)]));
         assert_eq!(wake.next_at(at(2)), Some(at(3)));
-        assert_eq!(wake.take(at(9)).nodes, BTreeSet::from([NodeId(1)]));
+        assert_eq!(wake.take(at(9)), BTreeSet::from([NodeId(1)]));
         assert_eq!(wake.next_at(at(9)), None);
-    }
-
-    #[test]
-    fn roles_wait_for_their_moment_or_for_an_event() {
-        let mut wake = WakeSchedule::default();
-        wake.roles_at(at(5));
-        assert!(!wake.take(at(4)).roles);
-        wake.roles();
-        assert_eq!(wake.next_at(at(4)), Some(at(4)));
-        assert!(wake.take(at(4)).roles);
-        assert!(wake.take(at(5)).roles);
-        assert_eq!(wake.take(at(9)), DueChecks::default());
     }
 }
