@@ -3,6 +3,7 @@
 //! A small number of seeds runs by default. `SWARM_SIM_SEEDS` runs more, and `SWARM_SIM_SEED` repeats one.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use common::limits::STOPPED_NODE_WAIT;
 use common::object::{NodeRole, NodeState};
@@ -216,6 +217,30 @@ fn node_unreachable_only_for_the_leader_is_unknown_before_down() {
             assert!(
                 cluster.settle(seconds(5)).is_some(),
                 "the node must be ready after the link is repaired"
+            );
+        }
+    });
+}
+
+/// A scheduled check would also correct the state, but only several seconds later.
+#[test]
+fn closed_session_conflict_and_gossip_cause_an_immediate_check() {
+    seeds(3, |seed| {
+        for has_conflict in [false, true] {
+            let mut cluster = NodeSimulation::ready(seed, 6);
+            let leader = cluster.leader().expect("the cluster has a leader");
+            cluster.cut_link(leader, 5);
+            cluster.break_session(5);
+            cluster.run(Duration::from_micros(500)); // the leader has decided, and a write takes at least 1 ms
+            if has_conflict {
+                cluster.edit(5);
+            }
+            cluster.run(ms(50));
+            assert_eq!(cluster.state(5), NodeState::Unknown, "conflict: {has_conflict}");
+            cluster.crash(5);
+            assert!(
+                cluster.settle(WORST).is_some(),
+                "the node must be down as soon as gossip reports its failure"
             );
         }
     });
