@@ -166,7 +166,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         api_streams,
         tasks: tasks.child(),
     };
-    let lab = args.lab.then(|| LabSettings { certificate_expiry: args.lab_cert_expiry });
+    let lab = args.lab.then_some(LabSettings { certificate_expiry: args.lab_cert_expiry });
     let host = NodeHost::new(setup, lab);
     let resume = host.resume();
     let api = tasks.child();

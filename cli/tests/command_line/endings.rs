@@ -18,8 +18,8 @@ fn api_errors_determine_exit_codes() {
                    background. Use the \"docker info\" command to see the current swarm status of your node.";
     let member = "This node is already part of a swarm. Use \"docker swarm leave\" to leave this swarm and join another one.";
     #[rustfmt::skip]
-    let cases: [(&[&str], &'static str, u16, ApiErrorKind, &str, i32); 9] = [
-        (&["node", "ls"],              "GET /nodes",        503, ApiErrorKind::NotAManager, no_manager, 5),
+    let cases = [
+        (&["node", "ls"][..],          "GET /nodes",        503, ApiErrorKind::NotAManager, no_manager, 5),
         (&["node", "ls"],              "GET /nodes",        503, ApiErrorKind::Other, no_manager, 5), // Docker's own daemon
         (&["raft", "status"],          "GET /swarm/x/raft", 503, ApiErrorKind::NotAManager, no_manager, 5),
         (&["join-token", "worker"],    "GET /swarm",        503, ApiErrorKind::NotAManager, no_manager, 5),

@@ -41,7 +41,7 @@ pub(crate) async fn forward_to_engine(context: &ApiContext, call: ApiCall) -> Ap
 pub(crate) fn node_facts(context: &ApiContext, call: &ApiCall) -> NodeFacts {
     let path = &call.target.segments;
     match context.host.manager() {
-        Some(control) => NodeFacts::Manager(control.local_tables()),
+        Some(control) => NodeFacts::Manager(Box::new(control.local_tables())),
         None => NodeFacts::Worker {
             has_access: has_access(context, &call.caller),
             has_process: context.host.process_tasks().is_some_and(|tasks| tasks.find(path).is_some()),

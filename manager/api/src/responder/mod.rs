@@ -27,7 +27,7 @@ use task_container::{TaskContainerRequest, engine_uri};
 #[derive(Debug)]
 pub(crate) enum NodeFacts {
     /// An active manager knows the tasks of all nodes.
-    Manager(Tables),
+    Manager(Box<Tables>),
     /// Other nodes only know their own tasks.
     Worker {
         /// `true` if the caller may use the cluster.
@@ -211,7 +211,7 @@ mod tests {
         };
         let user = CallerIdentity::User { uid: None, gid: None, pid: None };
         let other = CallerIdentity::NodeUser { node: NodeId(1), role: None, user: Default::default() };
-        let manager = NodeFacts::Manager(Tables::default());
+        let manager = NodeFacts::Manager(Box::default());
         let worker = NodeFacts::Worker { has_access: true, has_process: false, container: None };
         #[rustfmt::skip]
         let cases = [ // `node` and `cluster` are the scopes of the two sockets
