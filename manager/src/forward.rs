@@ -15,6 +15,7 @@ use common::object::{NodeId, Version};
 use common::random::{Random, SystemRandom};
 use common::time::{Clock, Monotonic, Timestamp};
 use common::transport::{Peer, StreamKind, Transport, TransportStream};
+use common::wire::codec::encoded_bytes;
 use common::wire::frame::{MessageError, expect_message, write_message};
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +23,7 @@ use crate::audit::Audit;
 use crate::audit::select::AuditFilter;
 use crate::load::{LeaderLoad, LoadQuery};
 use crate::raft::{ProposeError, RaftHandle, ReadIndexError};
-use crate::store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejection, format};
+use crate::store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejection};
 
 /// Maximum time for each of the two steps in which a manager forwards a request to the leader: opening the stream, and
 /// the leader's response.
@@ -32,7 +33,7 @@ const AUDIT_MANAGER_WAIT: Duration = Duration::from_secs(3);
 
 /// Request from one manager to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum ManagerRequest {
+pub enum ManagerRequest {
     Propose(Proposal),
     ReadIndex,
     /// Read the audit records that the other manager has stored.
@@ -41,8 +42,9 @@ enum ManagerRequest {
     Load(LoadQuery),
 }
 
+/// Response to a `ManagerRequest`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum ManagerResponse {
+pub enum ManagerResponse {
     Written(Version),
     Rejected(Rejection),
     /// The manager is not the leader, or no longer is. Nothing was written.
@@ -51,9 +53,9 @@ enum ManagerResponse {
     Uncertain,
     ReadIndex(Version),
     /// An `AuditAnswer` as JSON, so that its fields can change between versions.
-    Audit(Vec<u8>),
+    Audit(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The requested load, in the JSON format of the API.
-    Load(Vec<u8>),
+    Load(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 /// Why a write to the leader or a consistent read has failed.
@@ -120,7 +122,7 @@ impl Forward {
     ) -> Result<Version, ForwardError> {
         let id = SystemRandom.next_u64().max(1);
         let proposal = Proposal { id, at: self.now(), changes };
-        let bytes = format::encode_proposal(&proposal).len();
+        let bytes = encoded_bytes(&proposal);
         if bytes > PROPOSAL_BYTES_MAX {
             return Err(ForwardError::TooLarge { bytes });
         }

@@ -40,7 +40,7 @@ const IMPURE_AS_MACRO: [&str; 4] = ["info", "warn", "debug", "error"];
 const IMPURE_IN_PATH: [&str; 2] = ["env", "process"];
 
 /// External crates that only their owner may use: the name of the crate, and the files and folders of its owner.
-const OWNERS: [(&str, &[&str]); 14] = [
+const OWNERS: [(&str, &[&str]); 15] = [
     ("askama", &["cli/dashboard/"]),
     ("vt100", &["cli/dashboard/"]),
     ("openraft", &["manager/src/raft"]),
@@ -50,7 +50,8 @@ const OWNERS: [(&str, &[&str]); 14] = [
     ("rustls", &["common/src/transport", "common/src/identity", "tests/cluster/certificates/"]),
     ("tokio_rustls", &["common/src/transport", "common/src/identity"]),
     ("hickory_proto", &["worker/src/mesh/dns/"]),
-    ("bincode", &["common/src/wire/codec.rs"]),
+    ("rmp_serde", &["common/src/wire/codec.rs"]),
+    ("bincode", &["common/gossip/src/packet.rs"]),
     ("serde_saphyr", &["cli/src/stack/yaml.rs"]),
     ("ipnet", &["common/src/object/cidr.rs"]),
     ("flate2", &["worker/src/runtime/docker/images/"]),

@@ -1,7 +1,7 @@
 //! Facts that gossip distributes in addition to members: the leader, nodes that have left, and removed nodes.
 //!
-//! A fact is a format version and a value of at most `GOSSIP_FACT_BYTES_MAX` bytes. Unknown facts are skipped, because
-//! a newer node may know more kinds.
+//! A fact has at most `GOSSIP_FACT_BYTES_MAX` bytes. Unknown facts are skipped, because a newer node may know more
+//! kinds. Add new kinds at the end of `Fact`.
 //!
 //! Nodes accept leader hints and removals only from managers, so managers send them to every node directly. A leave
 //! message spreads from node to node. Nodes accept a worker's report that another node has left only for a generation
@@ -16,12 +16,12 @@ use std::time::Duration;
 
 use common::object::NodeId;
 use common::time::{Monotonic, Timestamp};
-use common::wire::codec;
 use foca::{BroadcastHandler, Invalidates};
 use serde::{Deserialize, Serialize};
 
 use super::digest::MemberDigest;
 use super::identity::{GENERATION_MAX, GENERATION_RELAYED_MAX, GossipIdentity};
+use super::packet;
 
 /// Maximum size of one fact, a small piece of cluster information that is spread through gossip. Does not apply to
 /// lists of members.
@@ -85,7 +85,9 @@ pub(super) struct ListedMember {
 
 impl Fact {
     pub fn encode(&self) -> Vec<u8> {
-        codec::encode(self)
+        let mut bytes = Vec::new();
+        packet::encode_into(&mut bytes, self);
+        bytes
     }
 }
 
@@ -172,7 +174,7 @@ impl FactBook {
     /// Processes a received fact. Returns a key if the fact is a new leave message from a trusted node. Only these
     /// messages are spread by foca, from node to node.
     pub fn learn(&mut self, bytes: &[u8]) -> Option<LeaveMessageKey> {
-        let fact = match codec::decode::<Fact>(bytes) {
+        let fact = match packet::take::<Fact>(bytes) {
             Ok(fact @ Fact::Members(_)) => fact,
             Ok(fact) if bytes.len() <= GOSSIP_FACT_BYTES_MAX => fact,
             Ok(_) | Err(_) => {

@@ -2,24 +2,32 @@
 //!
 //! A packet contains a header, member updates with their number (except in `Broadcast` messages), and facts, each with
 //! its length. Foca creates most packets. This module creates the packets that are meant for a specific node.
+//!
+//! All parts are encoded with bincode, because a datagram has little space. Bincode stores no names, so these parts
+//! cannot get new fields. New information needs a new kind of fact, which older nodes skip.
 
 use bytes::{Buf, BufMut, Bytes};
 use common::limits::GOSSIP_DATAGRAM_BYTES_MAX;
-use common::wire::codec::{DecodeError, FORMAT, decode_prefix, encode_into};
 use foca::{Codec, Header, Member, Message};
 
 use super::facts::SharedFactBook;
 use super::identity::{GENERATION_MAX, GENERATION_RELAYED_MAX, GossipIdentity};
 
+/// Version of the format of datagrams. Nodes with different versions cannot gossip with each other.
+const FORMAT: u8 = 1;
 /// Size of the format version, with which each datagram starts.
 pub(super) const FORMAT_BYTES: usize = 1;
+/// Maximum memory of a decoded part of a packet. Numbers need more space in memory than in a datagram.
+const DECODED_BYTES_MAX: usize = 16 * GOSSIP_DATAGRAM_BYTES_MAX;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PacketError {
     #[error("a datagram of {found} bytes exceeds the limit of {GOSSIP_DATAGRAM_BYTES_MAX}")]
     TooLong { found: usize },
     #[error("cannot read a gossip datagram")]
-    Decode(#[from] DecodeError),
+    Decode(#[from] bincode::error::DecodeError),
+    #[error("the datagram does not have format {FORMAT}")]
+    Format,
     #[error("generation {found} is higher than any valid one")]
     Generation { found: u64 },
     #[error("no space for {wanted} more bytes")]
@@ -41,9 +49,8 @@ pub(super) fn parse_datagram(datagram: &[u8]) -> Result<(Header<GossipIdentity>,
         return Err(PacketError::TooLong { found: datagram.len() });
     }
     match datagram.split_first() {
-        None => Err(DecodeError::Empty.into()),
         Some((&FORMAT, packet)) => Ok((PacketCodec::default().decode_header(packet)?, packet)),
-        Some((&found, _)) => Err(DecodeError::Format { found }.into()),
+        Some(_) | None => Err(PacketError::Format),
     }
 }
 
@@ -113,8 +120,15 @@ impl PacketCodec {
     }
 }
 
-fn take<T: serde::de::DeserializeOwned>(mut buffer: impl Buf) -> Result<T, PacketError> {
-    let (value, used) = decode_prefix(buffer.chunk())?;
+pub(super) fn encode_into<T: serde::Serialize>(bytes: &mut Vec<u8>, value: &T) {
+    bincode::serde::encode_into_std_write(value, bytes, bincode::config::standard())
+        .expect("the parts of a packet can be encoded in memory");
+}
+
+/// Decodes the value at the start of `buffer`, and removes its bytes from the buffer.
+pub(super) fn take<T: serde::de::DeserializeOwned>(mut buffer: impl Buf) -> Result<T, PacketError> {
+    let config = bincode::config::standard().with_limit::<DECODED_BYTES_MAX>();
+    let (value, used) = bincode::serde::decode_from_slice(buffer.chunk(), config)?;
     buffer.advance(used);
     Ok(value)
 }
@@ -230,16 +244,36 @@ mod tests {
         }
     }
 
+    /// Nodes of different versions exchange these bytes, so they must never change.
+    #[test]
+    fn datagram_with_each_kind_of_fact_keeps_its_bytes() {
+        use crate::digest::MemberDigest;
+        use crate::facts::{Fact, LeaderHint, ListedMember, RemovedNode};
+
+        let (node, addr) = (NodeId(9), "10.0.0.1:2377".parse().unwrap());
+        let id = GossipIdentity::new(node, addr, 4, true);
+        let facts = [
+            Fact::Leader { hint: LeaderHint { term: 2, node, addr }, sequence: 3 },
+            Fact::Left { node, generation: 4 },
+            Fact::Denied(RemovedNode { node, until: common::time::Timestamp(5) }),
+            Fact::NewerGeneration { node, generation: 6 },
+            Fact::Compare(MemberDigest::of([id].iter())),
+            Fact::Members(vec![ListedMember { id, incarnation: 7, active: false }]),
+        ];
+        let header = Header { src: id, src_incarnation: 8, dst: id, message: Message::Ping(1) };
+        let updates = [Member::new(id, 7, State::Suspect)];
+        let (datagram, _) = compose(&header, &updates, &facts.map(|fact| fact.encode()));
+        let hex: String = datagram.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, "GOLDEN");
+    }
+
     #[test]
     fn invalid_datagrams_are_rejected() {
         let id = GossipIdentity::new(NodeId(1), "10.0.0.1:2377".parse().unwrap(), GENERATION_MAX + 1, false);
         let header = Header { src: id, src_incarnation: 0, dst: id, message: Message::Ping(1) };
         assert!(matches!(parse_datagram(&compose(&header, &[], &[]).0), Err(PacketError::Generation { .. })));
-        assert!(matches!(parse_datagram(&[]), Err(PacketError::Decode(DecodeError::Empty))));
-        assert!(matches!(
-            parse_datagram(&[77, 0, 0]),
-            Err(PacketError::Decode(DecodeError::Format { found: 77 }))
-        ));
+        assert!(matches!(parse_datagram(&[]), Err(PacketError::Format)));
+        assert!(matches!(parse_datagram(&[77, 0, 0]), Err(PacketError::Format)));
         let long = vec![FORMAT; GOSSIP_DATAGRAM_BYTES_MAX + 1];
         assert!(matches!(parse_datagram(&long), Err(PacketError::TooLong { .. })));
     }

@@ -25,7 +25,7 @@ macro_rules! document {
             $($(
                 $(#[$set])*
                 #[serde(
-                    skip_serializing_if = "crate::engine_api::document::is_empty",
+                    skip_serializing_if = "crate::wire::codec::is_default",
                     deserialize_with = "crate::engine_api::null_as_default"
                 )]
                 pub $set_name: $set_type,
@@ -35,10 +35,6 @@ macro_rules! document {
 }
 
 pub(super) use document;
-
-pub(super) fn is_empty<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
-}
 
 #[cfg(test)]
 mod tests {

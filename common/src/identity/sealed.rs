@@ -27,7 +27,7 @@ pub struct ValueEncryptionError;
 
 /// Public key that a node generates for each session. Managers use it to encrypt values for this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ValueEncryptionKey([u8; KEY_BYTES]);
+pub struct ValueEncryptionKey(#[serde(with = "serde_bytes")] [u8; KEY_BYTES]);
 
 /// Private key that a node generates for each session, with its public key. It decrypts the values that managers have
 /// encrypted for this node.

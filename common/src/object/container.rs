@@ -98,6 +98,7 @@ pub struct Selinux {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seccomp {
     pub mode: String,
+    #[serde(with = "serde_bytes")]
     pub profile: Vec<u8>,
 }
 

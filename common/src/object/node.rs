@@ -158,6 +158,7 @@ pub struct ClockSkew {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedNodeCertificate {
     /// Public key of the certificate, as an encoded point on the elliptic curve.
+    #[serde(with = "serde_bytes")]
     pub public_key: Vec<u8>,
     pub issued_at: Timestamp,
     pub until: Timestamp,
@@ -264,9 +265,12 @@ pub struct EngineDescription {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeTlsInfo {
     pub trust_root_pem: String,
+    #[serde(with = "serde_bytes")]
     pub issuer_subject: Vec<u8>,
+    #[serde(with = "serde_bytes")]
     pub issuer_public_key: Vec<u8>,
     /// Public key of the node's certificate, as an encoded point on the elliptic curve. The API does not return it.
+    #[serde(with = "serde_bytes")]
     pub public_key: Vec<u8>,
 }
 

@@ -4,7 +4,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::{Zeroize, Zeroizing};
 
@@ -71,25 +70,7 @@ impl Serialize for SensitiveBytes {
 impl<'de> Deserialize<'de> for SensitiveBytes {
     /// Deserializes all bytes at once. A vector that grows would leave copies of the secret in memory.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct SensitiveBytesVisitor;
-
-        impl Visitor<'_> for SensitiveBytesVisitor {
-            type Value = SensitiveBytes;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("bytes")
-            }
-
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<SensitiveBytes, E> {
-                Ok(SensitiveBytes::new(bytes.to_vec()))
-            }
-
-            fn visit_byte_buf<E>(self, bytes: Vec<u8>) -> Result<SensitiveBytes, E> {
-                Ok(SensitiveBytes::new(bytes))
-            }
-        }
-
-        deserializer.deserialize_byte_buf(SensitiveBytesVisitor)
+        <&[u8]>::deserialize(deserializer).map(|bytes| Self::new(bytes.to_vec()))
     }
 }
 

@@ -12,6 +12,7 @@ use super::resources::GenericGrant;
 use super::task_error::TaskError;
 use super::{NetworkId, NodeId, ObjectMeta, ServiceId, TaskId, TaskState};
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
@@ -22,6 +23,7 @@ pub struct Task {
     /// Number of the service's spec that the task uses. `Service::spec_at` returns this spec.
     pub spec: u64,
     /// Node that runs the task. It is set only once: by the scheduler, or at creation for a global service.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub node: Option<NodeId>,
     /// State that managers want the task to reach.
     pub desired: TaskState,
@@ -29,15 +31,20 @@ pub struct Task {
     pub status: TaskStatus,
     /// Earliest time at which the task may start, for example because of a restart delay, by the clock of the managers.
     /// The task also waits until the earlier tasks of its slot have stopped. `None` if the task does not have to wait.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub start_at: Option<Timestamp>,
     /// Earlier restarts in the same slot that led to this task.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub restarts: Option<Box<RestartHistory>>,
     /// Number of the job's run that the task belongs to. `None` if the service is not a job.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub job_iteration: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub granted: Option<Box<[GenericGrant]>>,
     /// IP address of the task on each network that `ServiceSpec::address_networks` returns. The task stays in the state
     /// `New` until it has an address on each of these networks, except the ingress network. It keeps its addresses
     /// until it has ended.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub addresses: Option<Box<[(NetworkId, IpAddr)]>>,
 }
 
@@ -125,13 +132,18 @@ pub struct TaskStatus {
     /// from this time.
     pub applied_at: Timestamp,
     /// Message about the state. Empty if it is the default message of the state.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub message: Box<str>,
     /// Why the task is waiting, or why it has failed.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub error: TaskError,
     /// `true` if the task can accept connections. Without a ready check, a running task is always ready.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ready: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub container: Option<Box<ContainerStatus>>,
     /// Ports of the node that lead to the task, for ports that are published in host mode.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ports: Option<Box<[PortConfig]>>,
 }
 
@@ -140,6 +152,7 @@ pub struct ContainerStatus {
     /// ID of the container. For a process task, it is `process-<pid>`.
     pub id: String,
     pub pid: i64,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub exit_code: Option<i64>,
 }
 

@@ -1,67 +1,138 @@
-//! Encodes values as a format version followed by bincode. This is the only module that uses bincode.
+//! Encodes stored objects and messages as MessagePack with named fields, so that their types can grow.
 //!
-//! Bincode stores the fields in order and has no default values, so every change of a type requires a new format
-//! version: increase `FORMAT`, keep the decoder for the old version, and keep bytes in the old format as a test file.
+//! A new field needs `#[serde(default, skip_serializing_if = "is_default")]`. Older data then remains readable, and
+//! values that do not use the field keep their bytes. `common/design/formats.md` explains the choice of the format.
+//!
+//! Not here: when a new field may be used (`object::level`), and the datagrams of gossip, which have their own format.
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use std::{fmt, io};
 
-use crate::limits::FRAME_BYTES_MAX;
+use rmp_serde::decode::Error as MessagePackError;
+use serde::de::value::StrDeserializer;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::{Deserialize, Serialize};
 
-/// Format version that this program writes.
-pub const FORMAT: u8 = 1;
+/// First byte of each encoded value. New fields, variants and types do not change it.
+pub const FORMAT: u8 = 2;
+
+/// Maximum depth of nested values. The limit prevents a stack overflow while an unknown field is skipped.
+const DEPTH_MAX: usize = 48;
+/// Maximum length of the description of invalid data. The description can quote names that a peer has chosen.
+const REASON_CHARS_MAX: usize = 200;
 
 /// Why bytes could not be decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error("there is nothing to decode")]
     Empty,
-    #[error("unknown format {found}: this version of swarm reads formats up to {FORMAT}")]
+    #[error("unknown format {found}: this version of swarm reads format {FORMAT}")]
     Format { found: u8 },
-    #[error("unexpected data after the end of the value: {left} bytes")]
-    Trailing { left: usize },
+    #[error("unexpected data after the end of the value")]
+    Trailing,
+    #[error("the data contains fields that this version of swarm does not know")]
+    UnknownFields,
     #[error("damaged or unknown data: {0}")]
     Content(String),
 }
 
-/// Encodes a value with its format version. This cannot fail, because the project's types contain nothing that bincode
-/// rejects.
+/// Encodes a value, after the byte `FORMAT`.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     let mut bytes = vec![FORMAT];
-    encode_into(&mut bytes, value);
+    write(&mut bytes, value);
     bytes
 }
 
-/// Appends the encoded value without its format version, for callers that store the version elsewhere.
-pub fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
-    bincode::serde::encode_into_std_write(value, bytes, bincode::config::standard())
-        .expect("the project's types can be encoded, and writing to a vector cannot fail");
+/// Returns the length of `encode(value)` without creating a copy of the value's secrets.
+pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
+    let mut counter = ByteCounter(size_of_val(&FORMAT));
+    write(&mut counter, value);
+    counter.0
 }
 
-/// Decodes a value that `encode` has encoded. Returns an error if the format version is unknown, the content is
-/// invalid, or bytes are left after the value.
+/// Decodes the output of `encode`. Ignores unknown fields, because the sender can have a newer version. An unknown
+/// variant of an enum is an error.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    match bytes.split_first() {
-        None => Err(DecodeError::Empty),
-        Some((&FORMAT, body)) => decode_all(body),
-        Some((&found, _)) => Err(DecodeError::Format { found }),
+    let body = match bytes.split_first() {
+        None => return Err(DecodeError::Empty),
+        Some((&FORMAT, body)) => body,
+        Some((&found, _)) => return Err(DecodeError::Format { found }),
+    };
+    let mut decoder = rmp_serde::Deserializer::from_read_ref(body);
+    decoder.set_max_depth(DEPTH_MAX);
+    let value = T::deserialize(&mut decoder).map_err(invalid_content)?;
+    // The decoder does not reveal its position. It is at the end if the first byte of another value is missing.
+    match bool::deserialize(&mut decoder) {
+        Err(MessagePackError::InvalidMarkerRead(_)) => Ok(value),
+        _ => Err(DecodeError::Trailing),
     }
 }
 
-/// Decodes a value without a format version. Returns an error if bytes are left after the value.
-pub fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let (value, used) = decode_prefix(bytes)?;
-    match bytes.len() - used {
-        0 => Ok(value),
-        left => Err(DecodeError::Trailing { left }),
+/// Like `decode`, but unknown fields are an error. The replicated state is decoded with this function, because a
+/// manager that drops a field would have a different state than the other managers.
+pub fn decode_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let value = decode(bytes)?;
+    if encoded_bytes(&value) < bytes.len() { Err(DecodeError::UnknownFields) } else { Ok(value) }
+}
+
+/// If `bytes` contain a variant that the enum `T` does not have, returns its name. Unknown variants of nested enums do
+/// not count.
+pub fn unknown_variant<T: DeserializeOwned>(bytes: &[u8]) -> Option<String> {
+    // A variant without fields is encoded as its name, and every other variant as a map from its name to its fields.
+    let name: String = decode(bytes).ok().or_else(|| {
+        let map: std::collections::BTreeMap<String, IgnoredAny> = decode(bytes).ok()?;
+        map.into_keys().next()
+    })?;
+    let probe = T::deserialize(StrDeserializer::<VariantProbe>::new(&name));
+    matches!(probe, Err(VariantProbe::Unknown)).then(|| printable(&name))
+}
+
+/// Returns `true` if a field has its default value, and can therefore be left out.
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+fn write<T: Serialize>(writer: &mut dyn io::Write, value: &T) {
+    rmp_serde::encode::write_named(writer, value).expect("the project's types can be encoded in memory");
+}
+
+fn invalid_content(error: MessagePackError) -> DecodeError {
+    DecodeError::Content(printable(&error.to_string()))
+}
+
+fn printable(text: &str) -> String {
+    text.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect()
+}
+
+struct ByteCounter(usize);
+
+impl io::Write for ByteCounter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0 += bytes.len();
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 
-/// Decodes a value without a format version from the start of `bytes`. Also returns the number of bytes that the value
-/// uses.
-pub fn decode_prefix<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, usize), DecodeError> {
-    let config = bincode::config::standard().with_limit::<FRAME_BYTES_MAX>();
-    bincode::serde::decode_from_slice(bytes, config).map_err(|error| DecodeError::Content(error.to_string()))
+/// Error type that records whether an enum has rejected the name of a variant.
+#[derive(Debug, thiserror::Error)]
+enum VariantProbe {
+    #[error("unknown variant")]
+    Unknown,
+    #[error("known variant without its fields")]
+    Known,
+}
+
+impl serde::de::Error for VariantProbe {
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self::Known
+    }
+
+    fn unknown_variant(_: &str, _: &'static [&'static str]) -> Self {
+        Self::Unknown
+    }
 }
 
 #[cfg(test)]
@@ -71,34 +142,114 @@ mod tests {
 
     type CodecSample = (u64, String, Vec<Option<u128>>, bool);
 
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum OldMessage {
+        Ping,
+        Run { image: String, state: OldState },
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum OldState {
+        Running,
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum NewMessage {
+        Pause,
+        Run {
+            #[serde(default, skip_serializing_if = "is_default")]
+            priority: u8,
+            image: String,
+            state: NewState,
+        },
+        Move(u64),
+    }
+
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum NewState {
+        Frozen,
+        Running,
+    }
+
+    fn old_run() -> OldMessage {
+        OldMessage::Run { image: "web".into(), state: OldState::Running }
+    }
+
+    fn new_run(priority: u8, state: NewState) -> NewMessage {
+        NewMessage::Run { priority, image: "web".into(), state }
+    }
+
     proptest! {
         #[test]
-        fn what_is_encoded_decodes_to_the_same(value: CodecSample) {
-            prop_assert_eq!(decode::<CodecSample>(&encode(&value)).unwrap(), value);
+        fn encoded_value_is_decoded_again(value: CodecSample) {
+            prop_assert_eq!(encoded_bytes(&value), encode(&value).len());
+            prop_assert_eq!(decode_exactly::<CodecSample>(&encode(&value)).unwrap(), value);
         }
 
         #[test]
         fn no_bytes_panic(bytes: Vec<u8>) {
             let _ = decode::<CodecSample>(&bytes);
+            let _ = unknown_variant::<OldMessage>(&[&[FORMAT], &bytes[..]].concat());
         }
 
         #[test]
-        fn a_cut_value_is_refused(value: CodecSample, cut in 1usize..8) {
+        fn truncated_value_is_rejected(value: CodecSample, cut in 1usize..8) {
             let bytes = encode(&value);
             prop_assert!(decode::<CodecSample>(&bytes[..bytes.len().saturating_sub(cut)]).is_err());
+        }
+
+        #[test]
+        fn trailing_bytes_are_rejected(value: CodecSample, more in prop::collection::vec(any::<u8>(), 1..4)) {
+            let result = decode::<CodecSample>(&[encode(&value), more].concat());
+            prop_assert!(matches!(result, Err(DecodeError::Trailing)), "{result:?}");
+        }
+    }
+
+    #[test]
+    fn unused_new_field_changes_no_byte() {
+        assert_eq!(encode(&new_run(0, NewState::Running)), encode(&old_run()));
+        assert_eq!(decode_exactly::<NewMessage>(&encode(&old_run())).unwrap(), new_run(0, NewState::Running));
+    }
+
+    #[test]
+    fn unknown_field_is_ignored_unless_decoded_exactly() {
+        let bytes = encode(&new_run(7, NewState::Running));
+        assert_eq!(decode::<OldMessage>(&bytes).unwrap(), old_run());
+        assert!(matches!(decode_exactly::<OldMessage>(&bytes), Err(DecodeError::UnknownFields)));
+    }
+
+    #[test]
+    fn only_unknown_variants_of_the_outer_enum_are_named() {
+        #[rustfmt::skip]
+        let cases = [
+            (NewMessage::Pause,            Some("Pause")),
+            (NewMessage::Move(3),          Some("Move")),
+            (new_run(0, NewState::Frozen), None),
+        ];
+        for (message, name) in cases {
+            assert!(decode::<OldMessage>(&encode(&message)).is_err(), "{message:?}");
+            assert_eq!(unknown_variant::<OldMessage>(&encode(&message)).as_deref(), name);
         }
     }
 
     #[test]
     fn forged_length_allocates_no_memory() {
-        let huge_length = [&[FORMAT, 253][..], &u64::MAX.to_le_bytes()].concat();
-        assert!(decode::<Vec<u8>>(&huge_length).is_err());
-        assert!(decode::<String>(&huge_length).is_err());
+        for marker in [0xc6, 0xdb, 0xdd, 0xdf] {
+            let huge_length = [FORMAT, marker, 0xff, 0xff, 0xff, 0xff];
+            assert!(decode::<Vec<u8>>(&huge_length).is_err());
+            assert!(decode::<String>(&huge_length).is_err());
+        }
     }
 
     #[test]
-    fn an_unknown_format_is_named() {
+    fn deeply_nested_value_is_rejected() {
+        let lists = [&[FORMAT][..], &[0x91; 100_000], &[0]].concat();
+        assert!(matches!(decode::<IgnoredAny>(&lists), Err(DecodeError::Content(_))));
+    }
+
+    #[test]
+    fn unknown_format_is_named() {
         let error = decode::<u8>(&[9, 1]).unwrap_err();
-        assert_eq!(error.to_string(), "unknown format 9: this version of swarm reads formats up to 1");
+        assert_eq!(error.to_string(), "unknown format 9: this version of swarm reads format 2");
     }
 }

@@ -23,6 +23,7 @@ pub enum NodeJoinRequest {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct CertificateRequest {
     /// Certificate signing request in DER format. Managers only use its public key.
+    #[serde(with = "serde_bytes")]
     pub csr: Vec<u8>,
     /// Join token that the user has passed to `swarm join`.
     pub token: String,
@@ -80,5 +81,6 @@ pub struct KnownManager {
 /// time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RenewRequest {
+    #[serde(with = "serde_bytes")]
     pub csr: Vec<u8>,
 }

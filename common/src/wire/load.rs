@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::codec::is_default;
 use crate::object::TaskId;
 use crate::time::Timestamp;
 
@@ -19,20 +20,28 @@ pub struct LoadReport {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoadSample {
     /// Used processor time in thousandths of a processor.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub cpu_millis: Option<u32>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub memory_kib: Option<u32>,
     /// Bytes per second that were received from the network. `sent_rate` counts the bytes that were sent to it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub received_rate: Option<u32>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub sent_rate: Option<u32>,
     /// Connections through the routing mesh to the task, or to all tasks of the node, that are open at the end of the
     /// interval.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub open_connections: u32,
     /// Connections that were accepted during the interval.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub new_connections: u32,
     /// Connection attempts that the task refused during the interval. For a node: connections that arrived there and
     /// that no task of the cluster accepted.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub failed_connections: u32,
     /// Mean time from the arrival of a connection until the first byte of the response, in microseconds. `None`
     /// without a response in the interval.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub first_byte_us: Option<u32>,
 }

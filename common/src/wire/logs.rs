@@ -43,6 +43,7 @@ pub struct LogLine {
     pub at: Timestamp,
     pub stream: LogStream,
     /// Bytes of the line, including the newline character if there was one.
+    #[serde(with = "serde_bytes")]
     pub data: Vec<u8>,
 }
 

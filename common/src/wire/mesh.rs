@@ -4,6 +4,8 @@
 //! Services and endpoints are sent with the assignments of a node, as differences. Published services are sent to every
 //! node, other services only to nodes with a task on one of their networks. A node keeps this data when no manager is
 //! available.
+//!
+//! The digests must never include a new field. An older node ignores the field, so its digest would never match.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -140,12 +142,17 @@ impl MeshUpdate {
 
 /// Returns the hash that one service contributes to the digest of a node's assignments.
 pub fn service_digest(service: &RoutedService) -> u64 {
-    digest_of(2, &encode(service))
+    let ports =
+        service.ports.iter().map(|port| (&port.name, port.protocol, port.target, port.published, port.mode));
+    let networks = service.networks.iter().map(|on| (on.network, &on.network_name, on.vip, &on.aliases));
+    let (ports, networks): (Vec<_>, Vec<_>) = (ports.collect(), networks.collect());
+    digest_of(2, &encode(&(service.id, &service.name, service.mode, ports, networks, &service.labels)))
 }
 
 /// Returns the hash that one endpoint contributes to the digest of a node's assignments.
 pub fn endpoint_digest(endpoint: &RoutedEndpoint) -> u64 {
-    digest_of(3, &encode(endpoint))
+    let RoutedEndpoint { task, service, slot, node, addresses, state } = endpoint;
+    digest_of(3, &encode(&(task, service, slot, node, addresses, state)))
 }
 
 fn digest_of(kind: u64, bytes: &[u8]) -> u64 {
@@ -197,6 +204,6 @@ mod tests {
         ];
         let different: std::collections::BTreeSet<u64> = digests.into_iter().collect();
         assert_eq!(different.len(), digests.len());
-        assert_eq!(service_digest(&service), service_digest(&service.clone()));
+        assert_eq!((digests[0], digests[4]), (1, 2), "nodes of all versions compare these digests");
     }
 }

@@ -1,4 +1,4 @@
-//! Messages between nodes. Each message starts with its format version, and its size is checked before it is read.
+//! Messages between nodes. The size of each message is checked before it is read. Receivers ignore unknown fields.
 
 pub mod assignment;
 pub mod attach;

@@ -86,6 +86,7 @@ pub struct ClusterMembership {
     pub trust_pem: String,
     /// Public key of the CA that must have issued the node's certificate, in DER format. If another CA has issued it,
     /// the node must renew it immediately. If the field is empty, every trusted root is accepted.
+    #[serde(with = "serde_bytes")]
     pub issuer_public_key: Vec<u8>,
     /// Role that an admin has given the users of the node's local socket, or `None` if they have no access to the
     /// cluster. The node only uses it to decide whether it forwards requests. Managers check the role in their own store.

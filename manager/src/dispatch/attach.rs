@@ -10,7 +10,7 @@ use common::object::{AccessRole, Attachment, Node, NodeAvailability, NodeId, Nod
 use common::random::SystemRandom;
 use common::transport::TransportStream;
 use common::wire::attach::{AttachRequest, AttachResponse};
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 use common::wire::frame::{MessageError, expect_message, write_message};
 
 use crate::decide::allocate::free_address;
@@ -110,7 +110,7 @@ fn new_attachment(
         controlled_by_operators: !is_node_of_admins(node),
         ..Attachment::new(id, from, networks)
     };
-    let bytes = encode(&attachment).len();
+    let bytes = encoded_bytes(&attachment);
     if bytes > ATTACHMENT_BYTES_MAX {
         return Err(refused(format!(
             "names and aliases of the container take {bytes} bytes, but the limit is {ATTACHMENT_BYTES_MAX}"

@@ -21,7 +21,7 @@ use common::rate_limit::RateLimiter;
 use common::time::Clock;
 use common::transport::TransportStream;
 use common::wire::assignment::{AssignmentUpdate, TaskReport};
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 use common::wire::frame::{MessageError, expect_message, read_message, write_message};
 use common::wire::join::KnownManager;
 use common::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
@@ -484,7 +484,7 @@ impl Sessions {
 
 /// Rejects a description that is too large to be replicated to all managers.
 fn check_description(description: &NodeDescription, addr: &str) -> Result<(), MessageError> {
-    match encode(description).len() + addr.len() {
+    match encoded_bytes(description) + addr.len() {
         0..=NODE_DESCRIPTION_BYTES_MAX => Ok(()),
         length => Err(MessageError::TooLarge { length, max: NODE_DESCRIPTION_BYTES_MAX }),
     }

@@ -1,5 +1,5 @@
-//! Raft messages between managers. The messages of openraft are sent as openraft defines them, after the format version
-//! of the codec. If a new version of openraft cannot read the old messages, the format version must be increased.
+//! Raft messages between managers. The messages of openraft are sent as openraft defines them. The samples in
+//! `tests/formats` fail if a new version of openraft changes them.
 //!
 //! - Stream `Raft`: one `RaftRequest`, then one `Reply`.
 //! - Stream `RaftAppend`: `RaftHello`, then append requests. Each request gets one `Reply`, in the same order.

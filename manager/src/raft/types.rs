@@ -80,25 +80,7 @@ impl Serialize for EncodedProposal {
 
 impl<'de> Deserialize<'de> for EncodedProposal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Bytes;
-
-        impl serde::de::Visitor<'_> for Bytes {
-            type Value = Vec<u8>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an encoded proposal")
-            }
-
-            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Vec<u8>, E> {
-                Ok(bytes.to_vec())
-            }
-
-            fn visit_byte_buf<E>(self, bytes: Vec<u8>) -> Result<Vec<u8>, E> {
-                Ok(bytes)
-            }
-        }
-
-        let bytes = deserializer.deserialize_byte_buf(Bytes)?;
+        let bytes = <&[u8]>::deserialize(deserializer)?.to_vec();
         Ok(Self(Arc::new(Zeroizing::new(bytes))))
     }
 }

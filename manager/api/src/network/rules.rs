@@ -8,7 +8,7 @@ use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::network::UpdateRequest;
 use common::object::labels::check_network_labels;
 use common::object::{Network, NetworkId, NetworkSpec, Service};
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 use hyper::StatusCode;
 
 use crate::http::error::{ApiError, ApiErrorKind};
@@ -61,7 +61,7 @@ pub fn check_labels(spec: &NetworkSpec) -> Result<(), ApiError> {
         .with_code());
     }
     check_network_labels(&spec.labels).map_err(ApiError::invalid)?;
-    let bytes = encode(spec).len();
+    let bytes = encoded_bytes(spec);
     if bytes > NETWORK_SPEC_BYTES_MAX {
         return Err(ApiError::invalid(format!(
             "the network spec is too large: {bytes} bytes, at most {NETWORK_SPEC_BYTES_MAX} are allowed"

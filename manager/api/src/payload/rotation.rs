@@ -17,7 +17,7 @@ use common::object::sensitive::SensitiveBytes;
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Payload, PayloadId, Service, ServiceId, ServiceSpec};
 use common::time::Timestamp;
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 
 use crate::http::error::ApiError;
 use crate::lookup::needed_specs;
@@ -70,7 +70,7 @@ pub fn step(
         // rotation has nothing left to do.
         return Ok((changes, rotation));
     }
-    let mut bytes = ENVELOPE_BYTES + encode(&changes).len();
+    let mut bytes = ENVELOPE_BYTES + encoded_bytes(&changes);
     for service in tables.services.iter() {
         if service.removed || rotation.updated_services.contains_key(&service.id) {
             continue;
@@ -78,7 +78,7 @@ pub fn step(
         let Some(value) = service_with_new_version(tables, service, payload, rotation.number, now)? else {
             continue;
         };
-        bytes += encode(&value).len();
+        bytes += encoded_bytes(&value);
         // Always accept the first change, because a single service fits into any proposal.
         let full = bytes > PROPOSAL_BYTES_MAX || changes.len() == PROPOSAL_CHANGES_MAX;
         if full && !changes.is_empty() {

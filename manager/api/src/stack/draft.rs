@@ -9,7 +9,7 @@ use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use common::object::AccessRole;
 use common::random::Random;
 use common::time::Timestamp;
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 
 use super::problems::{StackProblems, object_label};
 use crate::access::author::record_author;
@@ -80,7 +80,7 @@ impl<'a> StackDraft<'a> {
     pub fn truncate(&mut self) -> bool {
         let mut bytes = ENVELOPE_BYTES;
         let mut fits = |change: &ProposedChange| {
-            bytes += encode(change).len();
+            bytes += encoded_bytes(change);
             bytes <= PROPOSAL_BYTES_MAX
         };
         let count = self.changes.iter().take(PROPOSAL_CHANGES_MAX).take_while(|change| fits(change)).count();
@@ -92,7 +92,7 @@ impl<'a> StackDraft<'a> {
 
     /// Returns an error if the changes do not fit into one proposal.
     pub fn check_size(&self) -> Result<(), ApiError> {
-        let (count, bytes) = (self.changes.len(), encode(&self.changes).len() + ENVELOPE_BYTES);
+        let (count, bytes) = (self.changes.len(), encoded_bytes(&self.changes) + ENVELOPE_BYTES);
         if count > PROPOSAL_CHANGES_MAX {
             return Err(too_large(self.stack, "changes", count, PROPOSAL_CHANGES_MAX));
         }

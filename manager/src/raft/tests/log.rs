@@ -351,24 +351,6 @@ async fn another_key_opens_nothing() {
     assert!(error.contains("changed or encrypted with another data key"), "{error}");
 }
 
-/// Existing managers have records like these on disk, so the meaning of the bytes must never change.
-#[test]
-fn records_of_format_1_stay_readable() {
-    use common::wire::codec;
-    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let vote = Vote::new_committed(3, 2);
-    assert_eq!(hex(&codec::encode(&vote)), "01030201");
-    assert_eq!(hex(&codec::encode(&id(300))), "010101fb2c01");
-    let blank = LogEntry { log_id: id(7), payload: EntryPayload::Blank };
-    assert_eq!(hex(&codec::encode(&blank)), "0101010700");
-    let proposal = Proposal { id: 5, at: common::time::Timestamp(6), changes: vec![] };
-    let normal = entry(8, &proposal);
-    assert_eq!(hex(&codec::encode(&normal)), "01010108010401050600");
-    for record in [blank, normal] {
-        assert_eq!(codec::decode::<LogEntry>(&codec::encode(&record)).unwrap(), record);
-    }
-}
-
 #[test]
 fn marks_and_entries_are_one_transaction() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,14 +1,10 @@
 //! How a member handles misdirected messages and invalid data.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use common::object::{ClusterId, NodeId, NodeRole};
 use common::transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
 use common::wire::codec;
 use common::wire::frame::{expect_message, read_message, write_frame, write_message};
-use openraft::impls::leader_id_adv::LeaderId;
-use openraft::raft::{AppendEntriesRequest, VoteRequest};
-use openraft::{EntryPayload, Membership};
+use openraft::raft::VoteRequest;
 use tokio::io::AsyncWriteExt;
 
 use super::create_node;
@@ -17,7 +13,7 @@ use crate::raft::message::{
     RaftHello, RaftRefusal, RaftRequest, RaftRequestBody, SnapshotOffer, SnapshotReply, StreamAppendReply,
     VoteReply,
 };
-use crate::raft::types::{LogEntry, LogId, RaftMember, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::raft::types::{SnapshotMeta, Vote};
 
 fn hello_of(from: u64, to: u64) -> RaftHello {
     RaftHello { from, to, addr: address_of(NodeId(from.into())), acknowledged: None }
@@ -132,40 +128,4 @@ async fn invalid_data_on_any_stream_is_harmless() {
     group.write(&create_node(1, 0)).await;
     let left = std::fs::read_dir(group.path(1)).unwrap().count();
     assert_eq!(left, 1, "only the log remains, and no incomplete snapshot");
-}
-
-/// Managers of different versions exchange these messages, so the meaning of the bytes must never change.
-#[test]
-fn messages_of_format_1_stay_readable() {
-    let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let log_id = |index| LogId::new(LeaderId { term: 2, node_id: 3 }, index);
-    let request = vote_request(1, 2);
-    assert_eq!(hex(codec::encode(&request)), "010102007f000001fbe90300016401000000");
-    let append = AppendEntriesRequest::<TypeConfig> {
-        vote: Vote::new_committed(2, 3),
-        prev_log_id: Some(log_id(6)),
-        entries: vec![LogEntry { log_id: log_id(7), payload: EntryPayload::Blank }],
-        leader_commit: Some(log_id(5)),
-    };
-    assert_eq!(hex(codec::encode(&append)), "0102030101020306010203070001020305");
-    let member = RaftMember { node: NodeId(9), addr: "[::1]:2377".into() };
-    let membership = Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, member)])).unwrap();
-    let offer = SnapshotOffer {
-        hello: hello_of(3, 1),
-        vote: Vote::new_committed(2, 3),
-        meta: SnapshotMeta {
-            last_log_id: Some(log_id(4)),
-            last_membership: StoredMembership::new(Some(log_id(1)), membership),
-        },
-    };
-    let bytes = codec::encode(&offer);
-    assert_eq!(codec::decode::<SnapshotOffer>(&bytes).unwrap().meta, offer.meta);
-    assert_eq!(
-        hex(bytes),
-        "010301007f000001fbeb030002030101020304010203010101010101090a5b3a3a315d3a3233373700"
-    );
-    let accepted: StreamAppendReply = Ok(Ok(Some(log_id(7))));
-    assert_eq!(hex(codec::encode(&accepted)), "01000001020307");
-    let refused: StreamAppendReply = Err(RaftRefusal::EmptyLog);
-    assert_eq!(hex(codec::encode(&refused)), "010102");
 }

@@ -1,10 +1,10 @@
-//! Encodes tables and proposals, with a format version.
+//! Encodes tables and proposals, and rejects those that this program does not understand completely.
 //!
 //! A snapshot of the tables is a stream. It starts with a header, followed by the objects of each table, with one
 //! record per object. Only one object is encoded or decoded at a time, so a million objects need no additional memory.
 //!
 //! ```text
-//! format: u8, header: length u32 + bytes, then for each table in the order of `kinds`: records
+//! the header as a record, then the objects of each table that the header lists
 //! record: length u32 + bytes
 //! ```
 
@@ -12,19 +12,17 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use common::limits::PROPOSAL_BYTES_MAX;
-use common::object::Version;
+use common::object::{ObjectKind, Version};
 use common::time::Timestamp;
 use common::wire::codec::{self, DecodeError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::apply::StoredObject;
-use super::kinds::{self, TableCounts};
+use super::kinds;
 use super::table::{Object, ObjectTable};
 use super::{Proposal, Tables};
 
-/// Version of the snapshot format. Written as the first byte of each snapshot.
-pub const TABLES_FORMAT: u8 = 1;
 /// Maximum size of a record. An object is at most as large as the proposal that wrote it, plus the metadata that the
 /// store adds.
 const RECORD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX + 1024;
@@ -33,45 +31,41 @@ const RECORD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX + 1024;
 pub enum FormatError {
     #[error("cannot read the stream of tables")]
     Io(#[from] io::Error),
-    #[error(
-        "snapshot format {found} is not known to this version of swarm, which reads up to {TABLES_FORMAT}"
-    )]
-    Format { found: u8 },
     #[error("a record of {length} bytes is larger than any object")]
     TooLarge { length: usize },
     #[error("cannot decode a record")]
     Decode(#[from] DecodeError),
     #[error("{kind} {id} occurs twice")]
-    Twice { kind: common::object::ObjectKind, id: String },
+    Twice { kind: ObjectKind, id: String },
     #[error("unexpected data after the last table")]
     Trailing,
 }
 
-#[derive(Serialize, Deserialize)]
-struct TablesHeader {
+/// The first record of a snapshot.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TablesHeader {
     version: Version,
     newest: Timestamp,
-    counts: TableCounts,
+    /// Number of objects in each table. Empty tables are left out, so that older programs can read the snapshot until
+    /// a new kind is used.
+    counts: Vec<(ObjectKind, u64)>,
 }
 
-pub fn write_tables(tables: &Tables, stream: &mut impl Write) -> io::Result<()> {
-    stream.write_all(&[TABLES_FORMAT])?;
-    let counts = kinds::table_counts(tables);
+/// Writes a snapshot. Equal tables have equal bytes, also in different versions of the program.
+pub fn write_tables(tables: &Tables, stream: &mut dyn Write) -> io::Result<()> {
+    let counts = kinds::table_counts(tables).filter(|(_, count)| *count > 0).collect();
     write_record(stream, &TablesHeader { version: tables.version, newest: tables.newest, counts })?;
     kinds::write_objects(tables, stream)
 }
 
 /// Reads the output of `write_tables` up to the end of the stream. Returns an error for any other input, and never
 /// panics.
-pub fn read_tables(stream: &mut impl Read) -> Result<Tables, FormatError> {
-    let mut format = [0];
-    stream.read_exact(&mut format)?;
-    if format != [TABLES_FORMAT] {
-        return Err(FormatError::Format { found: format[0] });
-    }
+pub fn read_tables(stream: &mut dyn Read) -> Result<Tables, FormatError> {
     let TablesHeader { version, newest, counts } = read_record(stream)?;
     let mut tables = Tables { version, newest, ..Tables::default() };
-    kinds::read_objects(&mut tables, counts, stream)?;
+    for (kind, count) in counts {
+        kinds::read_objects(&mut tables, kind, count, stream)?;
+    }
     if stream.read(&mut [0])? > 0 {
         return Err(FormatError::Trailing);
     }
@@ -83,18 +77,18 @@ pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
 }
 
 pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, DecodeError> {
-    codec::decode(bytes)
+    codec::decode_exactly(bytes)
 }
 
 pub(super) fn write_table<T: Object + Serialize>(
-    stream: &mut impl Write,
+    stream: &mut dyn Write,
     table: &ObjectTable<T>,
 ) -> io::Result<()> {
     table.iter().try_for_each(|object| write_record(stream, &**object))
 }
 
-pub(super) fn read_table<T: StoredObject + DeserializeOwned>(
-    stream: &mut impl Read,
+pub(super) fn read_table<T: StoredObject + Serialize + DeserializeOwned>(
+    stream: &mut dyn Read,
     count: u64,
     tables: &mut Tables,
 ) -> Result<(), FormatError> {
@@ -108,15 +102,14 @@ pub(super) fn read_table<T: StoredObject + DeserializeOwned>(
     Ok(())
 }
 
-fn write_record<T: Serialize>(stream: &mut impl Write, value: &T) -> io::Result<()> {
-    let mut record = zeroize::Zeroizing::new(Vec::new());
-    codec::encode_into(&mut record, value);
+fn write_record<T: Serialize>(stream: &mut dyn Write, value: &T) -> io::Result<()> {
+    let record = zeroize::Zeroizing::new(codec::encode(value));
     let length = u32::try_from(record.len()).map_err(io::Error::other)?;
     stream.write_all(&length.to_be_bytes())?;
     stream.write_all(&record)
 }
 
-fn read_record<T: DeserializeOwned>(stream: &mut impl Read) -> Result<T, FormatError> {
+fn read_record<T: Serialize + DeserializeOwned>(stream: &mut dyn Read) -> Result<T, FormatError> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let length = u32::from_be_bytes(length) as usize;
@@ -125,7 +118,7 @@ fn read_record<T: DeserializeOwned>(stream: &mut impl Read) -> Result<T, FormatE
     }
     let mut record = zeroize::Zeroizing::new(vec![0; length]);
     stream.read_exact(&mut record)?;
-    Ok(codec::decode_all(&record)?)
+    Ok(codec::decode_exactly(&record)?)
 }
 
 #[cfg(test)]
@@ -155,33 +148,8 @@ mod tests {
         #[test]
         fn no_bytes_panic(bytes: Vec<u8>) {
             let _ = read_tables(&mut &bytes[..]);
-            let _ = read_tables(&mut &[&[TABLES_FORMAT, 0, 0, 0, 8][..], &bytes].concat()[..]);
+            let _ = read_tables(&mut &[&[0, 0, 0, 8, codec::FORMAT][..], &bytes].concat()[..]);
         }
-    }
-
-    /// Existing managers have snapshots like this on disk. After the first release, the meaning of these bytes must
-    /// never change.
-    #[test]
-    fn snapshots_of_format_1_stay_readable() {
-        let mut tables = Tables { version: Version(300), newest: Timestamp(5), ..Tables::default() };
-        let node = common::object::Node {
-            id: common::object::NodeId(7),
-            meta: Default::default(),
-            spec: Default::default(),
-            version_before_spec_change: Default::default(),
-            role: Default::default(),
-            description: None,
-            status: Default::default(),
-            manager: Some(common::object::node::ManagerRecord { raft_id: 2, addr: "a:1".into() }),
-        };
-        tables.set(node.id, Some(Arc::new(node)));
-        let bytes = bytes(&tables);
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(
-            hex,
-            "010000000dfb2c01050001000000000000000000001c07000000000000000000000000000000000000000000010203613a31"
-        );
-        assert_eq!(read_tables(&mut &bytes[..]).unwrap(), tables);
     }
 
     #[test]
@@ -189,8 +157,9 @@ mod tests {
         let empty = bytes(&Tables::default());
         let longer = [&empty[..], &[0]].concat();
         assert!(matches!(read_tables(&mut &longer[..]), Err(FormatError::Trailing)));
-        assert!(matches!(read_tables(&mut &[9u8][..]), Err(FormatError::Format { found: 9 })));
-        let huge = [TABLES_FORMAT, 0xff, 0xff, 0xff, 0xff];
+        let other_format = read_tables(&mut &[0, 0, 0, 1, 9][..]);
+        assert!(matches!(other_format, Err(FormatError::Decode(DecodeError::Format { found: 9 }))));
+        let huge = [0xff; 4];
         assert!(matches!(read_tables(&mut &huge[..]), Err(FormatError::TooLarge { .. })));
     }
 }

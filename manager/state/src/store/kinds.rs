@@ -108,31 +108,29 @@ macro_rules! object_kinds {
             }
         }
 
-        /// Number of objects in each table, in the order of the list in `object_kinds!`.
-        pub(super) type TableCounts = [u64; [$(ObjectKind::$kind),+].len()];
-
-        pub(super) fn table_counts(tables: &Tables) -> TableCounts {
-            [$(tables.$table.len() as u64),+]
+        pub(super) fn table_counts(tables: &Tables) -> impl Iterator<Item = (ObjectKind, u64)> {
+            [$((ObjectKind::$kind, tables.$table.len() as u64)),+].into_iter()
         }
 
-        pub(super) fn write_objects(tables: &Tables, stream: &mut impl Write) -> io::Result<()> {
+        pub(super) fn write_objects(tables: &Tables, stream: &mut dyn Write) -> io::Result<()> {
             $(write_table(stream, &tables.$table)?;)+
             Ok(())
         }
 
         pub(super) fn read_objects(
             tables: &mut Tables,
-            counts: TableCounts,
-            stream: &mut impl Read,
+            kind: ObjectKind,
+            count: u64,
+            stream: &mut dyn Read,
         ) -> Result<(), FormatError> {
-            let [$($table),+] = counts;
-            $(read_table::<$kind>(stream, $table, tables)?;)+
-            Ok(())
+            match kind {
+                $(ObjectKind::$kind => read_table::<$kind>(stream, count, tables),)+
+            }
         }
     };
 }
 
-// The order of the kinds is part of the formats of proposals and snapshots. Add new kinds at the end.
+// Add new kinds at the end. Their order determines the bytes of a snapshot, and therefore the digest of the state.
 object_kinds! {
     Cluster: ClusterId in clusters;
     Node: NodeId in nodes;

@@ -30,7 +30,7 @@ use common::limits::SERVICE_BYTES_MAX;
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Service, ServiceId, ServiceSpec, Version};
 use common::time::Timestamp;
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 
 pub(crate) use name::check as check_name;
 pub use name::random_name;
@@ -185,7 +185,7 @@ fn roll_back(service: &mut Service, number: u64, now: Timestamp) {
 /// Removes earlier specs that no task uses, the oldest first, until the encoded service is at most `SERVICE_BYTES_MAX`
 /// long. Keeps the previous spec for a rollback. Returns an error if the service is still too large.
 pub(crate) fn remove_unused_specs(tables: &Tables, service: &mut Service) -> Result<(), ApiError> {
-    if encode(service).len() <= SERVICE_BYTES_MAX {
+    if encoded_bytes(service) <= SERVICE_BYTES_MAX {
         return Ok(());
     }
     let used: BTreeSet<u64> = tables.tasks_of_service(service.id).map(|task| task.spec).collect();
@@ -193,11 +193,11 @@ pub(crate) fn remove_unused_specs(tables: &Tables, service: &mut Service) -> Res
     let unused: Vec<u64> = service.earlier.keys().copied().filter(|number| !needed(number)).collect();
     for number in unused {
         service.earlier.remove(&number);
-        if encode(service).len() <= SERVICE_BYTES_MAX {
+        if encoded_bytes(service) <= SERVICE_BYTES_MAX {
             return Ok(());
         }
     }
-    let bytes = encode(service).len();
+    let bytes = encoded_bytes(service);
     Err(ApiError::invalid(format!(
         "the specs that tasks of service {} use are too large: {bytes} bytes, at most {SERVICE_BYTES_MAX} are allowed. Wait until the current update completes",
         service.id

@@ -11,7 +11,7 @@ use common::object::ports::{PortConfig, PublishMode};
 use common::object::service::RuntimeKind;
 use common::object::template::check_templates;
 use common::object::{ServiceMode, ServiceSpec, TaskSpec};
-use common::wire::codec::encode;
+use common::wire::codec::encoded_bytes;
 
 use super::{image, name, ports, references};
 use crate::http::error::ApiError;
@@ -30,7 +30,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     ports::check(spec.endpoint.as_ref())?;
     check_labels(&spec.labels).map_err(ApiError::invalid)?;
     references::check(&spec.task)?;
-    let bytes = encode(spec).len();
+    let bytes = encoded_bytes(spec);
     if bytes > SERVICE_SPEC_BYTES_MAX {
         return Err(ApiError::invalid(format!(
             "the service spec is too large: {bytes} bytes, at most {SERVICE_SPEC_BYTES_MAX} are allowed"

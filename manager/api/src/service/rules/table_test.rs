@@ -298,7 +298,7 @@ fn oldest_unused_specs_are_removed_from_large_services() {
     }
     let tables = store.snapshot();
     let service = tables.services.get(ServiceId(1)).expect("the service exists");
-    assert!(encode(&**service).len() <= SERVICE_BYTES_MAX);
+    assert!(encoded_bytes(&**service) <= SERVICE_BYTES_MAX);
     let kept: BTreeMap<u64, ()> = service.earlier.keys().map(|number| (*number, ())).collect();
     assert!(kept.contains_key(&1), "a spec that a task uses was removed: {kept:?}");
     assert_eq!(service.previous, Some(9));
