@@ -1,7 +1,7 @@
 //! The part of the control loop for the cluster object: turns the steps of `decide::rotate_root` into changes.
 //!
-//! Pure. Runs after each change of a node or of the cluster object, and in each full pass. A step that depends on the time
-//! is therefore at most `FULL_PASS_PERIOD` late.
+//! Pure. Runs after each change of a node or of the cluster object, and in each full pass. A step that depends on the
+//! time is therefore at most `FULL_PASS_PERIOD` late.
 
 use common::object::Cluster;
 use common::random::Random;

@@ -194,8 +194,8 @@ impl ControlMachine {
         ControlPass { topics_left: self.settings.topics.iter(), has_failed: false }
     }
 
-    /// Returns the time of the next decision about a topic, which is at least `now`. Returns `None` if only an event can
-    /// cause this decision.
+    /// Returns the time of the next decision about a topic, which is at least `now`. Returns `None` if only an event
+    /// can cause this decision.
     fn due_at(&self, topic: ControlTopic, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
         let at = match topic {
             ControlTopic::Nodes => self.nodes.wake.next_at(now),

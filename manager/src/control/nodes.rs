@@ -1,7 +1,8 @@
 //! The part of the control loop for node objects: keeps the observations that are not in the store, and passes them to
 //! `decide::nodes`.
 //!
-//! Pure. A new leader does not need this state: it checks every node again and receives new observations from the nodes.
+//! Pure. A new leader does not need this state: it checks every node again and receives new observations from the
+//! nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,8 +77,8 @@ impl NodeControl {
         }
     }
 
-    /// Checks a node again if its stored state has changed. This includes changes by a write that seemed to have failed,
-    /// but was applied later.
+    /// Checks a node again if its stored state has changed. This includes changes by a write that seemed to have
+    /// failed, but was applied later.
     pub fn record_change(&mut self, before: Option<&Node>, after: Option<&Node>) {
         let state = |node: &Node| node.status.state;
         if let Some(node) = after.or(before).filter(|_| before.map(state) != after.map(state)) {

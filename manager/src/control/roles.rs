@@ -1,5 +1,5 @@
-//! The part of the control loop for promotions and demotions: when to call `decide::roles`, and what each step writes to
-//! the store.
+//! The part of the control loop for promotions and demotions: when to call `decide::roles`, and what each step writes
+//! to the store.
 //!
 //! Pure. Only one step runs at a time, and its end causes the next check.
 

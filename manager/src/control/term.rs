@@ -146,8 +146,8 @@ impl LeaderTerm {
         tables: &Tables,
     ) -> bool {
         let forward = &self.forward;
-        // Return the changes together with the result, because the state machine needs them if the write has failed. The
-        // loop then drops them, so that the changes of a large decision do not all stay in memory until the end.
+        // Return the changes together with the result, because the state machine needs them if the write has failed.
+        // The loop then drops them, so that the changes of a large decision do not all stay in memory until the end.
         let write = async |changes: Vec<ProposedChange>| (forward.propose(changes.clone()).await, changes);
         // Limit the number of concurrent proposals, because each of them must be committed within its own timeout.
         let mut results = pin!(stream::iter(proposals).map(write).buffered(DECISION_WRITES_MAX));

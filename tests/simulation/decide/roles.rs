@@ -1,7 +1,8 @@
 //! Simulation of roles: users promote, demote, add and remove nodes while managers fail and return, and the leader
 //! applies the requested roles.
 //!
-//! The leader runs the real control loop for roles. Gossip is reduced to a flag for each node, which changes with a delay.
+//! The leader runs the real control loop for roles. Gossip is reduced to a flag for each node, which changes with a
+//! delay.
 
 mod people;
 
