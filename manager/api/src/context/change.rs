@@ -11,8 +11,9 @@ use crate::host::{ClusterControl, ControlError};
 use crate::http::error::ApiError;
 
 /// Maximum number of attempts to write an API change that conflicts with a concurrent change of other objects. A
-/// conflict with the version that the client sent is not retried.
-const API_CONFLICT_ATTEMPTS_MAX: usize = 4;
+/// conflict with the version that the client sent is not retried. Stacks that are deployed at the same time select the
+/// same free subnet, so that only one of them succeeds with each attempt.
+const API_CONFLICT_ATTEMPTS_MAX: usize = 32;
 
 /// Changes the cluster state. `compute_changes` computes the changes to write from the current state. It also returns a
 /// value for the caller, which this function returns when the changes are written. If `compute_changes` returns no
