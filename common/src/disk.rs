@@ -32,6 +32,11 @@ impl DiskError {
         matches!(self, DiskError::Damaged { .. })
     }
 
+    pub fn is_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, DiskError::Io { source, .. } if matches!(source.kind(), StorageFull | QuotaExceeded))
+    }
+
     fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DiskError {
         let path = path.to_path_buf();
         move |source| DiskError::Io { action, path, source }

@@ -27,6 +27,7 @@ use common::limits::{LEAVE_TASKS_WAIT, LOG_STREAMS_MAX, STOP_PARALLEL_MAX};
 use common::metrics::MetricsPage;
 use common::object::node::Platform;
 use common::object::service::RuntimeKind;
+use common::object::task_error::TaskError;
 use common::object::{NodeId, ServiceId, TaskId, TaskState, TaskStatus};
 use common::random::Random;
 use common::shutdown::BackgroundTasks;
@@ -109,7 +110,7 @@ struct JournalProgress {
     /// Number of the last change that is stored on disk.
     number: u64,
     /// Why the last write to the journal failed, if it did.
-    error: Option<String>,
+    error: Option<TaskError>,
 }
 
 impl Agent {
@@ -416,7 +417,7 @@ impl AgentState {
     }
 
     /// Waits until the journal contains the change with this number. If a write fails, returns the reason.
-    pub(crate) async fn wait_until_written(&self, number: u64) -> Result<(), String> {
+    pub(crate) async fn wait_until_written(&self, number: u64) -> Result<(), TaskError> {
         let mut written = self.written.subscribe();
         let got = written.wait_for(|written| written.number >= number || written.error.is_some()).await;
         match got.as_deref() {

@@ -8,6 +8,9 @@ use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
 
+use crate::disk::DiskError;
+use crate::error_chain::Report;
+
 /// The cause and the text of a task's error. Empty if the task has no error. An error is stored on the heap, because
 /// most of a cluster's tasks have none.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +161,13 @@ impl Deref for TaskError {
 impl From<String> for TaskError {
     fn from(text: String) -> Self {
         Self::new(TaskCause::Other, text)
+    }
+}
+
+impl From<&DiskError> for TaskError {
+    fn from(error: &DiskError) -> Self {
+        let cause = if error.is_full() { TaskCause::DiskFull } else { TaskCause::Other };
+        Self::new(cause, Report(error).to_string())
     }
 }
 

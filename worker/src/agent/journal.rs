@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use common::object::task_error::TaskError;
 use tracing::warn;
 
 use super::{AgentState, JournalProgress};
@@ -39,9 +40,9 @@ pub async fn write(shared: Arc<AgentState>, mut disk: TaskJournal) {
             disk = returned;
             if let Err(error) = written {
                 failures += 1;
-                let error = common::error_chain::Report(&error).to_string();
+                let error = TaskError::from(&error);
                 if failures == 1 {
-                    warn!(error, "cannot write the task journal, retrying");
+                    warn!(%error, "cannot write the task journal, retrying");
                 }
                 shared.written.send_modify(|written| written.error = Some(error));
             } else {

@@ -315,10 +315,7 @@ impl TaskRunner {
             (TaskStep::Start, Ok(setup)) => {
                 // Wait until the journal contains the task's state `Starting`. Otherwise, the daemon could start the task
                 // a second time after a restart.
-                self.shared
-                    .wait_until_written(self.written_at)
-                    .await
-                    .map_err(|error| RunError::Temporary(error.into()))?;
+                self.shared.wait_until_written(self.written_at).await.map_err(RunError::Temporary)?;
                 let slots = self.slots.clone();
                 let start = with_timeout(START_TIME_MAX, "start", runtime.start(&setup));
                 with_permit(&slots.start, start).await.map(|()| self.observed = None)?;

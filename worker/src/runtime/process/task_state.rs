@@ -139,10 +139,9 @@ pub fn container_status(pid: i32, exit_code: Option<i64>) -> ContainerStatus {
 
 /// Converts a disk error: a damaged record cannot be repaired by a retry, but any other error may be temporary.
 pub fn run_error(error: DiskError) -> RunError {
-    let text = Report(&error).to_string();
     match error {
-        DiskError::Damaged { .. } => RunError::Fatal(text.into()),
-        DiskError::Io { .. } => RunError::Temporary(text.into()),
+        DiskError::Damaged { .. } => RunError::Fatal((&error).into()),
+        DiskError::Io { .. } => RunError::Temporary((&error).into()),
     }
 }
 
