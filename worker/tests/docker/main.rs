@@ -189,7 +189,7 @@ async fn health_is_observed() {
     else {
         panic!("expected an unhealthy task")
     };
-    assert!(reason.starts_with("health check: ") && reason.contains("not well"), "{reason}");
+    assert!(reason.contains("not well"), "{reason}");
 }
 
 #[tokio::test]

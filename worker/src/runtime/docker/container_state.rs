@@ -111,7 +111,7 @@ fn health(state: &ContainerState) -> TaskHealth {
             let reason = if output.is_empty() {
                 format!("health check failed with exit code {code}")
             } else {
-                format!("health check: {}", start_of(output, ENGINE_REASON_BYTES_MAX))
+                start_of(output, ENGINE_REASON_BYTES_MAX).into()
             };
             TaskHealth::Unhealthy { reason }
         }
@@ -193,7 +193,7 @@ mod tests {
             (r#"{"Status":"none"}"#, TaskHealth::Unchecked),
             (r#"{"Status":"starting"}"#, TaskHealth::Starting),
             (r#"{"Status":"healthy","Log":[{"ExitCode":0}]}"#, TaskHealth::Healthy),
-            (r#"{"Status":"unhealthy","Log":[{"ExitCode":1,"Output":"old"},{"ExitCode":7,"Output":"no answer\n"}]}"#, unhealthy("health check: no answer")),
+            (r#"{"Status":"unhealthy","Log":[{"ExitCode":1,"Output":"old"},{"ExitCode":7,"Output":"no answer\n"}]}"#, unhealthy("no answer")),
             (r#"{"Status":"unhealthy","Log":[{"ExitCode":7}]}"#, unhealthy("health check failed with exit code 7")),
         ];
         for (json, wanted) in cases {
