@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use cluster_state::decide::place::FreeResources;
 use cluster_state::problems::PortWarnings;
 use cluster_state::store::{ProposedChange, Tables};
 use common::engine_api::convert::{
@@ -84,7 +85,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let control = context.control()?;
     spec.task.image_content = find_content(context, &spec.task).await;
     let id = ServiceId::generate(&mut SystemRandom);
-    let warnings = rules::warnings(&spec);
+    let mut warnings = rules::warnings(&spec);
     let author = call.caller.author().await;
     let made = change(&*control, |tables| {
         if nameless {
@@ -107,6 +108,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     if let Err(error) = made.await {
         return Err(explain_unknown_network(context, error, &spec.task).await);
     }
+    warnings.extend(forecast(context, id.to_string()).await);
     response::created(&ServiceCreated { id: id.to_string(), warnings })
 }
 
@@ -125,7 +127,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         spec.task.image_content = find_content(context, &spec.task).await;
     }
     let wanted = requested_spec(&back, spec)?;
-    let warnings = match &wanted {
+    let mut warnings = match &wanted {
         RequestedSpec::New(spec) => rules::warnings(spec),
         RequestedSpec::RollBack | RequestedSpec::RollBackTo(_) => Vec::new(),
     };
@@ -163,7 +165,18 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
             RequestedSpec::RollBack | RequestedSpec::RollBackTo(_) => error,
         });
     }
+    warnings.extend(forecast(context, name.clone()).await);
     response::json(&ServiceUpdated { warnings })
+}
+
+/// Returns a warning if tasks of the service that a request has just written fit on no node.
+async fn forecast(context: &ApiContext, service: String) -> Option<String> {
+    let tables = context.control().ok()?.local_tables();
+    let forecast = context.compute(move || {
+        let service = lookup::service(&tables, &service).ok()?;
+        Some(format!("service {}: {}", service.name(), FreeResources::default().forecast(&tables, &service)?))
+    });
+    forecast.await.ok()?
 }
 
 pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster_state::decide::place::FreeResources;
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use common::engine_api::stack::StackResult;
@@ -63,6 +64,7 @@ pub fn deploy(
         draft.note("service", &spec.name, planned);
     }
     draft.result.changes.rotate_left(removed);
+    draft.forecast();
     draft.finish(options)
 }
 
@@ -137,6 +139,16 @@ impl StackDraft<'_> {
             } else {
                 self.result.leftover_services.push(name.into());
             }
+        }
+    }
+
+    /// Adds a warning for each new or changed service whose tasks fit on no node.
+    fn forecast(&mut self) {
+        let mut free = FreeResources::default();
+        for change in self.result.changes.iter().filter(|change| change.kind == "service") {
+            let service = self.after.service_by_name(&change.name).filter(|service| !service.removed);
+            let warning = service.and_then(|service| free.forecast(&self.after, service));
+            self.result.warnings.extend(warning.map(|warning| format!("service {}: {warning}", change.name)));
         }
     }
 

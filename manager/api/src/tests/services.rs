@@ -15,6 +15,8 @@ use super::fake::{FakeCluster, FakeHost, NOW, id_of};
 use super::work::{create_service, spec, update_service, url_encoded};
 use crate::audit::user_name;
 
+const NO_RUNTIME: &str = "service web: its tasks fit on no node: missing runtime on 2 nodes (docker)";
+
 fn served() -> (TestApi, Arc<FakeCluster>) {
     let cluster = FakeCluster::new();
     cluster.add(2, NodeRole::Worker, "host-2", NodeState::Ready);
@@ -84,7 +86,7 @@ async fn service_names_and_ports_are_unique() {
     web["EndpointSpec"] = json!({"Ports": [{"TargetPort": 80, "PublishedPort": 80}]});
     let answer = api.post("/services/create", &web.to_string()).await;
     assert_eq!(answer.status, 201);
-    assert_eq!(answer.json()["Warnings"], json!(null));
+    assert_eq!(answer.json()["Warnings"], json!([NO_RUNTIME]));
     let id = answer.json()["ID"].as_str().expect("the response contains an ID").to_string();
     let again = api.post("/services/create", &spec("Web", "nginx").to_string()).await.error();
     assert_eq!(again, (409, "name conflicts with an existing object: service Web already exists".into()));
@@ -139,7 +141,7 @@ async fn service_update_replaces_the_spec_if_the_version_matches() {
         spec["Mode"]["Replicated"]["Replicas"] = json!(5);
     })
     .await;
-    assert_eq!((answer.status, answer.json()), (200, json!({"Warnings": []})));
+    assert_eq!((answer.status, answer.json()), (200, json!({"Warnings": [NO_RUNTIME]})));
     let shown = api.get("/services/web").await.json();
     assert_eq!(shown["Spec"]["Mode"], json!({"Replicated": {"Replicas": 5}}));
     assert_eq!(shown["PreviousSpec"]["TaskTemplate"]["ContainerSpec"]["Image"], "nginx:1");

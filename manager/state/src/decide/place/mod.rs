@@ -9,7 +9,7 @@
 //!   nodes. `spread`: spreads tasks over labels.
 //! - `data`: which nodes have the volumes and folders of a task. `bound`: assigns the tasks that need them.
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
-//!   `shortage`: with which smaller reservation waiting tasks would fit.
+//!   `shortage`: with which smaller reservation waiting tasks would fit. `forecast`: whether new tasks would fit.
 //! - `reserved`: the resources that tasks have reserved on a node, for users.
 //!
 //! Not here: how many tasks a service has (`mode`), and when a task is replaced (`restart`, `update`).
@@ -19,6 +19,7 @@ mod data;
 mod explain;
 pub mod filter;
 mod fits;
+mod forecast;
 mod groups;
 mod ids;
 mod index;
@@ -41,6 +42,7 @@ pub use data::{awaited_data, bound_data};
 pub use explain::{NodeSuitability, explain};
 pub use filter::{FilterFailure, NodeFilter};
 pub use fits::{fits, unsuitable_tasks};
+pub use forecast::could_run;
 pub use reserved::ReservationSums;
 pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
 pub use state::PlacementState;

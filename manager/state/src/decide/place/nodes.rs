@@ -95,14 +95,17 @@ impl NodeEntry {
             format!("{what}: {requested} requested, {free} free")
         }
         let cpus = |nano: i128| nano.max(0) as f64 / 1e9;
-        let mebibytes = |bytes: i128| (bytes.max(0) as f64 / f64::from(1 << 20) * 10.0).round() / 10.0;
+        let size = |bytes: i128| {
+            let (unit, name) = if bytes >= 1 << 30 { (1 << 30, "GiB") } else { (1 << 20, "MiB") };
+            format!("{} {name}", (bytes.max(0) as f64 / f64::from(unit) * 10.0).round() / 10.0)
+        };
         let mut short = Vec::new();
         if i128::from(needs.nano_cpus) > self.free_nano_cpus() && needs.nano_cpus > 0 {
             short.push(amount("CPUs", cpus(needs.nano_cpus.into()), cpus(self.free_nano_cpus())));
         }
         if i128::from(needs.memory_bytes) > self.free_memory_bytes() && needs.memory_bytes > 0 {
             let (requested, free) = (needs.memory_bytes.into(), self.free_memory_bytes());
-            short.push(amount("MiB of memory", mebibytes(requested), mebibytes(free)));
+            short.push(amount("memory", size(requested), size(free)));
         }
         for (kind, request) in &needs.generic {
             let (requested, free) = (request.amount(), self.free_generic(kind));

@@ -69,7 +69,7 @@ impl FreeResources {
         let mut shortages = resources.filter_map(|resource| {
             let (reserved, others) = resource.separate(&needs);
             let room = |node: &&Arc<Node>| {
-                let entry = self.0.entry(node.id).or_insert_with(|| with_tasks(tables, node));
+                let entry = self.entry(tables, node);
                 let tasks = own_tasks.get(&node.id).copied().unwrap_or_default();
                 let fits = first_failure(&others, None, entry, tasks).is_none();
                 let tasks_max = match others.replicas_max_per_node {
@@ -91,6 +91,10 @@ impl FreeResources {
             })
         });
         shortages.next().filter(|_| shortages.next().is_none())
+    }
+
+    pub(super) fn entry(&mut self, tables: &Tables, node: &Node) -> &NodeEntry {
+        self.0.entry(node.id).or_insert_with(|| with_tasks(tables, node))
     }
 }
 
