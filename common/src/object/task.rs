@@ -4,6 +4,7 @@
 //! its service by number.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +47,7 @@ pub struct Task {
     /// until it has ended.
     #[serde(default, skip_serializing_if = "is_default")]
     pub addresses: Option<Box<[(NetworkId, IpAddr)]>>,
+    pub milestones: TaskMilestones,
 }
 
 impl Task {
@@ -67,6 +69,7 @@ impl Task {
             job_iteration: None,
             granted: None,
             addresses: None,
+            milestones: TaskMilestones::default(),
         }
     }
 
@@ -90,6 +93,55 @@ impl Task {
     pub fn is_serving(&self) -> bool {
         self.status.state == TaskState::Running && self.status.ready
     }
+
+    /// Records the time of the milestones that the current status has reached for the first time. A node only reports the
+    /// newest status of a task, so one status can reach several milestones.
+    pub fn record_milestones(&mut self) {
+        let state = self.status.state;
+        let has_passed = |first| {
+            (first..=TaskState::Running).contains(&state)
+                || matches!(state, TaskState::Complete | TaskState::Failed)
+        };
+        let reached = [
+            has_passed(TaskState::Assigned),
+            has_passed(TaskState::Ready),
+            has_passed(TaskState::Starting),
+            self.is_serving(),
+        ];
+        let age = self.status.applied_at.since(self.meta.created_at);
+        let ticks = u32::try_from(age.as_millis() / MILESTONE_TICK.as_millis() + 1).unwrap_or(u32::MAX);
+        for (stored, is_reached) in self.milestones.0.iter_mut().zip(reached) {
+            if is_reached && *stored == 0 {
+                *stored = ticks;
+            }
+        }
+    }
+
+    /// Returns the time at which the task has reached a milestone, by the clock of the managers.
+    pub fn reached_at(&self, milestone: TaskMilestone) -> Option<Timestamp> {
+        let ticks = self.milestones.0[milestone as usize].checked_sub(1)?;
+        Some(self.meta.created_at.plus(MILESTONE_TICK * ticks))
+    }
+}
+
+/// Precision of `TaskMilestones`. With this unit, 32 bits last for 13 years.
+const MILESTONE_TICK: Duration = Duration::from_millis(100);
+
+/// For each `TaskMilestone`, the age of the task in `MILESTONE_TICK` plus 1, or 0 if the task has not reached the
+/// milestone. Managers only write these times together with a new status, so they cause no additional writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskMilestones([u32; 4]);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TaskMilestone {
+    /// The task has a node, which begins to get the image.
+    Assigned,
+    /// The node has the image, and has created the container.
+    Prepared,
+    /// The node starts the program, after the restart delay and after the previous task has stopped.
+    Started,
+    /// The task has passed its health check and its readiness check, if it has any.
+    Ready,
 }
 
 /// Place of a task in its service: a number, or the node for a global service. A task and its replacement have the same

@@ -434,6 +434,7 @@ impl Planner {
                 task.status.error = TaskError::default();
                 task.status.at = now;
                 task.status.applied_at = now;
+                task.record_milestones();
             });
         }
         for (task, reason) in placed.waiting {

@@ -113,7 +113,10 @@ impl PendingReports {
             if let Some(task) = task.filter(|task| next.state.is_final() || is_followed(task.service)) {
                 concerned.insert((task.service, task.slot));
             }
-            pass.draft.edit_task(id, |task| task.status = next);
+            pass.draft.edit_task(id, |task| {
+                task.status = next;
+                task.record_milestones();
+            });
         }
         concerned
     }
