@@ -5,11 +5,12 @@ use common::engine_api::problem::ProblemCommand;
 use common::object::placement::Constraint;
 use common::object::ports::PortConfig;
 use common::object::task_error::TaskCause;
-use common::object::{Service, Task};
+use common::object::{Node, NodeAvailability, NodeState, Service, Task};
 
 use super::faults::TaskFault;
-use super::nodes::inspect_node;
+use super::nodes::{inspect_node, node_reference};
 use super::updates;
+use crate::decide::place::could_run;
 use crate::store::Tables;
 
 /// Smallest memory limit that is recommended after a program has used all of its memory.
@@ -35,6 +36,11 @@ pub(super) fn next_command(
     task: Option<&Task>,
 ) -> ProblemCommand {
     let cause = task.and_then(|task| task.status.error.cause());
+    if cause.is_some_and(TaskCause::is_placement)
+        && let Some(command) = restore_node(tables, service)
+    {
+        return command;
+    }
     match cause {
         Some(cause) if cause.is_image() && updates::previous_worked(service) => updates::roll_back(service),
         Some(TaskCause::ImageNotFound) => update(service, "--image IMAGE"),
@@ -45,6 +51,8 @@ pub(super) fn next_command(
         }
         Some(TaskCause::OutOfMemory) => more_memory(service),
         Some(TaskCause::UnmetConstraints) => other_constraints(service),
+        Some(TaskCause::InsufficientResources) => other_reservation(tables, service),
+        Some(TaskCause::MissingSecret) => inspect_secrets(tables, service),
         Some(TaskCause::DiskFull) => {
             let node = task.and_then(|task| tables.nodes.get(task.node?));
             node.map_or_else(|| explain(service), |node| inspect_node(tables, node))
@@ -53,6 +61,43 @@ pub(super) fn next_command(
         // The program has exited with code 0.
         None if fault == TaskFault::CrashLoop && task.is_some() => logs(service),
         _ => explain(service),
+    }
+}
+
+/// Recommends to restore a node that is down, paused or drained, and that could otherwise run a task of the service.
+fn restore_node(tables: &Tables, service: &Service) -> Option<ProblemCommand> {
+    let is_away = |node: &Node| {
+        node.status.state == NodeState::Down || node.spec.availability != NodeAvailability::Active
+    };
+    let node = tables.nodes.iter().find(|node| is_away(node) && could_run(node, service.spec()))?;
+    if node.status.state == NodeState::Down {
+        return Some(inspect_node(tables, node));
+    }
+    Some(command("Fix", format!("swarm node update --availability active {}", node_reference(tables, node))))
+}
+
+/// Recommends a smaller reservation if no node is large enough. Otherwise, users must first see how full the nodes are.
+fn other_reservation(tables: &Tables, service: &Service) -> ProblemCommand {
+    let reserved = &service.spec().task.resources.reservations;
+    let nodes = || tables.nodes.iter().filter_map(|node| Some(&node.description.as_ref()?.resources));
+    if nodes().all(|node| node.memory_bytes < reserved.memory_bytes) {
+        update(service, "--reserve-memory BYTES")
+    } else if nodes().all(|node| node.nano_cpus < reserved.nano_cpus) {
+        update(service, "--reserve-cpu CPUS")
+    } else {
+        explain(service)
+    }
+}
+
+/// Recommends to inspect the secrets whose values come from a provider. The managers have the values of all others.
+fn inspect_secrets(tables: &Tables, service: &Service) -> ProblemCommand {
+    let references = service.spec().task.container.secrets.iter();
+    let secrets = references.filter_map(|reference| tables.payloads.get(reference.payload()?));
+    let names: Vec<&str> =
+        secrets.filter(|secret| secret.spec.driver.is_some()).map(|secret| &*secret.spec.name).collect();
+    match names[..] {
+        [] => explain(service),
+        _ => command("Inspect", format!("swarm secret inspect --pretty {}", names.join(" "))),
     }
 }
 
@@ -72,7 +117,7 @@ pub(super) fn other_port(service: &Service, ports: Vec<&PortConfig>) -> ProblemC
 
 /// Recommends twice the memory limit of the service. Without a limit, the node itself has no free memory, so recommends
 /// a reservation, with which the task only starts on a node with enough memory.
-fn more_memory(service: &Service) -> ProblemCommand {
+pub(super) fn more_memory(service: &Service) -> ProblemCommand {
     let resources = &service.spec().task.resources;
     let mebibytes = |bytes: i64| (bytes.max(MEMORY_LIMIT_MIN) + (1 << 20) - 1) >> 20;
     match resources.limits.memory_bytes {

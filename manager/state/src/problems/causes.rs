@@ -11,7 +11,7 @@ use common::limits::CONVERGE_BLOCKED_MAX;
 use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::task_error::TaskCause;
-use common::object::{Node, NodeState, Service, Task, TaskSlot};
+use common::object::{Node, NodeState, Service, ServiceMode, Task, TaskSlot};
 use common::time::Timestamp;
 
 use super::advice::{explain, next_command, other_port};
@@ -68,19 +68,22 @@ impl<'a> CauseFinder<'a> {
     pub fn find(&mut self, service: &Service) -> ServiceFindings<'a> {
         let mut slots = ServiceSlot::all(self.tables, service);
         slots.retain(|slot| is_in_use(self.tables, service, slot));
-        let port = self.port_conflict(service);
+        let (port, is_unreachable) = self.port_conflict(service).unzip();
         if service.waiting.is_some() {
             let causes = port.into_iter().chain(self.waiting(service)).collect();
             return ServiceFindings { slots, causes, faulty: BTreeSet::new() };
         }
         let total = slots.iter().filter(|slot| slot.wanted.is_some() || has_failed(slot.newest)).count();
-        let update = updates::stopped_update(service, &slots, total, self.now);
+        let update = updates::stopped_update(self.tables, service, &slots, total, self.now);
         let awaits_data = |slot: &&ServiceSlot<'_>| {
             slot.wanted.is_some_and(|task| place::awaited_data(self.tables, task).is_some())
         };
         let (without_data, others): (Vec<_>, Vec<_>) = slots.iter().partition(awaits_data);
         let mut by_fault: BTreeMap<TaskFault, Vec<SlotFault<'_>>> = BTreeMap::new();
         let mut faulty: BTreeSet<TaskSlot> = without_data.iter().map(|slot| slot.slot).collect();
+        if is_unreachable == Some(true) {
+            faulty.extend(slots.iter().map(|slot| slot.slot));
+        }
         for slot in others.into_iter().filter(|slot| !updates::explains(service, slot)) {
             if let Some(fault) = fault_of(slot, self.now) {
                 faulty.extend(fault.is_lasting.then_some(slot.slot));
@@ -115,11 +118,10 @@ impl<'a> CauseFinder<'a> {
         total: usize,
     ) -> Option<ServiceCause> {
         let since = slots.iter().map(|slot| slot.since).min()?;
-        let is_past = service.job.is_some()
+        let is_old = service.job.is_some()
             && fault == TaskFault::NotRestarted
             && self.now.since(since) >= PAST_FAILURE_SHOWN;
         let newest = slots.iter().filter_map(|slot| slot.task).max_by_key(|task| task.status.applied_at);
-        let error = newest.map(|task| &task.status.error);
         let severity = match fault {
             TaskFault::Pending if running > 0 => ProblemSeverity::Warning,
             _ => ProblemSeverity::Error,
@@ -130,15 +132,14 @@ impl<'a> CauseFinder<'a> {
             effect: words::running(running, total),
             command: next_command(self.tables, service, fault, newest),
             tasks: slots.len() as u64,
-            task_id: newest.map(|task| task.id.to_string()).unwrap_or_default(),
-            hostname: newest
-                .and_then(|task| task.node)
-                .map(|node| self.tables.hostname_or_id(node))
-                .unwrap_or_default(),
-            output: error.map(|error| error.output().to_owned()).unwrap_or_default(),
-            ..problem(service, words::kind(fault), severity, since)
+            ..with_task(self.tables, newest, problem(service, words::kind(fault), severity, since))
         };
-        match error.and_then(|error| error.cause()) {
+        let cause = newest.and_then(|task| task.status.error.cause());
+        // Waiting for other tasks to stop or for a node to return cannot help if no node could ever run the task.
+        let spec = newest.and_then(|task| service.spec_at(task.spec));
+        let is_impossible = cause.is_some_and(TaskCause::is_placement)
+            && spec.is_some_and(|spec| !self.tables.nodes.iter().any(|node| place::could_run(node, spec)));
+        match cause {
             Some(TaskCause::InsufficientResources) => {
                 self.describe_shortage(service, slots.len(), &mut found);
             }
@@ -147,15 +148,24 @@ impl<'a> CauseFinder<'a> {
                 found.effect.push_str(&format!(" Its constraints: {}.", constraints.join(", ")));
             }
             Some(TaskCause::NoCredentials) => {
-                found.effect.push_str(" Log in with `docker login` before you run the command.");
+                found
+                    .effect
+                    .push_str(" The image is private or does not exist. Run `docker login` before the fix.");
             }
+            Some(TaskCause::ImageNotFound) => {
+                found.effect.push_str(" Check the name and the tag of the image.")
+            }
+            Some(TaskCause::DiskFull) => {
+                found.effect.push_str(" Delete files on the node, or run `docker image prune` there.");
+            }
+            Some(TaskCause::OutOfMemory) => found.effect.push_str(&words::memory_limit(service)),
             _ => {}
         }
         Some(ServiceCause {
             problem: found,
-            is_lasting: slots.iter().any(|slot| slot.is_lasting) && !is_past,
-            needs_action: slots.iter().any(|slot| slot.needs_action),
-            is_past,
+            is_lasting: is_impossible || slots.iter().any(|slot| slot.is_lasting) && !is_old,
+            needs_action: is_impossible || slots.iter().any(|slot| slot.needs_action),
+            is_past: false,
         })
     }
 
@@ -171,10 +181,7 @@ impl<'a> CauseFinder<'a> {
 
     /// Returns a cause if no node can run a task of a global service.
     fn no_node(&self, service: &Service, slots: &[ServiceSlot<'_>]) -> Option<ServiceCause> {
-        let is_global = matches!(
-            service.spec().mode,
-            common::object::ServiceMode::Global | common::object::ServiceMode::GlobalJob
-        );
+        let is_global = matches!(service.spec().mode, ServiceMode::Global | ServiceMode::GlobalJob);
         let waited = self.now.since(service.current.at);
         (is_global && slots.is_empty()).then(|| ServiceCause {
             problem: Problem {
@@ -210,8 +217,9 @@ impl<'a> CauseFinder<'a> {
         })
     }
 
-    /// Returns a cause if nodes cannot listen on a port that the service publishes in ingress mode.
-    fn port_conflict(&self, service: &Service) -> Option<ServiceCause> {
+    /// Returns a cause if nodes cannot listen on a port that the service publishes in ingress mode, and `true` if this
+    /// concerns all nodes.
+    fn port_conflict(&self, service: &Service) -> Option<(ServiceCause, bool)> {
         let since =
             |node: &Node, kind| node.status.problems_since.get(kind).copied().unwrap_or(node.status.since);
         let problems: Vec<_> = self
@@ -219,20 +227,18 @@ impl<'a> CauseFinder<'a> {
             .problems(service)
             .map(|(node, found)| (node, found, since(node, &found.kind)))
             .collect();
-        let is_lasting = |since: &Timestamp| self.now.since(*since) >= PORT_WAIT_MAX;
-        let has_lasting = problems.iter().any(|(.., since)| is_lasting(since));
-        let shown: Vec<_> = problems.iter().filter(|(.., since)| !has_lasting || is_lasting(since)).collect();
-        let (_, first, since) = shown.iter().min_by_key(|(.., since)| *since)?;
+        let (_, first, since) = problems.iter().min_by_key(|(.., since)| *since)?;
+        let has_lasting = self.now.since(*since) >= PORT_WAIT_MAX;
         let number = |problem: &NodeProblem| match problem.kind {
             NodeProblemKind::Port(_, port) => Some(port),
             _ => None,
         };
-        let numbers: BTreeSet<u16> = shown.iter().filter_map(|(_, found, _)| number(found)).collect();
-        let nodes: BTreeSet<_> = shown.iter().map(|(node, ..)| node.id).collect();
+        let numbers: BTreeSet<u16> = problems.iter().filter_map(|(_, found, _)| number(found)).collect();
+        let nodes: BTreeSet<_> = problems.iter().map(|(node, ..)| node.id).collect();
         let is_used =
             |port: &&PortConfig| port.mode == PublishMode::Ingress && numbers.contains(&port.published);
         let ready = self.tables.nodes.iter().filter(|node| node.status.state == NodeState::Ready).count();
-        Some(ServiceCause {
+        let cause = ServiceCause {
             problem: Problem {
                 summary: words::ports(&numbers, nodes.len(), self.tables.nodes.len()),
                 effect: first.text.clone(),
@@ -240,9 +246,10 @@ impl<'a> CauseFinder<'a> {
                 ..problem(service, words::kind(TaskFault::PortConflict), ProblemSeverity::Error, *since)
             },
             is_lasting: has_lasting,
-            needs_action: has_lasting && nodes.len() >= ready,
+            needs_action: has_lasting,
             is_past: false,
-        })
+        };
+        Some((cause, nodes.len() >= ready))
     }
 }
 
@@ -257,6 +264,17 @@ pub(super) fn problem(service: &Service, kind: &str, severity: ProblemSeverity, 
         },
         since: since.to_rfc3339(),
         ..Problem::default()
+    }
+}
+
+/// Adds the task that has the problem, with its node and the output of its health check.
+pub(super) fn with_task(tables: &Tables, task: Option<&Task>, problem: Problem) -> Problem {
+    let Some(task) = task else { return problem };
+    Problem {
+        task_id: task.id.to_string(),
+        hostname: task.node.map(|node| tables.hostname_or_id(node)).unwrap_or_default(),
+        output: task.status.error.output().into(),
+        ..problem
     }
 }
 

@@ -26,6 +26,8 @@ pub(super) enum TaskFault {
     Pending,
     ImageUnavailable,
     PortConflict,
+    MissingSecret,
+    DiskFull,
     OutOfMemory,
     FailingHealthCheck,
     CrashLoop,
@@ -75,12 +77,14 @@ fn pending(task: &Task, now: Timestamp) -> Option<SlotFault<'_>> {
     let entered = task.state_since();
     let has_node = status.state >= TaskState::Assigned;
     let waited = now.since(entered);
+    let known = known_fault(task).filter(|_| has_node);
+    let since = if has_node { error_since(task, now) } else { entered };
     (status.state < TaskState::Running && !status.error.is_empty()).then(|| SlotFault {
-        fault: known_fault(task).filter(|_| has_node).unwrap_or(TaskFault::Pending),
-        since: if has_node { error_since(task, now) } else { entered },
+        fault: known.unwrap_or(TaskFault::Pending),
+        since,
         task: Some(task),
         is_lasting: waited >= WAIT_MAX,
-        needs_action: waited >= CONVERGE_BLOCKED_MAX,
+        needs_action: waited >= CONVERGE_BLOCKED_MAX || known.is_some() && now.since(since) >= WAIT_MAX,
     })
 }
 
@@ -89,13 +93,16 @@ fn pending(task: &Task, now: Timestamp) -> Option<SlotFault<'_>> {
 /// rarely helps.
 fn repeated_end<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> Option<SlotFault<'a>> {
     if has_failed(task) {
-        // The managers have not replaced the task yet.
+        // The managers have not replaced the task yet. If its node has rejected the task during the restart delay, they
+        // wait until the end of the delay.
+        let earlier = task.restarts.as_ref().and_then(|restarts| restarts.failures);
+        let is_loop = earlier.is_some_and(|series| series.count >= CRASH_LOOP_FAILURES - 1);
         return Some(SlotFault {
             fault: known_fault(task).unwrap_or(TaskFault::CrashLoop),
-            since: task.status.applied_at,
+            since: earlier.map_or(task.status.applied_at, |series| series.since),
             task: Some(task),
-            is_lasting: false,
-            needs_action: false,
+            is_lasting: is_loop || known_fault(task).is_some(),
+            needs_action: is_loop,
         });
     }
     let restarts = task.restarts.as_ref()?;
@@ -105,7 +112,8 @@ fn repeated_end<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> O
         let ended = slot.last_end.filter(|task| task.status.state == TaskState::Complete)?;
         let is_loop = restarts.count >= u64::from(CRASH_LOOP_FAILURES);
         let is_quick = ended.status.applied_at.since(ended.meta.created_at) < RESTART_DELAY_RESET;
-        return (is_quick && !(is_running && task.is_serving() && !is_loop)).then_some(SlotFault {
+        let works = task.is_serving() && (!is_loop || now.since(task.state_since()) >= RESTART_DELAY_RESET);
+        return (is_quick && !works).then_some(SlotFault {
             fault: TaskFault::CrashLoop,
             since: ended.status.applied_at,
             task: Some(ended),
@@ -131,7 +139,7 @@ fn repeated_end<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> O
         since: series.since,
         task: slot.last_end,
         is_lasting: is_loop || known.is_some(),
-        needs_action: !is_running && restarts.consecutive_failures >= CRASH_LOOP_FAILURES,
+        needs_action: is_loop && !is_running,
     })
 }
 
@@ -152,6 +160,8 @@ fn known_fault(task: &Task) -> Option<TaskFault> {
     match task.status.error.cause()? {
         cause if cause.is_image() => Some(TaskFault::ImageUnavailable),
         TaskCause::PortInUse => Some(TaskFault::PortConflict),
+        TaskCause::MissingSecret => Some(TaskFault::MissingSecret),
+        TaskCause::DiskFull => Some(TaskFault::DiskFull),
         TaskCause::OutOfMemory => Some(TaskFault::OutOfMemory),
         TaskCause::FailingHealthCheck => Some(TaskFault::FailingHealthCheck),
         _ => None,

@@ -1,5 +1,8 @@
 //! Tests of `services`: services with four tasks, of which some wait or fail, and the problems that users see.
 
+#[path = "verdict_test.rs"]
+mod verdict;
+
 use std::sync::Arc;
 
 use common::engine_api::problem::ProblemSeverity;
@@ -372,6 +375,9 @@ fn stopped_updates_are_one_problem_with_their_cause() {
     twice.service.earlier.get_mut(&1).unwrap().worked = true;
     twice.service.replace_spec(twice.service.spec().clone(), ago(20));
     assert_eq!(twice.problems()[0].command.line, "swarm service rollback --to 1 web");
+    let killed = failing(Paused, 2).spec(|spec| spec.task.resources.limits.memory_bytes = 64 * MIB);
+    let killed = killed.changed_task(1, TaskState::Failed, 30, "out of memory", |task| task.spec = 2);
+    assert_eq!(killed.problems()[0].command.line, "swarm service update --limit-memory 128m web");
     let mut by_user = failing(RollbackCompleted, 2).running(1..=1);
     by_user.service.previous = Some(2);
     assert_eq!(by_user.shown(), [""; 0], "a user has rolled the service back");
@@ -465,75 +471,12 @@ fn published_ports_that_another_program_uses_are_a_problem() {
         }];
         node.status.problems_since = [(NodeProblemKind::Port(PortProtocol::Tcp, 80), ago(seconds))].into();
         world.tables.set(node.id, Some(Arc::new(node)));
+        let verdict =
+            World { tables: world.tables.clone(), service: world.service.clone(), tasks: 0 }.verdict();
+        assert!(
+            verdict.starts_with(if expected.is_some() { "degraded! " } else { "starting " }),
+            "{verdict}"
+        );
         assert_eq!(world.shown(), Vec::from_iter(expected), "{seconds} s");
-    }
-}
-
-#[test]
-fn verdict_of_a_service() {
-    use TaskState::{Complete, Failed, Pending, Preparing, Running, Starting};
-    let exit = "task: non-zero exit (78)";
-    let no_node = "no suitable node (unsupported platform on 2 nodes)";
-    let once = |world: World| {
-        world.spec(|spec| {
-            let condition = Some(RestartCondition::None);
-            spec.task.restart = Some(RestartPolicy { condition, ..RestartPolicy::default() });
-        })
-    };
-    let checked = |world: World| {
-        world.spec(|spec| {
-            let test = vec!["CMD".into(), "true".into()];
-            spec.task.container.health = Some(container::HealthCheck { test, ..Default::default() });
-        })
-    };
-    let replicas = |replicas| World::new().spec(|spec| spec.mode = ServiceMode::Replicated { replicas });
-    let global = || World::new().spec(|spec| spec.mode = ServiceMode::Global);
-    let up = || World::new().running(1..=4);
-    let user = "update paused by alice";
-    #[rustfmt::skip]
-    let cases = [
-        (up(),                                                                   "works 3600"),
-        (replicas(0),                                                            "stopped 7200"),
-        (World::new(),                                                           "starting 7200"),
-        (World::new().running(1..=3).task(4, Preparing, 9, ""),                  "starting 10"),
-        (World::new().running(1..=3).task(4, Running, 2, ""),                    "starting 7200 stable in 3000"),
-        (checked(World::new().running(1..=3).task(4, Running, 2, "")),           "works 2"),
-        (World::new().running(1..=3).task(4, Pending, 3, no_node),               "starting 4; 1 of 4 tasks is pending: unsupported platform on 2 nodes"),
-        (World::new().running(1..=3).task(4, Pending, 20, no_node),              "degraded 20; 1 of 4 tasks is pending: unsupported platform on 2 nodes"),
-        (World::new().running(1..=3).task(4, Pending, 60, no_node),              "degraded! 60; 1 of 4 tasks is pending: unsupported platform on 2 nodes"),
-        (replicas(1).task(1, Pending, 60, no_node),                              "failing! 60; 1 of 1 task is pending: unsupported platform on 2 nodes"),
-        (replicas(1).after_failures(1, Starting, 1, 2, 10, exit),                "starting 2; 1 of 1 task keeps failing: non-zero exit (78)"),
-        (replicas(1).after_failures(1, Starting, 1, 3, 10, exit),                "failing! 10; 1 of 1 task keeps failing: non-zero exit (78)"),
-        (replicas(1).after_failures(1, Running, 1, 3, 10, exit),                 "failing 10; 1 of 1 task keeps failing: non-zero exit (78)"),
-        (once(replicas(1)).task(1, Failed, 5, exit),                             "failing! 5; 1 of 1 task has failed and is not restarted: non-zero exit (78)"),
-        (once(replicas(1)).task(1, Complete, 5, ""),                             "finished 5"),
-        (up().update(UpdateState::Updating, ""),                                 "updating 50"),
-        (up().update(UpdateState::Completed, ""),                                "works 100"),
-        (up().update(UpdateState::Paused, user),                                 "paused! 40; Update paused by alice"),
-        (up().update(UpdateState::RollbackStarted, "update rolled back due to failure"), "updating 50; Update failed and was rolled back: update rolled back due to failure"),
-        (up().update(UpdateState::RollbackCompleted, "rollback completed"),      "works 50; Update failed and was rolled back: rollback completed"),
-        (global(),                                                               "failing! 7200; No node can run tasks of this service"),
-    ];
-    for (world, expected) in cases {
-        assert_eq!(world.verdict(), expected);
-    }
-}
-
-#[test]
-fn program_that_exits_successfully_does_not_work() {
-    let ended = |count, state| {
-        let world = World::new().spec(|spec| spec.mode = ServiceMode::Replicated { replicas: 1 });
-        world.task(1, TaskState::Complete, 3, "").changed_task(1, state, 1, "", |task| {
-            task.restarts = Some(Box::new(RestartHistory { count, ..RestartHistory::default() }));
-        })
-    };
-    let reason = "1 of 1 task keeps failing: the program exits with code 0, but the tasks of a service must keep running";
-    for (count, state, expected) in [
-        (1, TaskState::Ready, "starting 2; "),
-        (3, TaskState::Ready, "failing! 3; "),
-        (3, TaskState::Running, "failing 3; "),
-    ] {
-        let found = ended(count, state).verdict();
-        assert!(found.starts_with(&format!("{expected}{reason}")), "{found}");
     }
 }

@@ -2,14 +2,16 @@
 
 use common::engine_api::problem::{Problem, ProblemCommand, ProblemSeverity};
 use common::object::service::{UpdateState, UpdateStatus};
+use common::object::task_error::TaskCause;
 use common::object::{Service, Task};
 use common::time::Timestamp;
 
-use super::advice::{command, explain};
-use super::causes::{PAST_FAILURE_SHOWN, ServiceCause, problem};
+use super::advice::{command, explain, more_memory};
+use super::causes::{PAST_FAILURE_SHOWN, ServiceCause, problem, with_task};
 use super::slots::ServiceSlot;
 use super::words;
 use crate::decide::is_up_to_date;
+use crate::store::Tables;
 
 /// Returns `false` if the last update was neither paused nor automatically rolled back. This check is cheaper than
 /// `stopped_update`.
@@ -24,6 +26,7 @@ pub(super) fn may_have_stopped(service: &Service) -> bool {
 /// Returns the problem if the last update of a service was paused or automatically rolled back. `total` is the number
 /// of tasks that should run.
 pub(super) fn stopped_update(
+    tables: &Tables,
     service: &Service,
     slots: &[ServiceSlot<'_>],
     total: usize,
@@ -39,6 +42,7 @@ pub(super) fn stopped_update(
             let is_rollback = update.state.is_rollback();
             let name = if is_rollback { "Rollback" } else { "Update" };
             let user = update.paused_by();
+            let mut failed = None;
             let by_user = user.map(|user| format!(" by {user}")).unwrap_or_default();
             let (reason, command, severity) = match user {
                 // A user paused the update, and no new task has failed, so suggest to resume the update. Tasks that do
@@ -48,9 +52,15 @@ pub(super) fn stopped_update(
                 }
                 Some(_) | None => {
                     let is_complete = running >= total;
+                    failed = last_failure(slots, |task| is_new(service, task));
+                    let command = match failed.and_then(|task| task.status.error.cause()) {
+                        Some(TaskCause::OutOfMemory) => more_memory(service),
+                        _ if is_rollback => explain(service),
+                        _ => roll_back(service),
+                    };
                     (
-                        format!("{by_user}: {}", cause(update, slots, |task| is_new(service, task))),
-                        if is_rollback { explain(service) } else { roll_back(service) },
+                        format!("{by_user}: {}", cause(update, failed)),
+                        command,
                         if is_complete { ProblemSeverity::Warning } else { ProblemSeverity::Error },
                     )
                 }
@@ -62,24 +72,25 @@ pub(super) fn stopped_update(
                     words::running(running, total)
                 ),
                 command,
-                ..problem(service, "update-paused", severity, update.progress_at)
+                ..with_task(tables, failed, problem(service, "update-paused", severity, update.progress_at))
             };
             Some(ServiceCause { problem, is_lasting: true, needs_action: true, is_past: false })
         }
         UpdateState::RollbackStarted | UpdateState::RollbackCompleted
             if was_automatic(service) && now.since(update.started_at) < PAST_FAILURE_SHOWN =>
         {
-            let cause = cause(update, slots, |task| task.spec > current);
+            let failed = last_failure(slots, |task| task.spec > current);
             let effect = match update.state.is_in_progress() {
                 true => "The service is returning to its previous specification.",
                 false => "The service runs with its previous specification.",
             };
             let line = format!("swarm service ps --no-trunc {}", service.name());
+            let problem = problem(service, "update-rolled-back", ProblemSeverity::Warning, update.started_at);
             let problem = Problem {
-                summary: format!("Update failed and was rolled back: {cause}"),
+                summary: format!("Update failed and was rolled back: {}", cause(update, failed)),
                 effect: effect.into(),
                 command: command("Inspect", line),
-                ..problem(service, "update-rolled-back", ProblemSeverity::Warning, update.started_at)
+                ..with_task(tables, failed, problem)
             };
             Some(ServiceCause { problem, is_lasting: true, needs_action: false, is_past: true })
         }
@@ -138,11 +149,13 @@ fn was_automatic(service: &Service) -> bool {
     service.previous.is_none()
 }
 
-/// Returns why an update has stopped: the newest error of its tasks, or else the cause in the update's message.
-fn cause(update: &UpdateStatus, slots: &[ServiceSlot<'_>], is_new: impl Fn(&Task) -> bool) -> String {
+fn last_failure<'a>(slots: &[ServiceSlot<'a>], is_new: impl Fn(&Task) -> bool) -> Option<&'a Task> {
     let failures = slots.iter().filter_map(|slot| slot.last_failure()).filter(|task| is_new(task));
-    match failures.max_by_key(|task| task.status.applied_at) {
-        Some(task) => words::reason(task),
-        None => update.cause.as_ref().map_or_else(|| update.message.clone(), ToString::to_string),
-    }
+    failures.max_by_key(|task| task.status.applied_at)
+}
+
+/// Returns why an update has stopped: the error of the failed task, or else the cause that the update has stored.
+fn cause(update: &UpdateStatus, failed: Option<&Task>) -> String {
+    let stored = || update.cause.as_ref().map_or_else(|| update.message.clone(), ToString::to_string);
+    failed.map_or_else(stored, words::reason)
 }

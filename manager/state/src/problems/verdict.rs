@@ -30,7 +30,11 @@ impl<'a> ServiceJudge<'a> {
 
     pub fn verdict(&mut self, service: &Service) -> ServiceVerdict {
         let verdict = verdict(&self.finder.find(service), service, self.now);
-        if self.has_leader { verdict } else { ServiceVerdict { state: ServiceState::Unknown, ..verdict } }
+        if self.has_leader {
+            verdict
+        } else {
+            ServiceVerdict { causes: verdict.causes, ..ServiceVerdict::default() }
+        }
     }
 }
 
@@ -38,12 +42,15 @@ fn verdict(found: &ServiceFindings<'_>, service: &Service, now: Timestamp) -> Se
     let unstable = stable_in(service, &found.slots, now);
     let state = state(service, found, unstable);
     let causes = found.causes.iter().map(|cause| cause.problem.clone()).collect();
+    let all_serve = found.slots.iter().all(|slot| slot.wanted.is_some_and(Task::is_serving));
+    let is_verifying = state == ServiceState::Starting && all_serve && !found.slots.is_empty();
     ServiceVerdict {
         state,
         since: since(service, found, state).to_rfc3339(),
         causes,
-        needs_action: !state.is_converged() && found.causes.iter().any(|cause| cause.needs_action),
-        stable_in_ms: if state == ServiceState::Starting { unstable.as_millis() as u64 } else { 0 },
+        needs_action: !state.is_converged()
+            && found.causes.iter().any(|cause| cause.needs_action),
+        stable_in_ms: if is_verifying { unstable.as_millis() as u64 } else { 0 },
     }
 }
 
@@ -65,7 +72,8 @@ fn state(service: &Service, found: &ServiceFindings<'_>, unstable: Duration) -> 
     };
     let is_broken =
         found.causes.iter().any(|cause| (cause.is_lasting || cause.needs_action) && !cause.is_past);
-    let port_is_closed = found.causes.iter().any(|cause| cause.needs_action && cause.problem.tasks == 0);
+    // A cause that does not last yet, such as a port that has just been reported as used, can still become lasting.
+    let is_in_doubt = found.causes.iter().any(|cause| !cause.is_past);
     match update {
         _ if service.waiting.is_some() => ServiceState::Starting,
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => ServiceState::Paused,
@@ -74,11 +82,11 @@ fn state(service: &Service, found: &ServiceFindings<'_>, unstable: Duration) -> 
             ServiceState::Stopped
         }
         Some(UpdateState::Updating | UpdateState::RollbackStarted) => ServiceState::Updating,
-        _ if is_broken && (port_is_closed || !slots.iter().any(|slot| serves(&slot))) => {
-            ServiceState::Failing
-        }
+        _ if is_broken && !slots.iter().any(|slot| serves(&slot)) => ServiceState::Failing,
         _ if is_broken => ServiceState::Degraded,
-        _ if serving < wanted || slots.is_empty() || !unstable.is_zero() => ServiceState::Starting,
+        _ if is_in_doubt || serving < wanted || slots.is_empty() || !unstable.is_zero() => {
+            ServiceState::Starting
+        }
         _ => ServiceState::Works,
     }
 }

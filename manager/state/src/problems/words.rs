@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use common::object::task_error::TaskCause;
-use common::object::{Task, TaskState};
+use common::object::{Service, Task, TaskState};
 
 use super::faults::TaskFault;
 use crate::decide::place::{ReservedResource, ResourceShortage};
@@ -17,6 +17,8 @@ pub(super) fn kind(fault: TaskFault) -> &'static str {
         TaskFault::Pending => "task-pending",
         TaskFault::ImageUnavailable => "image-unavailable",
         TaskFault::PortConflict => "port-conflict",
+        TaskFault::MissingSecret => "secret-missing",
+        TaskFault::DiskFull => "disk-full",
         TaskFault::OutOfMemory => "out-of-memory",
         TaskFault::FailingHealthCheck => "health-check-failing",
         TaskFault::CrashLoop => "crash-loop",
@@ -30,14 +32,17 @@ pub(super) fn summary(fault: TaskFault, tasks: usize, total: usize, reason: &str
         TaskFault::Pending => ("is pending", "are pending"),
         TaskFault::ImageUnavailable => ("cannot get its image", "cannot get their image"),
         TaskFault::PortConflict => ("cannot use its port", "cannot use their ports"),
+        TaskFault::MissingSecret => ("lacks a secret or config", "lack a secret or config"),
+        TaskFault::DiskFull => ("is on a node with a full disk", "are on nodes with a full disk"),
         TaskFault::OutOfMemory => ("runs out of memory", "run out of memory"),
         TaskFault::FailingHealthCheck => ("fails its health check", "fail their health check"),
         TaskFault::CrashLoop => ("keeps failing", "keep failing"),
         TaskFault::NotRestarted => ("has failed and is not restarted", "have failed and are not restarted"),
     };
     let verb = if tasks == 1 { one } else { many };
-    // The result of the health check is not part of the text, because viewers must not see it.
-    let reason = if fault == TaskFault::FailingHealthCheck { "" } else { reason };
+    // The reason of these faults would only repeat the verb.
+    let reason =
+        if matches!(fault, TaskFault::FailingHealthCheck | TaskFault::OutOfMemory) { "" } else { reason };
     let separator = if reason.is_empty() { "" } else { ": " };
     format!("{tasks} of {} {verb}{separator}{reason}", count(total, "task"))
 }
@@ -121,6 +126,13 @@ pub(super) fn smaller_reservation(short: &ResourceShortage, service: &str) -> Op
         ReservedResource::Cpus => format!("--reserve-cpu {}", cpus(fitting)),
     };
     Some(format!("swarm service update {option} {service}"))
+}
+
+pub(super) fn memory_limit(service: &Service) -> String {
+    match service.spec().task.resources.limits.memory_bytes {
+        0 => " The service has no memory limit, so the memory of the node was exhausted.".into(),
+        limit => format!(" Each task may use {}.", amount_text(ReservedResource::Memory, limit)),
+    }
 }
 
 fn amount_text(resource: ReservedResource, amount: i64) -> String {
