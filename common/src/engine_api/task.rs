@@ -53,6 +53,15 @@ document! {
         pub job_iteration: Option<ObjectVersion>,
         /// Extension to Docker's API: number of the task's spec in the history of the service.
         pub spec_number: u64,
+        /// Extension to Docker's API: what has happened to the task, oldest first. Lists of tasks omit it.
+        pub timeline: Vec<TaskEvent>,
+    }
+
+    pub struct TaskEvent {
+        always:
+        /// Time by the clock of the managers, in RFC 3339 format. The end of a restart delay can be in the future.
+        pub time: String,
+        pub text: String,
     }
 
     pub struct TaskStatus {

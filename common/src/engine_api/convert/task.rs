@@ -44,6 +44,7 @@ pub fn task_to_api(task: &Task, service: Option<&Service>, shown: Arc<api::TaskS
             .collect(),
         job_iteration: task.job_iteration.map(|index| ObjectVersion { index }),
         spec_number: task.spec,
+        timeline: Vec::new(),
     }
 }
 

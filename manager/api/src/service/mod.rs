@@ -6,3 +6,4 @@ pub(crate) mod handlers;
 pub mod rules;
 mod slots;
 pub(crate) mod tasks;
+mod timeline;

@@ -10,6 +10,7 @@ use common::engine_api::convert::{task_network_to_api, task_spec_to_api, task_to
 use common::engine_api::task::{Task as ApiTask, TaskSpec};
 use common::object::{AccessRole, NodeId, Service, ServiceId, Task, TaskState};
 
+use super::timeline::timeline;
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView};
 use crate::http::error::ApiError;
@@ -53,11 +54,9 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let view = ClusterView::of(&*context.host, call.query()).await?;
     let task = lookup::task(&view.tables, name)?;
-    Ok(view.add_consistency_headers(response::json(&shown(
-        &view.tables,
-        &task,
-        &TaskSpecCache::of(call.role()),
-    ))?))
+    let shown = shown(&view.tables, &task, &TaskSpecCache::of(call.role()));
+    let shown = ApiTask { timeline: timeline(&view.tables, &task), ..shown };
+    Ok(view.add_consistency_headers(response::json(&shown)?))
 }
 
 /// Keeps at most `limit` tasks: those that should run but do not, and then those whose state has changed most recently.

@@ -55,10 +55,14 @@ async fn task_is_shown_in_docker_format() {
             "ServiceID": service.id.to_string(), "Slot": 1, "NodeID": NodeId(id_of(2)).to_string(),
             "Status": {
                 "Timestamp": "2026-11-20T08:00:00Z", "State": "failed", "Message": "failed", "Err": "task: non-zero exit (1)",
-            "Cause": "other",
+                "Cause": "other",
                 "ContainerStatus": {"ContainerID": "container1", "PID": 42, "ExitCode": 1}, "PortStatus": {},
             },
             "DesiredState": "shutdown", "SpecNumber": 1,
+            "Timeline": [
+                {"Time": "2026-11-20T08:00:00Z", "Text": "Created"},
+                {"Time": "2026-11-20T08:00:00Z", "Text": "Failed: non-zero exit (1)"},
+            ],
         })
     );
     for name in [format!("web.1.{}", id(2)), id(2)[..6].to_string(), "web.1".to_string()] {
