@@ -19,6 +19,7 @@ use bytes::Bytes;
 use common::engine_api::{ApiErrorKind, ErrorBody};
 use common::paths::{self, DaemonSocket};
 use common::transport::tls::TlsIo;
+use dashboard::cluster_options::ClusterOptions;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::{Method, Request, StatusCode, header};
@@ -44,6 +45,8 @@ pub struct ApiClient {
     request_timeout: Duration,
     /// Set if GET requests may return an outdated state while there is no leader.
     leader_lost: Option<LeaderLost>,
+    /// Options with which a command in a new terminal reaches the same cluster.
+    pub options: ClusterOptions,
 }
 
 /// Why a request to the daemon failed.
@@ -162,7 +165,16 @@ impl ApiClient {
     }
 
     pub fn for_endpoint(at: DaemonEndpoint) -> Self {
-        Self { endpoint: at, request_timeout: CLIENT_REQUEST_TIME_MAX, leader_lost: None }
+        Self {
+            endpoint: at,
+            request_timeout: CLIENT_REQUEST_TIME_MAX,
+            leader_lost: None,
+            options: ClusterOptions::default(),
+        }
+    }
+
+    pub fn with_options(self, options: ClusterOptions) -> Self {
+        Self { options, ..self }
     }
 
     pub fn endpoint(&self) -> &DaemonEndpoint {
@@ -496,6 +508,7 @@ mod tests {
             endpoint: DaemonEndpoint::Socket(DaemonSocket::from_socket(&socket)),
             request_timeout: Duration::from_millis(300),
             leader_lost: None,
+            options: ClusterOptions::default(),
         };
         tokio::select! {
             answer = send(&client) => answer,

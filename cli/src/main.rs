@@ -102,11 +102,6 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             let options = context::options_in_new_terminal(&selection)?;
             client::block_on(command::dashboard::run(args, &client, name, options))?
         }
-        Command::Doctor(args) => {
-            let client = ApiClient::for_endpoint(context::endpoint(&selection)?);
-            let options = context::options_in_new_terminal(&selection)?;
-            client::block_on(command::doctor::run(args, &client, &options))?
-        }
         Command::Lab(args) => {
             // An unusable context does not matter here, because these commands find the daemons of a lab themselves.
             let endpoint = context::endpoint(&selection).ok();
@@ -117,11 +112,11 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Help(args) => command::help::run(args)?,
         command => {
             let client = ApiClient::for_endpoint(context::endpoint(&selection)?);
+            let client = client.with_options(context::options_in_new_terminal(&selection)?);
             let client = if only_displays_state(&command) { client.or_last_known_state() } else { client };
             return client::block_on(async {
-                let code = run_api_command(command, &client).await?;
-                client.ensure_current()?;
-                Ok(code)
+                let result = run_api_command(command, &client).await;
+                client.explain_missing_leader(result).await
             });
         }
     }
@@ -176,6 +171,7 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
             ClusterCommand::Update(args) => command::update::run(args, client).await?,
             ClusterCommand::Ca(args) => command::ca::run(args, client).await?,
         },
+        Command::Doctor(args) => command::doctor::run(args, client).await?,
         Command::Info(args) => command::info::run(args, client).await?,
         Command::Node { command } => command::node::run(command, client).await?,
         Command::Service { command } => command::service::run(command, client).await?,
@@ -204,7 +200,6 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
         Command::Context { .. }
         | Command::Daemon(_)
         | Command::Dashboard(_)
-        | Command::Doctor(_)
         | Command::Lab(_)
         | Command::Completion(_)
         | Command::Man(_)

@@ -158,7 +158,7 @@ async fn every_node_shows_its_connections_without_managers() {
     assert!(warnings.contains(&conflict) && warnings.contains("is in use by "), "{warnings}");
     let listed = cluster.wait_until("`service ps` shows the warning", SOON, async || {
         let (_, warnings) = swarm(&cluster, 0, &["service", "ps", "taken"]).await;
-        if warnings.contains(&conflict) { Ok(()) } else { Err(warnings) }
+        if warnings.contains(&format!("port {TAKEN} on node ")) { Ok(()) } else { Err(warnings) }
     });
     listed.await.unwrap();
 

@@ -230,20 +230,20 @@ async fn swarm_commands_match_their_documentation() {
             row(
                 "swarm service explain web",
                 0,
-                "2 of 2 tasks are running\nupdate completed*\nNODE TASKS SUITABLE REASON\n*yes*",
+                "web: works for *, 2 of 2 tasks are running\nupdate completed*\nNODE TASKS SUITABLE REASON\n*yes*",
             ),
             row(
                 "swarm service update -q --args /nonexistent web",
                 1,
-                "web\n*service update paused: update paused due to failure or early termination of task *",
+                "web\n*service web: Update paused: *Roll back: swarm * service rollback *web",
             ),
             row(
                 "swarm service update -q --update-failure-action rollback --args /missing web",
                 2,
-                "web\n*service rolled back: *",
+                "web\n*service web: Update failed and was rolled back: */missing*",
             ),
             row("swarm service inspect --format '{{.UpdateStatus.State}}' web", 0, "rollback_completed"),
-            row("swarm service wait -q web", 2, "service rolled back: *"),
+            row("swarm service wait -q web", 2, "service web: Update failed and was rolled back: *"),
             row("swarm service update -q --env-add A=2 web", 0, "web"),
             row("swarm service rollback -q web", 0, "web"),
             row("swarm service wait -q web", 0, ""),
@@ -264,9 +264,8 @@ async fn swarm_commands_match_their_documentation() {
             row(
                 "swarm $plain --name ends --restart-delay 0s $image sh -c 'echo oh no; exit 3'",
                 1,
-                "*Last lines of task *:\noh no\n*cannot converge: task ends.1 has failed * times in a \
-                 row: task: non-zero \
-                 exit (3)\n*swarm service logs ends*",
+                "*Last lines of task *:\noh no\n*cannot converge: 1 of 1 task keeps failing: non-zero exit (3)\n\
+                 *Logs: swarm * service logs --tail 20 ends",
             ),
             row("swarm service logs --raw --tail 1 ends", 0, "oh no*"),
             row("swarm service rm web moon ends", 0, "web\nmoon\nends"),

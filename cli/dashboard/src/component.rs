@@ -2,6 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use common::engine_api::problem::ProblemSeverity;
 use common::time::Timestamp;
 
 /// Symbol for the state of an object. The shape alone identifies the state. The colour (`tone`) only emphasizes it.
@@ -18,6 +19,13 @@ pub struct Mark {
 }
 
 impl Mark {
+    pub fn of_severity(severity: ProblemSeverity) -> Self {
+        match severity {
+            ProblemSeverity::Error => Self::new(Shape::CrossedSquare, Tone::Bad).labelled("Failure"),
+            ProblemSeverity::Warning => Self::new(Shape::Triangle, Tone::Warn).labelled("Warning"),
+        }
+    }
+
     pub fn new(shape: Shape, tone: Tone) -> Self {
         Self { shape, tone, label: String::new() }
     }

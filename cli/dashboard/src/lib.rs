@@ -6,7 +6,7 @@
 //! - `heading`: the top of the page of an object.
 //! - `name`: names, versions and colours of objects.
 //! - `no_leader`: warns about old data.
-//! - `task`: names, states, errors and reservations of tasks. `update`: states of updates.
+//! - `task`: names, states, errors and reservations of tasks. `verdict`: states of services.
 //! - `text`: numbers, sizes and durations as text. `link`: addresses of pages.
 //! - One folder per page, such as `overview`, with a function that returns the page. `unavailable` replaces a page
 //!   without data.
@@ -35,7 +35,7 @@ pub mod stack;
 pub mod task;
 pub mod text;
 pub mod unavailable;
-mod update;
+mod verdict;
 
 pub const STYLE: &str = include_str!("../assets/style.css");
 pub const SCRIPT: &str = include_str!("../assets/script.js");

@@ -21,7 +21,7 @@ struct NoLeader<'a> {
 /// Returns a warning that the page shows old data because the cluster has no leader. Returns `None` if `problems`, the
 /// problems of the cluster, do not include a missing leader.
 pub fn row(problems: &[Problem]) -> Option<Row> {
-    let problem = problems.iter().find(|problem| matches!(&*problem.kind, "no-leader" | "quorum-lost"))?;
+    let problem = problems.iter().find(|problem| problem.is_missing_leader())?;
     let mark = Mark::new(Shape::CrossedSquare, Tone::Bad);
     let command = CommandLine::new(&problem.command.label, &problem.command.line);
     Some(Row::Full(Part::new("no-leader", &NoLeader { mark, problem, command })))

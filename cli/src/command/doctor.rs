@@ -3,7 +3,6 @@
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::engine_api::system::{GossipMember, RemoteManager, SwarmInfo};
 use common::time::{Clock, SystemClock, Timestamp};
-use dashboard::cluster_options::ClusterOptions;
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, ClientError};
@@ -45,14 +44,12 @@ const LISTING: Listing<'_> = Listing {
     table: "{{.Severity}}\t{{.Object}}\t{{.Name}}\t{{.Problem}}",
 };
 
-/// Prints the problems of the cluster. Adds `options` to the suggested commands, so that the commands also reach this
-/// cluster from a new terminal.
-pub async fn run(args: Args, client: &ApiClient, options: &ClusterOptions) -> anyhow::Result<()> {
+pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let mut problems: Vec<Problem> = match client.get("/swarm/x/problems").await {
         Ok(problems) => problems,
-        Err(error) => return Err(explain(error, client, options).await),
+        Err(error) => return Err(explain(error, client).await),
     };
-    problems.iter_mut().for_each(|problem| prepare(problem, options));
+    problems.iter_mut().for_each(|problem| problem::prepare(problem, &client.options));
     let now = SystemClock.now();
     match args.list.format {
         ListFormat::Table if problems.is_empty() => print("No problems found.\n")?,
@@ -75,7 +72,7 @@ pub async fn run(args: Args, client: &ApiClient, options: &ClusterOptions) -> an
 
 /// Explains why this node cannot report the problems of the cluster, and what users can do next. `error` is the error
 /// of the request for the problems.
-async fn explain(error: ClientError, client: &ApiClient, options: &ClusterOptions) -> anyhow::Error {
+async fn explain(error: ClientError, client: &ApiClient) -> anyhow::Error {
     if !matches!(error, ClientError::ErrorResponse { .. }) {
         return error.into();
     }
@@ -97,7 +94,7 @@ async fn explain(error: ClientError, client: &ApiClient, options: &ClusterOption
         }
         _ => return error.into(),
     };
-    CommandFailure::new(ExitReason::NoManager, options.add_to_text(&printable(&text))).into()
+    CommandFailure::new(ExitReason::NoManager, client.options.add_to_text(&printable(&text))).into()
 }
 
 /// Returns the next step for a user on a worker. `members` contains the nodes with their state in gossip, or nothing if
@@ -123,16 +120,6 @@ fn explain_worker(managers: &[RemoteManager], members: &[GossipMember]) -> Strin
         "This node is a worker, and only managers can find problems of the cluster. Run the command on a manager{}",
         addresses(reachable)
     )
-}
-
-/// Adds `options` to the commands in a problem, and removes control characters from all its texts.
-fn prepare(problem: &mut Problem, options: &ClusterOptions) {
-    let Problem { kind, object, summary, since, effect, command, output, .. } = problem;
-    let object = [&mut object.kind, &mut object.id, &mut object.name];
-    let texts = [kind, summary, since, effect, output, &mut command.label, &mut command.line];
-    texts.into_iter().chain(object).for_each(|text| *text = printable(text));
-    problem.effect = options.add_to_text(&problem.effect);
-    problem.command.line = options.add_to_line(&problem.command.line);
 }
 
 fn severity(problem: &Problem) -> &'static str {

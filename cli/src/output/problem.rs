@@ -2,31 +2,39 @@
 //! services print the same texts.
 
 use common::engine_api::problem::Problem;
+use dashboard::cluster_options::ClusterOptions;
 
-/// Returns indented lines about a problem: what is wrong, the effect, the output of a health check, and the command. The
-/// command is on one line, so that users can copy it.
+/// Removes control characters from all texts of a problem, and adds `options` to its commands, so that the commands also
+/// reach this cluster from a new terminal.
+pub fn prepare(problem: &mut Problem, options: &ClusterOptions) {
+    let Problem { kind, object, summary, since, effect, command, output, task_id, hostname, .. } = problem;
+    let object = [&mut object.kind, &mut object.id, &mut object.name];
+    let texts =
+        [kind, summary, since, effect, output, task_id, hostname, &mut command.label, &mut command.line];
+    texts.into_iter().chain(object).for_each(|text| *text = printable(text));
+    problem.effect = options.add_to_text(&problem.effect);
+    problem.command.line = options.add_to_line(&problem.command.line);
+}
+
+/// Returns indented lines about a prepared problem: what is wrong, followed by its `details`.
 pub fn describe(problem: &Problem) -> String {
-    let mut text = format!("  {}\n", printable(&problem.summary));
-    if !problem.effect.is_empty() {
-        text.push_str(&format!("  {}\n", printable(&problem.effect)));
-    }
-    text.push_str(&next_step(problem, "  "));
-    text
+    format!("  {}\n{}", problem.summary, details(problem))
 }
 
-/// Returns the lines with the output of a health check and with the next command.
-pub fn next_step(problem: &Problem, indent: &str) -> String {
-    let mut text = String::new();
-    if !problem.output.is_empty() {
-        text.push_str(&format!("{indent}Output: {}\n", printable(&problem.output)));
-    }
-    if !problem.command.line.is_empty() {
-        text.push_str(&format!("{indent}{}: {}\n", problem.command.label, printable(&problem.command.line)));
-    }
-    text
+/// Returns indented lines with the effect, the output of a health check, and the next command. The command is on one
+/// line, so that users can copy it.
+pub fn details(Problem { effect, output, command, .. }: &Problem) -> String {
+    let label = format!("{}: ", command.label);
+    let lines = [("", effect), ("Output of the health check: ", output), (&*label, &command.line)];
+    lines
+        .iter()
+        .filter(|(_, text)| !text.is_empty())
+        .map(|(label, text)| format!("  {label}{text}\n"))
+        .collect()
 }
 
-/// Removes control characters, and replaces line breaks with spaces. Nodes and tasks choose parts of the texts, and could otherwise control the terminal.
+/// Removes control characters, and replaces line breaks with spaces. Nodes and tasks choose parts of the texts, and could
+/// otherwise control the terminal.
 pub fn printable(text: &str) -> String {
     let letters = text.trim().chars();
     letters

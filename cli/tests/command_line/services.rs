@@ -331,7 +331,8 @@ verify: Service web converged
         "swarm service rollback web",
         [("running", ""), ("failed", exit)],
     );
-    let ran = with(json!({"State": "paused"}), failed).run(update);
+    let api = with(json!({"State": "paused"}), failed);
+    let ran = api.run(update);
     let expected = "\
 overall progress: 1 out of 2 tasks
 1/2: running
@@ -340,16 +341,17 @@ waiting: Update paused: exit 1
 Last lines of task b000000000000000000000000:
     boom
 service web: Update paused: exit 1
-Next: swarm service rollback web
+  Next: swarm --host HOST service rollback web
 ";
-    assert_eq!((ran.code, ran.stderr.as_str()), (1, expected));
+    assert_eq!((ran.code, ran.stderr), (1, expected.replace("HOST", &api.host())));
 
     // Scaling succeeds while a user has paused the update. The outdated tasks count, too.
     let status = json!({"State": "paused", "PausedBy": "alice"});
     let by_user = paused("Update paused by alice", "", "swarm rollout resume web", [("running", ""); 2]);
-    let ran = with(status, by_user).run(&["service", "scale", "-q", "web=2"]);
-    let expected = "service web: Update paused by alice\nNext: swarm rollout resume web\n";
-    assert_eq!((ran.code, ran.stderr.as_str()), (0, expected));
+    let api = with(status, by_user);
+    let ran = api.run(&["service", "scale", "-q", "web=2"]);
+    let expected = "service web: Update paused by alice\n  Next: swarm --host HOST rollout resume web\n";
+    assert_eq!((ran.code, ran.stderr), (0, expected.replace("HOST", &api.host())));
 
     let mut pending = explanation("starting", &[("running", ""), ("pending", "no suitable node")]);
     pending["Verdict"]["Causes"] = json!([{"Kind": "task-pending", "Summary": "1 of 2 tasks is pending"}]);

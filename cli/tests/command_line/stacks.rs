@@ -155,7 +155,7 @@ fn stack_deploy_waits_for_the_changed_services() {
     let failure = |next_step: &str| {
         format!(
             "shop_web: failed\nLast lines of task b000000000000000000000000:\n    boom\nservice shop_web: Update \
-             paused: too many failures\nLogs: swarm service logs shop_web\n{next_step}\n"
+             paused: too many failures\n  Logs: swarm --host HOST service logs shop_web\n{next_step}\n"
         )
     };
     #[rustfmt::skip]
@@ -169,7 +169,7 @@ fn stack_deploy_waits_for_the_changed_services() {
         let api = cluster(revision, explained).serve();
         let ran = run(&api, &shop, &["up", "--resolve-image", "never", "--timeout", "100ms"]);
         let (_, progress) = ran.stderr.split_once("--prune\n").expect("a warning about the other service");
-        assert_eq!((ran.code, progress), (code, expected.as_str()));
+        assert_eq!((ran.code, progress), (code, &*expected.replace("HOST", &api.host())));
     }
 }
 

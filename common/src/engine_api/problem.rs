@@ -40,7 +40,7 @@ document! {
     pub struct ServiceVerdict {
         always:
         pub state: ServiceState,
-        /// Time since which the service has been in this state, in RFC 3339 format.
+        /// Time since which the service has been in this state, in RFC 3339 format. Empty if the state is unknown.
         pub since: String,
 
         when_set:
@@ -71,6 +71,13 @@ document! {
     }
 }
 
+impl Problem {
+    /// Returns `true` if the problem is that the managers have no leader, so that all other data can be outdated.
+    pub fn is_missing_leader(&self) -> bool {
+        matches!(&*self.kind, "no-leader" | "quorum-lost")
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
@@ -94,9 +101,21 @@ pub enum ServiceState {
 }
 
 impl ServiceState {
-    /// Returns `true` if the service is in the state that its spec requests.
-    pub fn is_converged(self) -> bool {
-        matches!(self, Self::Works | Self::Finished | Self::Stopped)
+    pub const ALL: [Self; 9] = [
+        Self::Unknown,
+        Self::Failing,
+        Self::Degraded,
+        Self::Paused,
+        Self::Updating,
+        Self::Starting,
+        Self::Works,
+        Self::Finished,
+        Self::Stopped,
+    ];
+
+    /// Returns `true` if the service is in the state that its spec requests. A job must have completed.
+    pub fn has_converged(self, is_job: bool) -> bool {
+        self == Self::Finished || !is_job && matches!(self, Self::Works | Self::Stopped)
     }
 }
 

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use super::ObjectVersion;
 use super::document::document;
-use super::problem::{ServiceState, ServiceVerdict};
-use super::task::{NetworkAttachment, TaskSpec};
-use crate::object::placement::Constraint;
+use super::problem::ServiceVerdict;
+use super::task::{NetworkAttachment, TaskEvent, TaskSpec};
 
 document! {
     pub struct Service {
@@ -128,9 +127,6 @@ document! {
         pub started_at: Option<String>,
         pub completed_at: Option<String>,
         pub message: String,
-        /// Extension to Docker's API: number of the last spec that worked. Only set if the update is paused and the
-        /// previous spec, which a rollback restores without a number, has not worked.
-        pub rollback_number: u64,
         /// Extension to Docker's API: name of the user who has paused the update.
         pub paused_by: String,
     }
@@ -258,6 +254,8 @@ document! {
         pub error: String,
         /// Cause of `error`, such as `port-in-use`. Empty if the task only waits for its next step.
         pub cause: String,
+        /// What has happened to the task, oldest first. Omitted if the request contains `details=false`.
+        pub timeline: Vec<TaskEvent>,
     }
 
     pub struct NodeVerdict {
@@ -299,27 +297,7 @@ document! {
 impl Explanation {
     /// Returns `true` if the service is in the state that its spec requests. A job must have completed.
     pub fn has_converged(&self) -> bool {
-        let state = self.verdict.state;
-        if self.completions > 0 { state == ServiceState::Finished } else { state.is_converged() }
-    }
-}
-
-impl UpdateStatus {
-    /// Returns the command that restores the last working spec of `service` after the update was paused.
-    pub fn rollback_command(&self, service: &str) -> String {
-        match self.rollback_number {
-            0 => format!("swarm service rollback {service}"),
-            number => format!("swarm service rollback --to {number} {service}"),
-        }
-    }
-}
-
-impl NodeVerdict {
-    /// Returns the node labels, as `NAME=VALUE`, with which the node would meet all constraints. Returns `None` if labels
-    /// are not sufficient.
-    pub fn missing_labels(&self) -> Option<Vec<String>> {
-        let label = |text: &String| Constraint::parse(text).ok()?.sufficient_label();
-        self.unmet_constraints.iter().map(label).collect()
+        self.verdict.state.has_converged(self.completions > 0)
     }
 }
 

@@ -25,7 +25,7 @@ fn overview_shows_problems_nodes_and_services() {
         "2 problems 1 rollout 7 of 8 nodes ready · 32 of 33 tasks running · manager2 leads",
         "worker4 node Down, no heartbeat Its 4 tasks moved",
         "worker service in shop 1 of 4 tasks is pending",
-        "web service in shop Rolling out 1.5: 3 of 12 tasks 9 tasks still to replace, with 1.4.",
+        "web service in shop Updating to 1.5: 3 of 12 tasks 9 tasks still to replace, with 1.4.",
         "Abort swarm service rollback shop_web",
         "manager1 manager CPU 31 % Mem 16 % web.1 api.1 node-exporter",
         "manager2 leader",
@@ -33,7 +33,7 @@ fn overview_shows_problems_nodes_and_services() {
         "worker4 Down for 40 s 4 tasks moved web.5 worker1 web.12 worker5",
         "No node 1 task Waiting for a suitable node worker.4 12 min",
         "web 12/12 1.4 → 1.5 3/12 5.2 2.2 GiB",
-        "backup Complete 3 – – – 0 48 d",
+        "backup Finished 3 – – – 0 48 d",
         "worker 3/4 1.4 4.5 9.1 GiB – 0 48 d",
     ];
     for expected in expected {

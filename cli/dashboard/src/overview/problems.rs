@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 
 use askama::Template;
 use common::engine_api::overview::ClusterOverview;
-use common::engine_api::problem::{Problem, ProblemSeverity};
+use common::engine_api::problem::Problem;
 use common::limits::OVERVIEW_PROBLEMS_MAX;
 use common::time::Timestamp;
 
 use super::{is_new, rollouts};
-use crate::component::{CommandLine, Mark, PastTime, Shape, Tone};
+use crate::component::{CommandLine, Mark, PastTime};
 use crate::name::{self, Name};
 use crate::page::PageContext;
 use crate::part::{ListItems, Part};
@@ -148,10 +148,7 @@ fn row(problem: &Problem, data: &ClusterOverview, now: Timestamp) -> IssueRow {
     };
     IssueRow {
         id: format!("problem-{}-{}", problem.kind, object.id),
-        mark: match problem.severity {
-            ProblemSeverity::Error => Mark::new(Shape::CrossedSquare, Tone::Bad).labelled("Failure"),
-            ProblemSeverity::Warning => Mark::new(Shape::Triangle, Tone::Warn).labelled("Warning"),
-        },
+        mark: Mark::of_severity(problem.severity),
         name: Name::new(name),
         link,
         place,

@@ -1,13 +1,14 @@
 //! Updates and rollbacks in progress, as rows below the problems. A paused update is a problem, and has its own row.
 
 use common::engine_api::overview::{ClusterOverview, ServiceOverview};
+use common::engine_api::problem::ServiceState;
 use common::object::service::UpdateState;
 use common::time::Timestamp;
 
 use super::problems::{IssueRow, service_place};
 use crate::component::{CommandLine, PastTime};
 use crate::name::{self, Name};
-use crate::{link, text, update};
+use crate::{link, text, verdict};
 
 /// Returns a row for each service with an update or rollback in progress.
 pub fn rows(data: &ClusterOverview, now: Timestamp) -> Vec<IssueRow> {
@@ -17,7 +18,8 @@ pub fn rows(data: &ClusterOverview, now: Timestamp) -> Vec<IssueRow> {
 fn row(service: &ServiceOverview, now: Timestamp) -> Option<IssueRow> {
     let state = service.update_state.parse::<UpdateState>().ok().filter(|state| state.is_in_progress())?;
     let versions = name::version_change(&service.previous_image, &service.image);
-    let (mark, title) = update::state(state, versions.as_ref().map(|(_, new)| &**new))?;
+    let (mark, title) =
+        verdict::state(ServiceState::Updating, Some(state), versions.as_ref().map(|(_, new)| &**new));
     let left = service.desired_tasks.saturating_sub(service.updated_tasks);
     let command = if state == UpdateState::Updating {
         CommandLine::new("Abort", format!("swarm service rollback {}", service.name))

@@ -4,7 +4,7 @@ use common::engine_api::load::Load;
 use common::engine_api::overview::{
     ClusterOverview, NodeOverview, ServiceOverview, StackOverview, TaskOverview,
 };
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
+use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity, ServiceState};
 
 use crate::sample::{NOW, ago};
 
@@ -51,6 +51,11 @@ pub fn service(stack: &str, name: &str, image: &str, running: u64, desired: u64)
         running_tasks: running,
         desired_tasks: desired,
         created_at: ago(48 * 86_400),
+        state: match desired {
+            0 => ServiceState::Finished,
+            _ if running < desired => ServiceState::Degraded,
+            _ => ServiceState::Works,
+        },
         stack: stack.into(),
         ..ServiceOverview::default()
     }

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use common::engine_api::overview::{ClusterOverview, ServiceOverview, StackOverview};
+use common::engine_api::problem::ServiceState;
 use common::limits::LOAD_POINT_TIME;
 use common::object::service::UpdateState;
 use common::time::Timestamp;
 
-use crate::component::{CommandLine, Mark, PastTime, Shape, Tone};
+use crate::component::{CommandLine, Mark, PastTime};
 use crate::graph::Spark;
 use crate::name::{self, Name};
 use crate::part::{ListItems, Part};
-use crate::{link, text};
+use crate::{link, text, verdict};
 
 /// Width of the bar that shows the tasks of a service.
 const PIPS_WIDTH: f64 = 72.0;
@@ -53,8 +54,8 @@ struct Row<'a> {
     name: Name,
     link: String,
     hue: u32,
-    /// Mark and text for a job that is complete. The row shows them instead of the number of tasks.
-    job_state: Option<(Mark, &'static str)>,
+    /// Mark and text for a service whose tasks have all completed. The row shows them instead of the number of tasks.
+    job_state: Option<(Mark, String)>,
     is_degraded: bool,
     pips: Vec<Pip>,
     version: VersionCell,
@@ -141,10 +142,9 @@ fn row(service: &ServiceOverview, now: Timestamp) -> Row<'_> {
         name: Name::new(name::without_stack(&service.name, &service.stack)),
         link: link::service(&service.name),
         hue: name::hue(&service.name, service.mode.starts_with("global")),
-        job_state: job_state(service),
-        // Do not mark a service as degraded while its update is in progress or paused, because the update stops tasks
-        // on purpose.
-        is_degraded: service.running_tasks < service.desired_tasks && !is_updating,
+        job_state: (service.state == ServiceState::Finished)
+            .then(|| verdict::state(service.state, None, None)),
+        is_degraded: matches!(service.state, ServiceState::Degraded | ServiceState::Failing),
         pips: pips(service, is_updating),
         version: version(service, is_updating),
         cpu: text::or_dash(load.and_then(|load| load.cpus).map(text::amount)),
@@ -157,13 +157,6 @@ fn row(service: &ServiceOverview, now: Timestamp) -> Row<'_> {
         }),
         age: text::age(&service.created_at, now),
     }
-}
-
-fn job_state(service: &ServiceOverview) -> Option<(Mark, &'static str)> {
-    let is_job = matches!(&*service.mode, "replicated-job" | "global-job");
-    // `desired_tasks` does not include completed tasks, so it is 0 when the job is complete.
-    let is_complete = service.completed_tasks > 0 && service.running_tasks == 0 && service.desired_tasks == 0;
-    (is_job && is_complete).then(|| (Mark::new(Shape::Check, Tone::Plain), "Complete"))
 }
 
 fn version(service: &ServiceOverview, is_updating: bool) -> VersionCell {
@@ -239,25 +232,6 @@ mod tests {
             assert_eq!(shown, expected, "{running} of {desired}");
         }
         assert!(pips(&service(2, 2, 2), false).iter().all(|pip| pip.class.is_empty()));
-    }
-
-    #[test]
-    fn job_is_complete_when_no_task_is_left() {
-        #[rustfmt::skip]
-        let cases = [ // mode, running, desired, completed, expected
-            ("replicated-job", 0, 0, 3, true),
-            ("replicated-job", 0, 1, 1, false), // 3 completions, one at a time: the next task is pending
-            ("replicated-job", 1, 1, 2, false),
-            ("global-job",     0, 0, 3, true),
-            ("global-job",     0, 1, 2, false),
-            ("global-job",     0, 0, 0, false),
-            ("replicated",     0, 0, 3, false),
-        ];
-        for (mode, running, desired, completed, expected) in cases {
-            let mode = mode.to_owned();
-            let job = ServiceOverview { mode, completed_tasks: completed, ..service(running, desired, 0) };
-            assert_eq!(job_state(&job).is_some(), expected, "{job:?}");
-        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ use askama::Template;
 use common::object::service::UpdateState;
 use common::time::Timestamp;
 
-use super::{ServiceData, ServiceKind, nanoseconds};
+use super::{ServiceData, nanoseconds};
 use crate::component::{CommandLine, Mark, Shape, Tone};
 use crate::page::PageContext;
 use crate::part::Part;
@@ -35,66 +35,13 @@ pub fn part(data: &ServiceData, context: &PageContext) -> Part {
 }
 
 fn sentences(data: &ServiceData, now: Timestamp) -> Vec<Sentence> {
-    let mut sentences = vec![running(data)];
-    sentences.extend(update(data, now));
-    sentences.extend(data.explanation.verdict.causes.iter().map(|cause| {
-        let last = match (&*cause.hostname, text::age(&cause.since, now)) {
-            ("", _) => String::new(),
-            (node, age) => format!(" Last on {node}, since {age}."),
-        };
-        let summary = cause.summary.trim_end_matches('.');
-        sentence(Shape::CrossedSquare, Tone::Bad, format!("{summary}.{last}"))
-    }));
-    sentences.extend(waiting(data));
-    let warnings = data.service.warnings.iter();
-    sentences
-        .extend(warnings.map(|warning| sentence(Shape::Triangle, Tone::Warn, text::capitalized(warning))));
-    sentences
-}
-
-fn running(data: &ServiceData) -> Sentence {
-    let status = &data.explanation.service_status;
-    let (running, desired, completed) = (status.running_tasks, status.desired_tasks, status.completed_tasks);
-    match data.kind() {
-        ServiceKind::Job(total) if completed >= total => {
-            sentence(Shape::Check, Tone::Ok, format!("The job is complete: {}.", text::count(total, "task")))
-        }
-        ServiceKind::Job(total) => {
-            let text = format!("{completed} of {} complete, {running} running.", text::count(total, "task"));
-            sentence(Shape::HalfCircle, Tone::Busy, text)
-        }
-        // The desired tasks of a global job do not include completed tasks.
-        ServiceKind::GlobalJob if desired == 0 && completed > 0 => sentence(
-            Shape::Check,
-            Tone::Ok,
-            format!("The job is complete: {}.", text::count(completed, "task")),
-        ),
-        ServiceKind::GlobalJob => {
-            let text = format!("{} complete, {running} running.", text::count(completed, "task"));
-            sentence(Shape::HalfCircle, Tone::Busy, text)
-        }
-        ServiceKind::Replicated if desired == 0 => {
-            sentence(Shape::Bars, Tone::Plain, "The service is scaled to 0, so it has no tasks.")
-        }
-        ServiceKind::Global if desired == 0 => {
-            sentence(Shape::Bars, Tone::Plain, "No node satisfies the requirements of the service.")
-        }
-        ServiceKind::Replicated | ServiceKind::Global if running == 0 => {
-            let text = format!("None of {} is running.", text::count(desired, "task"));
-            sentence(Shape::CrossedSquare, Tone::Bad, text)
-        }
-        ServiceKind::Replicated | ServiceKind::Global if running < desired => sentence(
-            Shape::Triangle,
-            Tone::Warn,
-            format!("{running} of {} running.", text::count(desired, "task")),
-        ),
-        ServiceKind::Replicated | ServiceKind::Global if desired == 1 => {
-            sentence(Shape::Check, Tone::Ok, "The task is running.")
-        }
-        ServiceKind::Replicated | ServiceKind::Global => {
-            sentence(Shape::Check, Tone::Ok, format!("All {desired} tasks are running."))
-        }
-    }
+    let age = text::age(&data.explanation.verdict.since, now);
+    let (mark, state) = data.state();
+    let state = Sentence {
+        mark,
+        text: if age.is_empty() { format!("{state}.") } else { format!("{state} for {age}.") },
+    };
+    [state].into_iter().chain(update(data, now)).chain(waiting(data)).collect()
 }
 
 fn update(data: &ServiceData, now: Timestamp) -> Option<Sentence> {
@@ -107,7 +54,7 @@ fn update(data: &ServiceData, now: Timestamp) -> Option<Sentence> {
             let text = format!("{}. {}", text::capitalized(&status.message), next_tasks(data, "rollback"));
             sentence(Shape::HalfCircle, Tone::Busy, text)
         }
-        // The section `rollout` contains the reason.
+        // The section `causes` contains the reason.
         state @ (UpdateState::Paused | UpdateState::RollbackPaused) => {
             let kind = if state.is_rollback() { "rollback" } else { "update" };
             let text = format!("The {kind} stays paused until somebody resumes it or changes the service.");
@@ -172,8 +119,6 @@ fn waiting(data: &ServiceData) -> Vec<Sentence> {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::service::{Mode, Nothing, ReplicatedJob, ServiceStatus};
-
     use super::super::sample;
     use super::*;
     use crate::sample::NOW;
@@ -186,37 +131,13 @@ mod tests {
     fn sentences_describe_tasks_and_updates() {
         #[rustfmt::skip]
         let cases = [
-            (sample::running(),  vec!["All 12 tasks are running.", "The last update finished 6 d ago."]),
-            (sample::updating(), vec!["All 12 tasks are running.", "The update replaces 9 more tasks, 2 at a time, with a pause of 10 s."]),
-            (sample::pending(),  vec!["3 of 4 tasks running.", "1 task is pending: no suitable node (insufficient resources on 3 nodes)."]),
-            (sample::failing(),  vec!["None of 2 tasks is running.", "2 of 2 tasks cannot get their image: No such image: web:nope. Last on worker1, since 5 s."]),
+            (sample::running(),  vec!["Works for 6 d.", "The last update finished 6 d ago."]),
+            (sample::updating(), vec!["Updating to 1.5 for 3 min.", "The update replaces 9 more tasks, 2 at a time, with a pause of 10 s."]),
+            (sample::pending(),  vec!["Degraded for 12 min.", "1 task is pending: no suitable node (insufficient resources on 3 nodes)."]),
+            (sample::failing(),  vec!["Failing for 5 s."]),
         ];
         for (data, expected) in cases {
             assert_eq!(texts(&data), expected);
-        }
-    }
-
-    #[test]
-    fn jobs_are_marked_as_complete_at_their_end() {
-        let replicated = Mode {
-            replicated_job: Some(ReplicatedJob { total_completions: Some(3), ..ReplicatedJob::default() }),
-            ..Mode::default()
-        };
-        let global = Mode { global_job: Some(Nothing::default()), ..Mode::default() };
-        #[rustfmt::skip]
-        let cases = [ // mode, running, desired, completed, expected
-            (&replicated, 1, 1, 2, Shape::HalfCircle, "2 of 3 tasks complete, 1 running."),
-            (&replicated, 0, 1, 3, Shape::Check,      "The job is complete: 3 tasks."),
-            (&global,     3, 3, 0, Shape::HalfCircle, "0 tasks complete, 3 running."),
-            (&global,     0, 1, 2, Shape::HalfCircle, "2 tasks complete, 0 running."),
-            (&global,     0, 0, 3, Shape::Check,      "The job is complete: 3 tasks."),
-        ];
-        for (mode, running_tasks, desired_tasks, completed_tasks, shape, expected) in cases {
-            let mut data = sample::running();
-            data.service.spec.mode = mode.clone();
-            data.explanation.service_status = ServiceStatus { running_tasks, desired_tasks, completed_tasks };
-            let sentence = running(&data);
-            assert_eq!((sentence.mark.shape, &*sentence.text), (shape, expected));
         }
     }
 

@@ -4,7 +4,7 @@ use common::engine_api::service::Port;
 use common::limits::LOAD_POINT_TIME;
 use common::object::AccessRole;
 
-use super::{ServiceData, ServiceKind, explain, state};
+use super::{ServiceData, ServiceKind, explain};
 use crate::component::Action;
 use crate::heading::{self, Fact, Heading};
 use crate::name::Name;
@@ -15,7 +15,7 @@ use crate::{action, name, text};
 const COMMAND_CHARS_MAX: usize = 80;
 
 pub fn parts(data: &ServiceData, context: &PageContext) -> Vec<Part> {
-    let (mark, state) = state::summary(data, context.now);
+    let (mark, state) = data.state();
     let hue = Some(data.hue());
     let heading =
         Heading { hue, name: Name::new(data.short_name()), mark, state, details: totals(data) }.part();

@@ -1,12 +1,12 @@
 //! The page of a service: its state, the reasons for problems, its tasks, earlier specs and logs.
 //!
-//! - `state`: the state in a few words. `heading`: the state, the settings and the buttons.
+//! - `heading`: the state, the settings and the buttons.
 //! - `rollout`: the progress of an update. `explain`: the state of tasks and updates as sentences.
-//! - `pending`: why no node can run a task. `fixes`: what users can do about it.
+//! - `causes`: why the service does not work, and what helps. `pending`: what each node lacks to run a task.
 //! - `tasks`, `history`, `logs`: the other sections. `log_line`: converts log lines into HTML.
 
+mod causes;
 mod explain;
-mod fixes;
 mod heading;
 mod history;
 pub mod log_line;
@@ -15,7 +15,6 @@ mod pending;
 mod rollout;
 #[cfg(test)]
 mod sample;
-mod state;
 mod tasks;
 
 use std::collections::BTreeMap;
@@ -28,10 +27,11 @@ use common::engine_api::service::{Explanation, Service, SpecVersion, UpdateConfi
 use common::object::service::UpdateState;
 use common::object::stack::STACK_LABEL;
 
+use crate::component::Mark;
 use crate::page::{Crumb, Page, PageContext, Row};
 use crate::part::{ListItems, Part};
 use crate::task::{self, Reserved};
-use crate::{link, name, no_leader};
+use crate::{link, name, no_leader, verdict};
 
 /// Data from the API for the page of a service.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -122,6 +122,10 @@ impl ServiceData {
         Reserved::of(&self.service.spec.task_template)
     }
 
+    fn state(&self) -> (Mark, String) {
+        verdict::state(self.explanation.verdict.state, self.update_state(), self.new_version().as_deref())
+    }
+
     fn update_state(&self) -> Option<UpdateState> {
         self.explanation.update_status.as_ref()?.state.parse().ok()
     }
@@ -141,8 +145,9 @@ pub fn page(data: &ServiceData, context: &PageContext) -> Page {
     let current = Crumb { text: data.short_name().into(), link: None };
     let mut rows: Vec<Row> = no_leader::row(&data.problems).into_iter().collect();
     rows.extend(heading::parts(data, context).into_iter().map(Row::Full));
-    if let Some(pending) = pending::part(data) {
-        rows.push(Row::EvenHalves(pending, fixes::part(data)));
+    match (causes::part(data), pending::part(data)) {
+        (Some(causes), Some(pending)) => rows.push(Row::EvenHalves(pending, causes)),
+        (causes, pending) => rows.extend(causes.or(pending).map(Row::Full)),
     }
     let (explain, tasks) = (explain::part(data, context), tasks::part(data, context));
     let history = history::part(data, context);
@@ -154,7 +159,7 @@ pub fn page(data: &ServiceData, context: &PageContext) -> Page {
         }
     }
     rows.push(Row::Full(logs::part(data)));
-    let (_, state) = state::summary(data, context.now);
+    let (_, state) = data.state();
     Page {
         title: format!("{}, {}", data.short_name(), lower_first(&state)),
         crumbs: stack.into_iter().chain([current]).collect(),

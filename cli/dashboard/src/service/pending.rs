@@ -4,8 +4,8 @@ use askama::Template;
 use askama::filters::HtmlSafe;
 use common::engine_api::service::NodeVerdict;
 
-use super::{ServiceData, state};
-use crate::component::{Mark, PastTime, Shape, Tone};
+use super::ServiceData;
+use crate::component::{Mark, Shape, Tone};
 use crate::part::Part;
 use crate::{link, text};
 
@@ -20,7 +20,6 @@ const BAR_WIDTH: f64 = 340.0;
 #[template(path = "service/pending.html")]
 struct Pending {
     title: String,
-    since: Option<PastTime>,
     /// Amount of the scarce resource that one task reserves. Empty if no node lacks memory or processors.
     needed: String,
     resource: &'static str,
@@ -64,7 +63,7 @@ impl HtmlSafe for Bar {}
 
 /// The resource that is insufficient on the largest number of available nodes, and the amount that one task reserves.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum ScarceResource {
+enum ScarceResource {
     Cpus(f64),
     Memory(f64),
 }
@@ -72,7 +71,7 @@ pub(super) enum ScarceResource {
 impl ScarceResource {
     /// Returns the resource, processors or memory, that is insufficient on the largest number of available nodes.
     /// Returns `None` if all available nodes have enough of both.
-    pub fn of(data: &ServiceData) -> Option<Self> {
+    fn of(data: &ServiceData) -> Option<Self> {
         let reserved = data.reserved();
         let all = [Self::Memory(reserved.memory_bytes as f64), Self::Cpus(reserved.cpus)];
         let lacking = |resource: &Self| {
@@ -82,13 +81,13 @@ impl ScarceResource {
         all.into_iter().filter(|resource| lacking(resource) > 0).max_by_key(lacking)
     }
 
-    pub fn needed(self) -> f64 {
+    fn needed(self) -> f64 {
         match self {
             Self::Cpus(needed) | Self::Memory(needed) => needed,
         }
     }
 
-    pub fn free(self, node: &NodeVerdict) -> f64 {
+    fn free(self, node: &NodeVerdict) -> f64 {
         match self {
             Self::Cpus(_) => node.free_cpus,
             Self::Memory(_) => node.free_memory_bytes as f64,
@@ -102,7 +101,7 @@ impl ScarceResource {
         }
     }
 
-    pub fn format(self, amount: f64) -> String {
+    fn format(self, amount: f64) -> String {
         match self {
             Self::Cpus(_) => format!("{} CPU", text::rate(amount)),
             Self::Memory(_) => text::bytes(amount.max(0.0) as u64),
@@ -112,7 +111,7 @@ impl ScarceResource {
 
 /// Returns `true` if the node is ready and active. Only a lack of resources or an unmet requirement can then prevent a
 /// task from running there.
-pub(super) fn accepts_tasks(node: &NodeVerdict) -> bool {
+fn accepts_tasks(node: &NodeVerdict) -> bool {
     node.state == "ready" && node.availability == "active"
 }
 
@@ -123,7 +122,7 @@ pub fn part(data: &ServiceData) -> Option<Part> {
     if explanation.nodes.is_empty() {
         return None;
     }
-    let pending = state::pending_tasks(explanation);
+    let pending = explanation.waiting.iter().filter(|task| task.state == "pending").count();
     let scarce = ScarceResource::of(data);
     let has_row = |node: &&NodeVerdict| {
         accepts_tasks(node)
@@ -136,9 +135,8 @@ pub fn part(data: &ServiceData) -> Option<Part> {
             1 => {
                 format!("Why {} is pending", data.task_name((!data.kind().is_global()).then_some(first.slot)))
             }
-            _ => format!("Why {} are pending", text::count(pending, "task")),
+            _ => "Why tasks are pending".into(),
         },
-        since: state::pending_since(&explanation.tasks).map(PastTime::new),
         needed: scarce.map(|scarce| scarce.format(scarce.needed())).unwrap_or_default(),
         resource: if matches!(scarce, Some(ScarceResource::Cpus(_))) { "processors" } else { "memory" },
         nodes: rows,

@@ -1,11 +1,9 @@
 //! Progress of a rolling update or a rollback, while it is in progress or paused.
 
 use askama::Template;
-use common::engine_api::service::UpdateStatus;
-use common::object::service::UpdateState;
 
 use super::{ServiceData, nanoseconds};
-use crate::component::{CommandLine, PastTime};
+use crate::component::PastTime;
 use crate::heading::Fact;
 use crate::page::PageContext;
 use crate::part::Part;
@@ -21,9 +19,6 @@ struct Rollout {
     updated: u64,
     total: u64,
     facts: Vec<Fact>,
-    /// Why the update is paused. Empty if the update is not paused.
-    message: String,
-    commands: Vec<CommandLine>,
 }
 
 /// Returns the part of the page with the progress of an update or rollback, or `None` if none is in progress or paused.
@@ -43,17 +38,8 @@ pub fn part(data: &ServiceData, context: &PageContext) -> Option<Part> {
         updated,
         total,
         facts: settings(data, progress.failed_tasks),
-        message: if state.is_paused() { reason(data, status) } else { String::new() },
-        commands: if state.is_paused() { after_pause(data.name(), state, status) } else { Vec::new() },
     };
     Some(Part::new("rollout", &rollout))
-}
-
-/// Returns why the update or rollback is paused. Omits the error of the task, `update paused due to <task>: <error>`, if
-/// the section `explain` contains the errors.
-fn reason(data: &ServiceData, status: &UpdateStatus) -> String {
-    let message = status.message.split_once(": ").filter(|_| !data.explanation.verdict.causes.is_empty());
-    text::capitalized(message.map_or(&status.message, |(start, _)| start))
 }
 
 /// Describes the settings of the current update or rollback, and the number of tasks that have failed during it.
@@ -87,13 +73,6 @@ fn settings(data: &ServiceData, failed: u64) -> Vec<Fact> {
         ("Failed", text::count(failed, "task")),
         ("On failure", format!("{action}{limit}")),
     ]
-}
-
-/// Returns the commands with which users can continue after an update or a rollback was paused.
-fn after_pause(name: &str, state: UpdateState, status: &UpdateStatus) -> Vec<CommandLine> {
-    let resume = CommandLine::new("Continue", format!("swarm rollout resume {name}"));
-    let back = CommandLine::new("Go back", status.rollback_command(name));
-    if state.is_rollback() { vec![resume] } else { vec![resume, back] }
 }
 
 #[cfg(test)]
@@ -136,7 +115,6 @@ mod tests {
         status.message = "update paused due to failure of task t1: No such image: web:nope".into();
         let count =
             |data: &ServiceData| super::super::page(data, &context()).main().matches("No such").count();
-        assert_eq!(count(&data), 1);
         data.explanation.verdict = sample::failing().explanation.verdict;
         assert_eq!(count(&data), 1);
     }
@@ -150,9 +128,9 @@ mod tests {
         };
         let updating = html("updating").expect("the update is in progress");
         assert!(updating.contains("Update to 1.5") && updating.contains("<b>3 of 12</b>"), "{updating}");
-        assert!(updating.contains(r#"width="25""#) && !updating.contains("Go back"), "{updating}");
+        assert!(updating.contains(r#"width="25""#) && !updating.contains("held"), "{updating}");
         let paused = html("paused").expect("the update is paused");
-        assert!(paused.contains("Go back") && paused.contains("held"), "{paused}");
+        assert!(paused.contains("held"), "{paused}");
         assert_eq!((html("completed"), html("rollback_completed"), html("strange")), (None, None, None));
     }
 }

@@ -57,6 +57,10 @@ fn task(service: &str, slot: u64, state: &str, seconds: u64) -> SlotTask {
     }
 }
 
+fn verdict(state: ServiceState, seconds: u64) -> ServiceVerdict {
+    ServiceVerdict { state, since: ago(seconds), ..ServiceVerdict::default() }
+}
+
 fn load(cpus: f64, memory_bytes: u64, connections: f64) -> Load {
     Load {
         cpus: Some(cpus),
@@ -145,6 +149,7 @@ pub fn running() -> ServiceData {
                 message: "update completed".into(),
                 ..UpdateStatus::default()
             }),
+            verdict: verdict(ServiceState::Works, 6 * 86_400),
             slots: 12,
             tasks: tasks.clone(),
             ..Explanation::default()
@@ -176,6 +181,7 @@ pub fn updating() -> ServiceData {
         message: "update in progress".into(),
         ..UpdateStatus::default()
     });
+    data.explanation.verdict = verdict(ServiceState::Updating, 202);
     data.explanation.update_progress = Some(UpdateProgress { updated_tasks: 3, failed_tasks: 0 });
     for task in data.explanation.tasks.iter_mut().take(3) {
         (task.spec_number, task.updated, task.since) = (14, true, ago(130));
@@ -241,19 +247,19 @@ pub fn pending() -> ServiceData {
                     "worker3",
                     "ready",
                     6 * GIB,
-                    "insufficient resources: MiB of memory: 8192 requested, 6144 free",
+                    "insufficient resources: memory: 8 GiB requested, 6 GiB free",
                 ),
                 node(
                     "worker1",
                     "ready",
                     5 * GIB,
-                    "insufficient resources: MiB of memory: 8192 requested, 5120 free",
+                    "insufficient resources: memory: 8 GiB requested, 5 GiB free",
                 ),
                 node(
                     "worker2",
                     "ready",
                     4 * GIB,
-                    "insufficient resources: MiB of memory: 8192 requested, 4096 free",
+                    "insufficient resources: memory: 8 GiB requested, 4 GiB free",
                 ),
                 node(
                     "manager1",
@@ -269,6 +275,7 @@ pub fn pending() -> ServiceData {
                 ),
                 node("worker4", "down", 16 * GIB, "not available for new tasks: node is down"),
             ],
+            verdict: verdict(ServiceState::Degraded, 725),
             slots: 4,
             tasks,
             ..Explanation::default()
@@ -304,12 +311,7 @@ pub fn failing() -> ServiceData {
         },
         ..Problem::default()
     };
-    let verdict = ServiceVerdict {
-        state: ServiceState::Failing,
-        since: ago(5),
-        causes: vec![cause],
-        ..ServiceVerdict::default()
-    };
+    let verdict = ServiceVerdict { causes: vec![cause], ..verdict(ServiceState::Failing, 5) };
     ServiceData {
         explanation: Explanation {
             name: "shop_web".into(),

@@ -1,5 +1,5 @@
 //! Table of the service's tasks. The table of a large service contains only some of them. Tasks that are not running
-//! come first.
+//! come first. The state of a task expands to its timeline.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use common::engine_api::service::SlotTask;
 use common::object::AccessRole;
 
 use super::ServiceData;
-use crate::component::{CommandLine, Mark, Shape, Tone};
+use crate::component::{CommandLine, Mark, PastTime, Shape, Tone};
 use crate::name::Name;
 use crate::page::PageContext;
 use crate::part::{ListItems, Part};
@@ -132,6 +132,8 @@ fn state(task: &SlotTask) -> (Mark, String) {
 
 #[cfg(test)]
 mod tests {
+    use common::engine_api::task::TaskEvent;
+
     use super::super::sample;
     use super::*;
     use crate::sample::context;
@@ -196,6 +198,8 @@ mod tests {
         let mut data = sample::pending();
         data.explanation.tasks[0].error = "\"><script>".into();
         data.explanation.tasks[0].hostname = "<script>".into();
+        data.explanation.tasks[0].timeline =
+            vec![TaskEvent { text: "<script>".into(), ..TaskEvent::default() }];
         assert!(!part(&data, &context()).to_html().contains("<script"));
     }
 }

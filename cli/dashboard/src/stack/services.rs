@@ -2,12 +2,12 @@
 
 use askama::Template;
 use common::engine_api::overview::ServiceOverview;
-use common::engine_api::problem::{Problem, ProblemSeverity};
+use common::engine_api::problem::Problem;
 
 use super::StackPageData;
 use crate::component::{Mark, Shape, Tone};
 use crate::part::{ListItems, Part};
-use crate::{link, name, text, update};
+use crate::{link, name, text, verdict};
 
 #[derive(Template)]
 #[template(path = "stack/services.html")]
@@ -61,32 +61,14 @@ fn row(data: &StackPageData, service: &ServiceOverview) -> Part {
     Part::new(format!("service-{}", service.id), &row)
 }
 
-/// Returns the mark and the text for the state of a service. A service with a problem and an update in progress shows
-/// the problem.
+/// Returns the mark and the text for the state of a service, followed by its most severe problem.
 fn state(service: &ServiceOverview, problems: &[Problem]) -> (Mark, String) {
-    let is_of_service = |problem: &&Problem| problem.object.id == service.id;
-    // `problems` is sorted by severity, so the first problem of the service is the most severe one.
-    if let Some(problem) = problems.iter().find(is_of_service) {
-        let (shape, tone) = match problem.severity {
-            ProblemSeverity::Error => (Shape::CrossedSquare, Tone::Bad),
-            ProblemSeverity::Warning => (Shape::Triangle, Tone::Warn),
-        };
-        return (Mark::new(shape, tone), problem.summary.clone());
+    let version = name::version_change(&service.previous_image, &service.image).map(|(_, new)| new);
+    let (mark, state) = verdict::state(service.state, service.update_state.parse().ok(), version.as_deref());
+    match problems.iter().find(|problem| problem.object.id == service.id) {
+        Some(problem) => (Mark::of_severity(problem.severity), format!("{state}: {}", problem.summary)),
+        None => (mark, state),
     }
-    let versions = name::version_change(&service.previous_image, &service.image);
-    let version = versions.as_ref().map(|(_, new)| &**new);
-    if let Some(state) = service.update_state.parse().ok().and_then(|state| update::state(state, version)) {
-        return state;
-    }
-    let is_job = service.mode.ends_with("-job");
-    let (shape, tone, text) = match service.desired_tasks {
-        desired if service.running_tasks < desired => (Shape::HalfCircle, Tone::Busy, "Starting"),
-        0 if is_job => (Shape::Check, Tone::Plain, "Complete"),
-        0 if service.mode == "global" => (Shape::Bars, Tone::Plain, "No suitable node"),
-        0 => (Shape::Bars, Tone::Plain, "Scaled to 0"),
-        _ => (Shape::Circle, Tone::Plain, "Running"),
-    };
-    (Mark::new(shape, tone), text.into())
 }
 
 /// Summarizes the state of all services in the stack, such as `2 services have problems`.
@@ -105,52 +87,10 @@ pub fn summary(data: &StackPageData) -> (Mark, String) {
     }
     match (busy, states.len()) {
         (0, 0) => (Mark::new(Shape::Bars, Tone::Plain), "No services".into()),
-        (0, _) => (Mark::new(Shape::Check, Tone::Ok), "Running".into()),
+        (0, _) => (Mark::new(Shape::Check, Tone::Ok), "Works".into()),
         (busy, _) => {
             let verb = if busy == 1 { "changes" } else { "change" };
             (Mark::new(Shape::HalfCircle, Tone::Busy), format!("{} {verb}", text::count(busy, "service")))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use common::engine_api::problem::ProblemObject;
-
-    use super::*;
-
-    #[test]
-    fn state_names_the_most_important_deviation() {
-        #[rustfmt::skip]
-        let cases = [ // mode, update, running and desired tasks, has a problem, shape, text
-            ("replicated",     "",                   2, 2, false, Shape::Circle,     "Running"),
-            ("replicated",     "completed",          2, 2, false, Shape::Circle,     "Running"),
-            ("replicated",     "",                   1, 2, false, Shape::HalfCircle, "Starting"),
-            ("replicated",     "updating",           1, 2, false, Shape::HalfCircle, "Updating"),
-            ("replicated",     "rollback_started",   2, 2, false, Shape::HalfCircle, "Rolling back"),
-            ("replicated",     "paused",             2, 2, false, Shape::Bars,       "Update paused"),
-            ("replicated",     "rollback_paused",    2, 2, false, Shape::Bars,       "Rollback paused"),
-            ("replicated",     "updating",           1, 2, true,  Shape::Triangle,   "1 task is pending"),
-            ("replicated",     "",                   0, 0, false, Shape::Bars,       "Scaled to 0"),
-            ("replicated-job", "",                   0, 0, false, Shape::Check,      "Complete"),
-        ];
-        for (mode, update, running_tasks, desired_tasks, has_problem, shape, text) in cases {
-            let service = ServiceOverview {
-                id: "s1".into(),
-                mode: mode.into(),
-                update_state: update.into(),
-                running_tasks,
-                desired_tasks,
-                ..ServiceOverview::default()
-            };
-            let problem = |id: &str| Problem {
-                object: ProblemObject { id: id.into(), ..ProblemObject::default() },
-                summary: "1 task is pending".into(),
-                ..Problem::default()
-            };
-            let problems = [problem("other"), problem(if has_problem { "s1" } else { "s2" })];
-            let (mark, state) = state(&service, &problems);
-            assert_eq!((mark.shape, &*state), (shape, text), "{mode} {update}");
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use common::engine_api::load::Load;
 use common::engine_api::overview::ServiceOverview;
+use common::engine_api::problem::{Problem, ServiceState};
 
 use super::*;
 use crate::sample::{NOW, context};
@@ -13,6 +14,7 @@ fn service(name: &str, running_tasks: u64, desired_tasks: u64) -> ServiceOvervie
         stack: "shop".into(),
         mode: "replicated".into(),
         image: format!("registry.example.com/shop/{name}:1.4"),
+        state: if running_tasks < desired_tasks { ServiceState::Starting } else { ServiceState::Works },
         running_tasks,
         desired_tasks,
         load: Some(Load { cpus: Some(1.5), memory_bytes: Some(2 << 30), ..Load::default() }),
@@ -61,6 +63,21 @@ fn page_shows_services_and_revision() {
     assert!(html.contains("1 service changes"), "{html}");
     assert!(html.contains("service?name=shop%5Fweb"), "{html}");
     assert!(html.contains("swarm stack diff"), "{html}");
+}
+
+#[test]
+fn service_is_shown_with_its_own_problem() {
+    let mut data = data();
+    for (id, summary) in [("other", "Down"), ("web", "1 task is pending")] {
+        let mut problem = Problem { summary: summary.into(), ..Problem::default() };
+        problem.object.id = id.into();
+        data.overview.problems.push(problem);
+    }
+    let html = page(&data, &context()).main();
+    assert!(
+        html.contains("Starting: 1 task is pending") && html.contains("1 service has problems"),
+        "{html}"
+    );
 }
 
 #[test]

@@ -10,9 +10,9 @@ use common::engine_api::service::{Explanation, Service};
 use common::limits::CONVERGE_POLL_MIN;
 
 use super::convergence_check::{ConvergenceCheck, ServiceObservation};
+use super::explain;
 use super::flags::wait::WaitFlags;
 use super::polling::StatePolling;
-use super::port_warnings;
 use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::CommandFailure;
 use crate::output::{note, problem};
@@ -85,7 +85,6 @@ impl<'a> ConvergenceWait<'a> {
                             Ok(()) => report_pause(&observed.seen),
                             Err(failure) => failure.print_log(self.client, &observed.service).await,
                         }
-                        port_warnings::show(&observed.service.warnings);
                         return Ok(result.map_err(CommandFailure::from)?);
                     }
                     if observed.seen.verdict.stable_in_ms > 0 {
@@ -113,8 +112,10 @@ impl<'a> ConvergenceWait<'a> {
         }
         self.show_lines(lines(seen));
         let is_stabilizing = seen.verdict.stable_in_ms > 0;
-        if std::mem::replace(&mut self.verifying, is_stabilizing) && !is_stabilizing && !seen.has_converged()
-        {
+        let status = &seen.service_status;
+        let is_incomplete =
+            status.running_tasks < status.desired_tasks && !is_stabilizing && !seen.has_converged();
+        if std::mem::replace(&mut self.verifying, is_stabilizing) && is_incomplete {
             self.show_lines(vec![ProgressLine::new("verify", "Detected task failure")]);
         }
         self.show_lines(result_lines(seen));
@@ -137,18 +138,13 @@ impl<'a> ConvergenceWait<'a> {
 /// Requests the verdict about the service with this name or ID, and the states of its tasks.
 pub async fn observe(client: &ApiClient, id: &str) -> Result<ServiceObservation, ClientError> {
     let service: Service = client.get(&format!("/services/{}", escape(id))).await?;
-    let path = format!("/swarm/x/services/{}/explain?limit={ROWS_MAX}&nodes=false", escape(&service.id));
-    Ok(ServiceObservation { service, seen: client.get(&path).await? })
+    let seen = explain::request(client, &service.id, Some(ROWS_MAX)).await?;
+    Ok(ServiceObservation { service, seen })
 }
 
 /// Prints how to continue the update of the service if it is paused.
 fn report_pause(seen: &Explanation) {
     if let Some(cause) = seen.verdict.causes.first().filter(|_| seen.verdict.state == ServiceState::Paused) {
-        note(&format!(
-            "service {}: {}\n{}",
-            seen.name,
-            cause.summary,
-            problem::next_step(cause, "").trim_end()
-        ));
+        note(&format!("service {}: {}\n{}", seen.name, cause.summary, problem::details(cause).trim_end()));
     }
 }

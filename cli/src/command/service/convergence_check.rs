@@ -41,7 +41,7 @@ pub struct ConvergenceFailure {
     pub exit: ExitReason,
     pub reason: String,
     /// The cause according to the server, with the command that helps.
-    pub cause: Option<Problem>,
+    pub cause: Option<Box<Problem>>,
 }
 
 impl ConvergenceCheck {
@@ -127,12 +127,19 @@ impl ConvergenceCheck {
 
 impl ConvergenceFailure {
     fn new(exit: ExitReason, reason: String, cause: Option<&Problem>) -> Self {
-        Self { exit, reason, cause: cause.cloned() }
+        Self { exit, reason, cause: cause.cloned().map(Box::new) }
     }
 
     /// Prints the last log lines of the failed task, if its program has run and the log is still available.
     pub async fn print_log(&self, client: &ApiClient, service: &Service) {
-        const KINDS: [&str; 4] = ["crash-loop", "task-failed", "health-check-failing", "out-of-memory"];
+        const KINDS: [&str; 6] = [
+            "crash-loop",
+            "task-failed",
+            "health-check-failing",
+            "out-of-memory",
+            "update-paused",
+            "update-rolled-back",
+        ];
         let cause =
             self.cause.as_ref().filter(|cause| KINDS.contains(&&*cause.kind) && !cause.task_id.is_empty());
         let Some(task) = cause.map(|cause| &cause.task_id) else { return };
@@ -158,7 +165,7 @@ impl ConvergenceFailure {
 impl fmt::Display for ConvergenceFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&problem::printable(&self.reason))?;
-        let next = self.cause.as_ref().map(|cause| problem::next_step(cause, "")).unwrap_or_default();
+        let next = self.cause.as_deref().map(problem::details).unwrap_or_default();
         if next.is_empty() { Ok(()) } else { write!(f, "\n{}", next.trim_end()) }
     }
 }

@@ -6,7 +6,7 @@ use common::object::id::SHORT_ID_LENGTH;
 use common::time::{Clock, SystemClock, Timestamp};
 use serde_json::Value;
 
-use crate::client::{ApiClient, escape};
+use crate::client::{ApiClient, ClientError, escape};
 use crate::output::inspect::{self, InspectFormat};
 use crate::output::{human, note, print, print_text, problem, table};
 
@@ -33,19 +33,41 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
             let explanation: Value = client.get(&path(&args.service)).await?;
             print(&inspect::show(format, &explanation)?)?;
         }
-        None => print_text(&text(&client.get(&path(&args.service)).await?, SystemClock.now()))?,
+        None => {
+            let mut explanation = request(client, &args.service, None).await?;
+            let this_command =
+                client.options.add_to_line(&format!("swarm service explain {}", explanation.name));
+            let causes = explanation.verdict.causes.iter_mut();
+            causes
+                .filter(|cause| cause.command.line == this_command)
+                .for_each(|cause| cause.command.line.clear());
+            print_text(&text(&explanation, SystemClock.now()))?;
+        }
     }
     Ok(())
 }
 
-/// Prints the complete task errors of these services to standard error, each with the next command to run.
+/// Requests the explanation of a service, with causes that are ready to be printed. With `tasks_max`, it contains the
+/// newest tasks of this number of slots instead of the nodes.
+pub async fn request(
+    client: &ApiClient,
+    service: &str,
+    tasks_max: Option<u64>,
+) -> Result<Explanation, ClientError> {
+    let query = tasks_max.map(|limit| format!("?limit={limit}&details=false")).unwrap_or_default();
+    let mut explanation: Explanation = client.get(&format!("{}{query}", path(service))).await?;
+    explanation.verdict.causes.iter_mut().for_each(|cause| problem::prepare(cause, &client.options));
+    Ok(explanation)
+}
+
+/// Prints the verdicts about those of these services that have a problem to standard error.
 pub async fn print_failures(client: &ApiClient, services: &[String]) {
     for service in services {
-        // Skip a service whose explanation cannot be requested, for example because the service has been removed. The
-        // caller, such as `swarm service ps`, has already printed a table with the errors in a shorter form.
-        let Ok(explanation) = client.get::<Explanation>(&path(service)).await else { continue };
-        for cause in &explanation.verdict.causes {
-            note(&format!("\n{}\n{}", explanation.name, problem::describe(cause).trim_end()));
+        // The service can have been removed in the meantime. The caller has already printed the errors of its tasks.
+        let Ok(Explanation { name, verdict, .. }) = request(client, service, Some(0)).await else { continue };
+        let causes: String = verdict.causes.iter().map(problem::describe).collect();
+        if !causes.is_empty() {
+            note(&format!("\n{name}: {}\n{}", verdict.state, causes.trim_end()));
         }
     }
 }
@@ -130,7 +152,7 @@ mod tests {
             message: "update paused due to failure or early termination of task t".into(),
             ..UpdateStatus::default()
         };
-        let cause = Problem {
+        let mut cause = Problem {
             summary: "2 of 3 tasks cannot get their image: No such image: nginx:nope".into(),
             effect: "1 of 3 tasks is running.".into(),
             command: ProblemCommand {
@@ -143,6 +165,7 @@ mod tests {
             since: Timestamp(60_000_000_000).to_rfc3339(),
             ..Problem::default()
         };
+        problem::prepare(&mut cause, &Default::default());
         let explanation = Explanation {
             name: "web".into(),
             service_status: ServiceStatus { running_tasks: 1, desired_tasks: 3, completed_tasks: 0 },
@@ -176,7 +199,7 @@ update paused due to failure or early termination of task t
 
   2 of 3 tasks cannot get their image: No such image: nginx:nope
   1 of 3 tasks is running.
-  Output: not found
+  Output of the health check: not found
   Fix: swarm service update --image IMAGE web
   Last: task tttttttttttt on node node1, first seen 5 seconds ago
 

@@ -14,7 +14,6 @@ pub mod logs;
 pub mod lookups;
 pub mod ls;
 pub mod polling;
-pub mod port_warnings;
 mod pretty;
 mod ps;
 mod rebalance;

@@ -1,8 +1,8 @@
-//! `swarm service ps`: lists the tasks of services, with their errors and warnings about published ports.
+//! `swarm service ps`: lists the tasks of services, and the causes why the services do not work.
 
 use serde_json::Value;
 
-use super::{explain, port_warnings};
+use super::explain;
 use crate::client::ApiClient;
 use crate::command::edit::text;
 use crate::command::task_list::{self, TaskListFlags};
@@ -12,7 +12,7 @@ use crate::parse::filter::{FilterOption, with_filters};
 
 /// List the tasks of one or more services
 ///
-/// Earlier tasks are indented below the task that replaced them. If tasks fail, the complete errors are printed to
+/// Earlier tasks are indented below the task that replaced them. If a service does not work, the causes are printed to
 /// STDERR, with the next command to run.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
@@ -45,10 +45,8 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let mut filters = args.list.filters(client).await?;
     filters.extend(ids.iter().map(|id| FilterOption { key: "service".into(), value: id.clone() }));
     let tasks: Vec<Value> = client.get(&with_filters("/tasks", &filters)).await?;
-    let has_errors = tasks.iter().any(|task| !text(task, &["Status", "Err"]).is_empty());
     print(&task_list::show(client, tasks, args.list.options()).await?)?;
-    port_warnings::show_all(client, &ids).await?;
-    if has_errors && args.list.is_default_table() {
+    if args.list.is_default_table() {
         explain::print_failures(client, &ids).await;
     }
     missing.map_or(Ok(()), |missing| Err(missing.into()))

@@ -44,14 +44,10 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     if tasks.is_empty() && args.list.filters.is_empty() {
         return Err(not_found(&stack));
     }
-    let failing: BTreeSet<String> = tasks
-        .iter()
-        .filter(|task| !text(task, &["Status", "Err"]).is_empty())
-        .map(|task| text(task, &["ServiceID"]).to_owned())
-        .collect();
+    let services: BTreeSet<String> = tasks.iter().map(|task| text(task, &["ServiceID"]).to_owned()).collect();
     print(&task_list::show(client, tasks, args.list.options()).await?)?;
     if args.list.is_default_table() {
-        explain::print_failures(client, &Vec::from_iter(failing)).await;
+        explain::print_failures(client, &Vec::from_iter(services)).await;
     }
     Ok(())
 }

@@ -13,8 +13,8 @@ use common::object::service::UpdateState;
 use crate::client::ApiClient;
 use crate::command::service::convergence_check::{ConvergenceCheck, ConvergenceFailure, ServiceObservation};
 use crate::command::service::flags::wait::WaitFlags;
+use crate::command::service::observe;
 use crate::command::service::polling::StatePolling;
-use crate::command::service::{observe, port_warnings};
 use crate::exit::{CommandFailure, ExitReason, join_errors};
 use crate::output::note;
 use crate::progress::WaitPurpose;
@@ -67,7 +67,6 @@ pub async fn wait(
         Err(error) if !waiting.failures.is_empty() => note(&error.to_string()),
         outcome => outcome?,
     }
-    port_warnings::show(&waiting.warnings);
     waiting.report_failures(&next_step(stack, result.revision, purpose)).await
 }
 
@@ -112,8 +111,6 @@ struct StackWait<'a> {
     polling: StatePolling,
     display: ProgressDisplay<Stderr>,
     failures: Vec<(Service, ConvergenceFailure)>,
-    /// Warnings about the published ports of the services that have converged.
-    warnings: Vec<String>,
 }
 
 impl<'a> StackWait<'a> {
@@ -135,7 +132,6 @@ impl<'a> StackWait<'a> {
             polling: StatePolling::new(flags.timeout()),
             display,
             failures: Vec::new(),
-            warnings: Vec::new(),
         }
     }
 
@@ -204,10 +200,7 @@ impl<'a> StackWait<'a> {
                 self.services.push(awaited);
                 is_progressing
             }
-            Some(Ok(())) => {
-                self.warnings.extend(observed.service.warnings);
-                false
-            }
+            Some(Ok(())) => false,
             Some(Err(failure)) => {
                 self.failures.push((observed.service, failure));
                 false

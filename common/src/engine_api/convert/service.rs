@@ -8,7 +8,7 @@ use crate::engine_api::service as api;
 use crate::limits::STOP_GRACE_DEFAULT;
 use crate::object::policy::{RESTART_DELAY_DEFAULT, UPDATE_MONITOR_DEFAULT};
 use crate::object::ports::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode};
-use crate::object::service::{JobStatus, UpdateState, UpdateStatus};
+use crate::object::service::{JobStatus, UpdateStatus};
 use crate::object::{Service, ServiceMode, ServiceSpec};
 use crate::time::Timestamp;
 
@@ -28,7 +28,7 @@ pub fn service_to_api(service: &Service) -> api::Service {
         },
         spec,
         previous_spec: previous.map(|spec| service_spec_to_api(spec)),
-        update_status: service.update.as_ref().map(|status| update_status_to_api(service, status)),
+        update_status: service.update.as_ref().map(update_status_to_api),
         service_status: None,
         job_status: service.job.as_ref().map(job_status_to_api),
         spec_number: service.current.number,
@@ -186,14 +186,12 @@ fn port_from_api(port: api::Port) -> Result<PortConfig, ConvertError> {
     })
 }
 
-fn update_status_to_api(service: &Service, status: &UpdateStatus) -> api::UpdateStatus {
-    let rollback_number = service.rollback_number().filter(|_| status.state == UpdateState::Paused);
+fn update_status_to_api(status: &UpdateStatus) -> api::UpdateStatus {
     api::UpdateStatus {
         state: status.state.to_string(),
         started_at: Some(status.started_at.to_rfc3339()),
         completed_at: status.completed_at.map(Timestamp::to_rfc3339),
         message: status.message.clone(),
-        rollback_number: rollback_number.unwrap_or_default(),
         paused_by: status.paused_by().unwrap_or_default().into(),
     }
 }
@@ -209,7 +207,6 @@ fn job_status_to_api(job: &JobStatus) -> api::JobStatus {
 mod tests {
     use super::*;
     use crate::engine_api::task::NetworkAttachment;
-    use crate::object::ServiceId;
 
     #[test]
     fn networks_are_shown_in_the_member_in_which_they_were_set() {
@@ -230,20 +227,6 @@ mod tests {
             assert_eq!(stored.task.networks.len(), spec.task_networks().len(), "{spec:?}");
             let shown = service_spec_to_api(&stored);
             assert_eq!((shown.networks, shown.task_template.networks), expected);
-        }
-    }
-
-    #[test]
-    fn a_paused_update_shows_the_last_spec_that_worked_unless_it_is_the_previous_one() {
-        let mut service = Service::new(ServiceId(1), ServiceSpec::default(), Timestamp(1));
-        service.current.worked = true;
-        for (number, state, expected) in
-            [(2, UpdateState::Paused, 0), (3, UpdateState::Paused, 1), (4, UpdateState::Updating, 0)]
-        {
-            service.replace_spec(ServiceSpec::default().into(), Timestamp(number));
-            service.update = Some(UpdateStatus::new(state, "", Timestamp(number)));
-            let status = service_to_api(&service).update_status.expect("the service is being updated");
-            assert_eq!(status.rollback_number, expected, "spec {number}");
         }
     }
 

@@ -1,6 +1,6 @@
 //! Handler of `/swarm/x/services/{name}/explain`: whether a service works, why tasks wait, and which nodes could run
-//! another task. With the parameter `limit`, also returns the newest task of each slot (`slots`). With `nodes=false`, omits
-//! the nodes, because checking them reads all tasks of the cluster.
+//! another task. With the parameter `limit`, also returns the newest task of each slot (`slots`). `details=false` then omits
+//! the timelines of the tasks, and the nodes, because checking the nodes reads all tasks of the cluster.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,7 +9,6 @@ use cluster_state::decide::place::{self, FilterFailure, NodeFilter, NodeSuitabil
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
 use common::engine_api::convert::service_to_api;
-use common::engine_api::problem::ServiceState;
 use common::engine_api::service::{Explanation, NodeVerdict, UpdateProgress, WaitingTask};
 use common::object::placement::Constraint;
 use common::object::ports::{PortConfig, PortProtocol, PublishMode};
@@ -26,21 +25,27 @@ use crate::service::slots;
 pub(crate) async fn explain(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let limit = call.query().number("limit")?;
-    let with_nodes = call.query().get("nodes") != "false";
+    let with_details = call.query().get("details") != "false";
     let view = ClusterView::of(&*context.host, call.query()).await?;
     let service = lookup::service(&view.tables, name)?;
     let now = view.control.now();
     let tables = view.tables.clone();
-    let explaining = context.compute(move || match limit {
-        None => Explanation { nodes: verdicts(&tables, &service), ..explanation(&tables, &service, now) },
-        Some(limit) => limited_explanation(&tables, &service, now, limit, with_nodes),
+    let has_leader = view.control.leader().is_some();
+    let explaining = context.compute(move || {
+        let verdict = ServiceJudge::new(&tables, now, has_leader).verdict(&service);
+        match limit {
+            None => Explanation {
+                verdict,
+                nodes: verdicts(&tables, &service),
+                ..explanation(&tables, &service, now)
+            },
+            Some(limit) => {
+                Explanation { verdict, ..limited_explanation(&tables, &service, now, limit, with_details) }
+            }
+        }
     });
     let mut explanation = explaining.await?;
-    let verdict = &mut explanation.verdict;
-    verdict.causes.iter_mut().for_each(|cause| redact::problem(call.role(), cause));
-    if view.control.leader().is_none() {
-        verdict.state = ServiceState::Unknown;
-    }
+    explanation.verdict.causes.iter_mut().for_each(|cause| redact::problem(call.role(), cause));
     Ok(view.add_consistency_headers(response::json(&explanation)?))
 }
 
@@ -51,11 +56,11 @@ fn limited_explanation(
     service: &Service,
     now: Timestamp,
     limit: usize,
-    with_nodes: bool,
+    with_details: bool,
 ) -> Explanation {
     let mut limited = explanation(tables, service, now);
     let pending = TaskState::Pending.to_string();
-    if with_nodes && limited.waiting.iter().any(|task| task.state == pending) {
+    if with_details && limited.waiting.iter().any(|task| task.state == pending) {
         limited.nodes = verdicts(tables, service);
         // Put suitable nodes first, followed by the nodes that come closest to being suitable.
         limited.nodes.sort_by_key(|node| {
@@ -70,11 +75,12 @@ fn limited_explanation(
     limited.waiting.truncate(limit);
     let slots = slots::newest_tasks(tables, service);
     limited.slots = slots.len() as u64;
-    limited.tasks = slots.into_iter().take(limit).map(|slot| slot.to_api(tables, now)).collect();
+    limited.tasks =
+        slots.into_iter().take(limit).map(|slot| slot.to_api(tables, now, with_details)).collect();
     limited
 }
 
-/// Returns the explanation without the list of nodes, which `verdicts` creates.
+/// Returns the explanation without the verdict and the list of nodes.
 fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanation {
     let awaited = |task: &Task| place::awaited_data(tables, task);
     let waiting =
@@ -103,7 +109,6 @@ fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanatio
             updated_tasks: updated_tasks(tables, service),
             failed_tasks: update.failed,
         }),
-        verdict: ServiceJudge::new(tables, now, true).verdict(service),
         time: now.to_rfc3339(),
         waiting_tasks: waiting.len() as u64,
         waiting,

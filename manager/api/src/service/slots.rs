@@ -8,6 +8,7 @@ use common::time::Timestamp;
 
 use super::count::{has_two_specs, matches_spec};
 use super::explain::{hostname, reason};
+use super::timeline::timeline;
 
 /// Groups by which `newest_tasks` sorts the tasks of a service. Tasks that may need an action of the user are first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,11 +69,12 @@ fn is_lost(tables: &Tables, task: &Task) -> bool {
 }
 
 impl NewestTask<'_> {
-    pub fn to_api(&self, tables: &Tables, now: Timestamp) -> SlotTask {
+    pub fn to_api(&self, tables: &Tables, now: Timestamp, with_timeline: bool) -> SlotTask {
         let task = self.task;
         SlotTask {
             cause: task.status.error.cause().map(|cause| cause.name().into()).unwrap_or_default(),
             id: task.id.to_string(),
+            timeline: if with_timeline { timeline(tables, task) } else { Vec::new() },
             state: task.status.state.to_string(),
             since: task.state_since().to_rfc3339(),
             spec_number: task.spec,

@@ -3,20 +3,19 @@
 use std::sync::Arc;
 
 use cluster_state::decide::is_up_to_date;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use cluster_state::problems::ServiceJudge;
+use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::stack::{StackChange, UnsettledService};
 use common::object::ports::PortConfig;
 use common::object::registry::registry_of;
-use common::object::service::UpdateStatus;
 use common::object::stack::STACK_IMAGE_LABEL;
-use common::object::{Service, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
+use common::object::{Service, ServiceId, ServiceSpec, TaskSpec};
 
 use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;
 use super::members::{check_member, portable};
 use super::problems::object_label;
 use crate::http::error::ApiError;
-use crate::service::count::status;
 use crate::service::handlers::keep_image_content;
 use crate::service::rules::{self, RequestedSpec};
 
@@ -45,7 +44,8 @@ impl StackDraft<'_> {
         }
         match current {
             Some(current) if **current.spec() == spec => {
-                if !has_converged(self.before, &current) {
+                let state = ServiceJudge::new(self.before, self.context.now, true).verdict(&current).state;
+                if !state.has_converged(current.job.is_some()) {
                     let unsettled = UnsettledService { id: current.id.to_string(), name };
                     self.result.unsettled_services.push(unsettled);
                 }
@@ -152,19 +152,6 @@ impl StackDraft<'_> {
             }
         }
     }
-}
-
-/// Returns `true` if no update of the service is in progress or paused, and all its tasks are running, or have
-/// completed.
-fn has_converged(tables: &Tables, service: &Service) -> bool {
-    let status = status(tables, service);
-    let all_tasks_run = match service.spec().mode {
-        ServiceMode::ReplicatedJob { completions, .. } => status.completed_tasks >= completions,
-        ServiceMode::GlobalJob => status.desired_tasks == 0,
-        ServiceMode::Replicated { .. } | ServiceMode::Global => status.running_tasks >= status.desired_tasks,
-    };
-    let is_open = |update: &UpdateStatus| update.state.is_unfinished();
-    all_tasks_run && !service.update.as_ref().is_some_and(is_open)
 }
 
 /// Copies settings from the current spec that the request does not contain, such as registry credentials.

@@ -15,6 +15,7 @@ use common::limits::API_HANDSHAKES_MAX;
 use common::object::cluster::Authority;
 use common::object::sensitive::Sensitive;
 use common::object::task::ContainerStatus;
+use common::object::task_error::TaskError;
 use common::object::{Cluster, NodeRole, NodeState, TaskSlot, TaskState};
 use common::shutdown::BackgroundTasks;
 use common::time::{Clock, SystemClock};
@@ -131,12 +132,13 @@ fn paths_of_viewers() -> Vec<String> {
 }
 
 #[tokio::test]
-async fn viewers_never_see_the_value_of_an_environment_variable() {
+async fn viewers_never_see_values_of_environment_variables_or_output_of_health_checks() {
     let door = TcpApiTest::start().await;
     let mut web = spec("web", "nginx");
     web["TaskTemplate"]["ContainerSpec"]["Env"] = json!(["LEVEL=info", "PASSWORD=hunter2"]);
     create_service(&door.socket, &web).await;
-    let task = door.cluster.task("web", 1, TaskSlot::Number(1), Some(2), TaskState::Running);
+    let task = door.cluster.task("web", 1, TaskSlot::Number(1), Some(2), TaskState::Failed);
+    door.cluster.change_task(task.id, |task| task.status.error = TaskError::unhealthy(1, "login hunter2"));
     let changed = update_service(&door.socket, "web", "", |spec| {
         spec["TaskTemplate"]["ContainerSpec"]["Env"] = json!(["LEVEL=info", "PASSWORD=swordfish"]);
     });
@@ -161,6 +163,9 @@ async fn viewers_never_see_the_value_of_an_environment_variable() {
         document.pointer(pointer).unwrap_or_else(|| panic!("{pointer} is not in {document}")).clone()
     };
     let task = format!("/tasks/{}", task.id);
+    for path in ["/swarm/x/services/web/explain", "/swarm/x/problems", "/swarm/x/overview", &task] {
+        assert!(operator.get(path).await.contains("login hunter2"), "{path}");
+    }
     let history = "/swarm/x/services/web/history";
     #[rustfmt::skip]
     let cases = [ // path, member, for viewers, for operators

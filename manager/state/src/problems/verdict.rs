@@ -48,7 +48,7 @@ fn verdict(found: &ServiceFindings<'_>, service: &Service, now: Timestamp) -> Se
         state,
         since: since(service, found, state).to_rfc3339(),
         causes,
-        needs_action: !state.is_converged()
+        needs_action: !state.has_converged(service.job.is_some())
             && found.causes.iter().any(|cause| cause.needs_action),
         stable_in_ms: if is_verifying { unstable.as_millis() as u64 } else { 0 },
     }

@@ -99,10 +99,15 @@ fn unchanged_services_that_have_not_converged_are_reported() {
     let tables = stack.store.snapshot();
     for task in tables.tasks.iter() {
         let mut task = Task::clone(task);
-        task.status.state = TaskState::Running;
+        (task.status.state, task.status.ready) = (TaskState::Running, true);
         stack.write(vec![ProposedChange::Task(ObjectWrite::update(task))]);
     }
-    assert_eq!(unsettled(stack.deploy(request).expect("valid request")), Vec::<String>::new());
+    let mut later = |seconds| {
+        stack.now = NOW.plus(std::time::Duration::from_secs(seconds));
+        unsettled(stack.deploy(request.clone()).expect("valid request"))
+    };
+    assert_eq!(later(1), ["shop_web", "shop_db"], "the tasks are not stable yet");
+    assert_eq!(later(5), Vec::<String>::new());
 }
 
 #[test]

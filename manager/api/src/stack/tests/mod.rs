@@ -31,6 +31,7 @@ struct StackFixture {
     store: ClusterStore,
     random: SeededRandom,
     role: AccessRole,
+    now: Timestamp,
 }
 
 impl StackFixture {
@@ -41,6 +42,7 @@ impl StackFixture {
             store: ClusterStore::new(),
             random: SeededRandom::new(1, "stacks"),
             role: AccessRole::Admin,
+            now: NOW,
         };
         fixture.write(vec![ProposedChange::Cluster(ObjectWrite::create(cluster))]);
         fixture
@@ -58,7 +60,8 @@ impl StackFixture {
         &mut self,
         plan: impl FnOnce(&Tables, PlanContext) -> Result<(Vec<ProposedChange>, T), ApiError>,
     ) -> Result<T, ApiError> {
-        let context = PlanContext { role: self.role, author: "alice", now: NOW, random: &mut self.random };
+        let context =
+            PlanContext { role: self.role, author: "alice", now: self.now, random: &mut self.random };
         let (changes, result) = plan(&self.store.snapshot(), context)?;
         if !changes.is_empty() {
             self.write(changes);
