@@ -417,6 +417,7 @@ impl ManagerHandle {
                 sessions: self.sessions.count(),
                 tables: &self.forward.store.snapshot(),
                 problems: &ClusterControl::problems(self),
+                now: ClusterControl::now(self),
             },
         );
         if self.forward.raft.watch_leadership().borrow().is_me {

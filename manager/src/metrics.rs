@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use cluster_state::problems::ServiceJudge;
 use common::engine_api::load::{Load, ServiceLoad};
-use common::engine_api::problem::{Problem, ProblemSeverity};
+use common::engine_api::problem::{Problem, ProblemSeverity, ServiceState};
 use common::metrics::{Counter, DurationHistogram, MetricsPage, escape_label_value};
 use common::object::node::NodeState;
 use common::object::{NodeRole, Task, TaskState};
+use common::time::Timestamp;
 
 use crate::raft::RaftGroupStatus;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
@@ -42,6 +44,7 @@ pub struct ManagerMetrics<'a> {
     pub sessions: usize,
     pub tables: &'a Tables,
     pub problems: &'a [Problem],
+    pub now: Timestamp,
 }
 
 pub fn write(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
@@ -49,6 +52,7 @@ pub fn write(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
     write_loops(page, view);
     write_objects(page, view.tables);
     write_problems(page, view.problems);
+    write_verdicts(page, view);
 }
 
 fn write_raft(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
@@ -114,6 +118,14 @@ fn write_objects(page: &mut MetricsPage, tables: &Tables) {
     let help = "Tasks by state, including ended tasks in the history";
     page.count_by_label("swarm_tasks", help, "state", TaskState::observable(), states);
     page.gauge("swarm_tasks_waiting", "Tasks waiting for a node or an address", waiting);
+}
+
+fn write_verdicts(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
+    let mut judge = ServiceJudge::new(view.tables, view.now, view.has_leader);
+    let services = view.tables.services.iter().filter(|service| !service.removed);
+    let states = services.map(|service| judge.verdict(service).state);
+    let help = "Services by the state that `swarm service explain` reports";
+    page.count_by_label("swarm_service_states", help, "state", ServiceState::ALL, states);
 }
 
 /// Writes the number of problems by type and severity. A type without problems has no time series.
