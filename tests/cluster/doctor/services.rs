@@ -1,5 +1,5 @@
 //! Problems of services. All faults are injected into one cluster at the same time, because they do not affect each
-//! other.
+//! other. `faults` contains further ones.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,6 @@ use tokio::net::TcpListener;
 
 use super::doctor;
 
-const TEST: &str = "doctor_reports_exactly_the_injected_faults_of_services";
 /// Published port that another program uses on one of the nodes.
 const TAKEN: u16 = 28_093;
 const MILLISECOND: u64 = 1_000_000;
@@ -24,19 +23,12 @@ fn service(name: &str) -> TestSpec {
 /// Returns services with a fault: the type of the problem, and a part of its description.
 fn broken_services() -> Vec<(TestSpec, &'static str, &'static str)> {
     let too_large = json!({ "Reservations": { "MemoryBytes": 1_u64 << 60 } });
-    let check = json!({ "Test": ["CMD-SHELL", "echo no database; exit 1"], "Interval": 100 * MILLISECOND, "Retries": 1 });
     let port = json!({ "Ports": [{ "Protocol": "tcp", "TargetPort": 80, "PublishedPort": TAKEN }] });
-    let mut services = vec![
+    vec![
         (
             service("large").with("TaskTemplate.Resources", too_large),
             "task-pending",
             "insufficient memory on 2 nodes",
-        ),
-        (service("crash").shell("exit 78"), "crash-loop", "non-zero exit (78)"),
-        (
-            service("sick").with("TaskTemplate.ContainerSpec.Healthcheck", check),
-            "health-check-failing",
-            "no database",
         ),
         (service("published").with("EndpointSpec", port), "port-conflict", "1 of 2 nodes"),
         (
@@ -46,14 +38,7 @@ fn broken_services() -> Vec<(TestSpec, &'static str, &'static str)> {
             "task-failed",
             "non-zero exit (3)",
         ),
-    ];
-    if TestRuntime::Docker.is_available(TEST) {
-        let image = json!("127.0.0.1:1/missing:1");
-        let missing =
-            TestRuntime::Docker.service("missing", 1).with("TaskTemplate.ContainerSpec.Image", image);
-        services.push((missing, "image-unavailable", "127.0.0.1:1"));
-    }
-    services
+    ]
 }
 
 #[tokio::test]
@@ -113,14 +98,11 @@ async fn doctor_reports_exactly_the_injected_faults_of_services() {
         // Each command is valid, and can be copied as it is. `run_swarm` selects the same daemon.
         let line = problem["Command"].as_str().unwrap();
         let words: Vec<&str> = line.strip_prefix(&*program).expect(line).split(' ').collect();
-        if !line.contains(" rollback ") {
+        if !line.contains(" rollback ") && !line.contains(" update ") {
             let ran = run_swarm(&cluster.nodes[0], &words, "").await.unwrap();
             assert_eq!(ran.code, Some(0), "{line}: {ran:?}");
         }
     }
-    let metrics = client.get("/swarm/x/metrics").await.unwrap().ok().unwrap();
-    let metrics = String::from_utf8(metrics.body.to_vec()).unwrap();
-    assert!(metrics.contains("swarm_problems{problem=\"crash-loop\",severity=\"error\"} 1\n"), "{metrics}");
 
     // The command for the paused update solves the problem.
     let line = found[&("paused".into(), "update-paused".into())]["Command"].as_str().unwrap();

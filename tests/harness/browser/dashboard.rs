@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::Context;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use crate::binary;
@@ -43,6 +44,18 @@ impl DashboardProcess {
     /// Returns the address of a page. `path` is empty for the overview.
     pub fn page(&self, path: &str) -> String {
         format!("{}{path}", self.address)
+    }
+
+    /// Returns the text of a page without a browser: its HTML without tags.
+    pub async fn text(&self, path: &str) -> anyhow::Result<String> {
+        let page = self.page(path);
+        let (host, path) = page.trim_start_matches("http://").split_once('/').context("no path")?;
+        let mut stream = TcpStream::connect(host).await?;
+        stream.write_all(format!("GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
+        let mut html = String::new();
+        tokio::time::timeout(SOON, stream.read_to_string(&mut html)).await??;
+        let text: String = html.split('<').filter_map(|part| Some(part.split_once('>')?.1)).collect();
+        Ok(text.replace("&#34;", "\"").replace("&#39;", "'"))
     }
 
     pub fn process_id(&self) -> Option<u32> {
