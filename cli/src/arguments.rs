@@ -9,7 +9,8 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::command::{
     audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, events, exec, gossip,
     help, image, info, init, join, join_token, leave, load, mesh, network, node, payload, port_forward, raft,
-    registry, restore, rollout, run, service, stack, task, unlock, unlock_key, update, version, volume,
+    registry, restore, rollout, run, service, stack, task, unlock, unlock_key, update, upgrade, version,
+    volume,
 };
 use crate::context::DaemonSelection;
 use crate::context::endpoint::{DaemonAddress, TlsFiles};
@@ -240,6 +241,8 @@ pub enum Command {
     Top(load::top::Args),
 
     Events(events::Args),
+
+    Upgrade(upgrade::Args),
 
     /// Show the state of the Raft group
     #[command(subcommand_required = true, arg_required_else_help = true)]

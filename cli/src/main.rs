@@ -193,6 +193,7 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
         Command::Network { command } => command::network::run(*command, client).await?,
         Command::Image { command } => command::image::run(command, client).await?,
         Command::Events(args) => command::events::run(args, client).await?,
+        Command::Upgrade(args) => command::upgrade::run(args, client).await?,
         Command::Raft { command } => command::raft::run(command, client).await?,
         Command::Gossip { command } => command::gossip::run(command, client).await?,
         Command::Debug { command } => command::debug::run(command, client).await?,

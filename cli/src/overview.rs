@@ -12,13 +12,17 @@ const GROUPS: [(&str, &[&str]); 4] = [
         "Run applications",
         &["service", "stack", "task", "run", "exec", "image", "network", "secret", "config"],
     ),
-    ("Manage the cluster", &["init", "join", "join-token", "leave", "node", "update", "backup", "restore"]),
-    ("Secure the cluster", &["ca", "client-cert", "audit"]),
+    (
+        "Manage the cluster",
+        &["init", "join", "join-token", "leave", "node", "update", "upgrade", "backup", "restore"],
+    ),
+    ("Secure the cluster", &["client-cert", "audit"]),
     ("Troubleshoot", &["doctor", "dashboard", "info", "top", "events", "lab"]),
 ];
 
 /// Commands that `swarm --help` mentions without a description, because users rarely need them.
-const OTHER_COMMANDS: [&str; 17] = [
+const OTHER_COMMANDS: [&str; 18] = [
+    "ca",
     "completion",
     "context",
     "cp",

@@ -2,7 +2,7 @@
 //!
 //! - `object`: the objects that the cluster stores. `engine_api`: their JSON form in Docker's API.
 //! - `wire`: messages between nodes. `transport`: the connections between nodes. `identity`: keys and certificates.
-//! - `backup`: the format of an encrypted backup file.
+//! - `backup`: the format of an encrypted backup file. `program`: the version of this program.
 //! - `metrics`: counters and histograms in Prometheus' text format. `traces`: marks the spans that are sent to a
 //!   collector.
 //! - `process_tasks`: interface between the API and the process tasks of a node.
@@ -26,6 +26,7 @@ pub mod open_files;
 pub mod paths;
 pub mod permits;
 pub mod process_tasks;
+pub mod program;
 pub mod random;
 pub mod rate_limit;
 pub mod shutdown;

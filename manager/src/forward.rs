@@ -23,7 +23,7 @@ use crate::audit::Audit;
 use crate::audit::select::AuditFilter;
 use crate::load::{LeaderLoad, LoadQuery};
 use crate::raft::{ProposeError, RaftHandle, ReadIndexError};
-use crate::store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejection};
+use crate::store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejection, levels};
 
 /// Maximum time for each of the two steps in which a manager forwards a request to the leader: opening the stream, and
 /// the leader's response.
@@ -120,6 +120,7 @@ impl Forward {
         lead: Option<RaftLeaderTerm>,
         changes: Vec<ProposedChange>,
     ) -> Result<Version, ForwardError> {
+        levels::check_features(&self.store.snapshot(), &changes).map_err(ForwardError::Rejected)?;
         let id = SystemRandom.next_u64().max(1);
         let proposal = Proposal { id, at: self.now(), changes };
         let bytes = encoded_bytes(&proposal);

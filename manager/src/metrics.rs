@@ -186,6 +186,7 @@ pub fn count_placed_tasks(before: &Tables, changes: &[ProposedChange]) -> u64 {
         | ProposedChange::Network(_)
         | ProposedChange::StackRevision(_)
         | ProposedChange::VolumeCopy(_)
+        | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => false,
     };
     changes.iter().filter(is_placed).count() as u64

@@ -16,6 +16,7 @@ pub async fn nodes(cluster: &TestCluster, index: usize, count: usize) -> anyhow:
     let mut ids = Vec::new();
     for _ in 0..count {
         let request = CertificateRequest {
+            level_max: Default::default(),
             csr: NodeKey::generate()?.signing_request()?,
             token: tokens.worker.clone(),
             availability: NodeAvailability::Active,

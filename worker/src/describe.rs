@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use common::object::NodeDescription;
 use common::object::node::{EngineDescription, NodeResources, NodeTlsInfo, Platform};
 use common::object::resources::GenericStock;
+use common::object::{FeatureLevel, NodeDescription};
+use common::program;
 
 /// Maximum number of folders with network file systems that a node reports.
 const NETWORK_FOLDERS_MAX: usize = 64;
@@ -15,8 +16,8 @@ const NETWORK_FOLDERS_MAX: usize = 64;
 pub struct ProvidedDescription {
     /// Hostname to report instead of the machine's hostname.
     pub hostname: Option<String>,
-    /// Version of the program `swarm`.
-    pub swarm_version: String,
+    /// Feature level that this node has stored on its disk.
+    pub level: FeatureLevel,
     pub engine: EngineDescription,
     pub tls: NodeTlsInfo,
     pub runtimes: Vec<String>,
@@ -28,7 +29,9 @@ pub struct ProvidedDescription {
 pub fn describe(provided: ProvidedDescription) -> NodeDescription {
     NodeDescription {
         hostname: provided.hostname.unwrap_or_else(hostname),
-        swarm_version: provided.swarm_version,
+        swarm_version: program::version().into(),
+        level_max: program::level_max(),
+        level: provided.level,
         platform: Platform::of_this_machine(),
         resources: NodeResources {
             nano_cpus: nano_cpus(),

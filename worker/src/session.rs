@@ -22,10 +22,12 @@ use common::object::{NodeDescription, NodeId};
 use common::random::Random;
 use common::transport::{Peer, StreamKind, TransportError, TransportStream};
 use common::wire::assignment::AssignmentUpdate;
-use common::wire::frame::{MessageError, expect_message, read_message, write_message};
+use common::wire::frame::{MessageError, expect_message, write_message};
 use common::wire::join::KnownManager;
 use common::wire::load::LoadReport;
-use common::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
+use common::wire::session::{
+    ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage, read_known_message, send_trial_message,
+};
 use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -192,7 +194,7 @@ impl LeaderSession {
         let must_respond = Notify::new();
         let reading = async {
             loop {
-                match read_message::<ManagerMessage>(&mut recv, FRAME_BYTES_MAX).await {
+                match read_known_message(&mut recv).await {
                     Ok(Some(ManagerMessage::Membership(membership))) => {
                         state.send_modify(|state| state.membership = Some(membership));
                     }
@@ -335,6 +337,7 @@ async fn register(
     seal: ValueEncryptionKey,
 ) -> Result<Result<(), SessionEnd>, MessageError> {
     write_message(&mut stream.send, &describe(about, seal)).await?;
+    send_trial_message(&mut stream.send).await?;
     Ok(match expect_message(&mut stream.recv, FRAME_BYTES_MAX).await? {
         ManagerMessage::Welcome => Ok(()),
         ManagerMessage::NotLeader { leader } => Err(SessionEnd::Redirected(to_peer(leader))),

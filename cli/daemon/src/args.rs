@@ -100,6 +100,10 @@ pub struct Args {
     #[arg(long, hide = true, requires = "lab", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub lab_cert_expiry: Option<Duration>,
 
+    /// Act as the next version of the program, for tests of upgrades
+    #[arg(long, hide = true, requires = "lab")]
+    pub simulate_next_version: bool,
+
     /// Socket on which the daemon serves its API. `main` copies the global option `--host` to this field.
     #[arg(skip)]
     pub host: Option<DaemonSocket>,

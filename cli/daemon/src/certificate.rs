@@ -104,7 +104,12 @@ async fn request_with_token(
     let root_pem = join::fetch_root(addr, digest).await?;
     let key = NodeKey::generate()?;
     let csr = key.signing_request()?;
-    let request = CertificateRequest { csr, token: token.reveal().into(), availability };
+    let request = CertificateRequest {
+        csr,
+        token: token.reveal().into(),
+        availability,
+        level_max: common::program::level_max(),
+    };
     let issued = accept(join::request_certificate(addr, &root_pem, request).await?)?;
     // Uses `root_pem` as the root certificate, because its digest matches the join token. The root certificate in the
     // response was not compared with the token.

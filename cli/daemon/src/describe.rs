@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::identity::NodeIdentity;
-use common::object::NodeDescription;
 use common::object::node::EngineDescription;
 use common::object::resources::GenericStock;
 use common::object::service::RuntimeKind;
+use common::object::{FeatureLevel, NodeDescription};
 use tokio::sync::watch;
 use worker::describe::{ProvidedDescription, describe};
 
@@ -30,7 +30,7 @@ pub struct Describer {
 
 impl Describer {
     /// Describes this node with the last known state of its engine.
-    pub fn describe(&self, identity: &NodeIdentity) -> NodeDescription {
+    pub fn describe(&self, identity: &NodeIdentity, level: FeatureLevel) -> NodeDescription {
         let engine = self.engine_state().borrow().clone();
         let here = |kind: &&RuntimeKind| **kind != RuntimeKind::Container || engine.is_available();
         let runtimes = self.runtimes.iter().filter(here).map(|kind| kind.node_runtime().into()).collect();
@@ -41,7 +41,7 @@ impl Describer {
         engine.labels.extend(self.labels.clone());
         describe(ProvidedDescription {
             hostname: self.name.clone(),
-            swarm_version: env!("CARGO_PKG_VERSION").into(),
+            level,
             engine,
             tls: identity.tls_info(),
             runtimes,

@@ -70,7 +70,7 @@ use self::describe::Describer;
 use self::engine::EngineWatch;
 use self::host::{LabSettings, NodeHost};
 use self::running::NodeSetup;
-use self::state::StateFolder;
+use self::state::{NodeFile, StateFolder};
 use self::traces::Traces;
 
 /// Maximum time for an orderly stop of the whole daemon.
@@ -93,6 +93,12 @@ pub fn run_task_supervisor() -> Option<ExitCode> {
 /// Runs the daemon until it receives SIGTERM or SIGINT.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     process::close_inherited_files();
+    if args.simulate_next_version {
+        common::program::simulate_next_version();
+    }
+    // This check precedes everything that writes to the state directory.
+    NodeFile::check_level(&StateFolder::new(args.state_dir()))
+        .with_context(|| format!("cannot start with the data in {}", args.state_dir().display()))?;
     let stored = StoredListeners::take();
     metrics::process::started();
     let traces = args.trace_endpoint.as_deref().filter(|endpoint| !endpoint.is_empty());
@@ -194,7 +200,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         warn!(%error, "could not notify the service manager");
     }
-    info!(socket = %socket.path().display(), version = env!("CARGO_PKG_VERSION"), "daemon is ready");
+    info!(socket = %socket.path().display(), version = common::program::version(), "daemon is ready");
     wait_for_signal().await?;
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]); // the notification is optional
     info!("stopping");

@@ -58,6 +58,7 @@ pub fn create(init: &InitOptions, now: Timestamp) -> anyhow::Result<NewCluster> 
     };
     let cluster = Cluster {
         spec: init.spec.clone(),
+        level: common::program::level_max(),
         next_raft_id: FIRST_RAFT_ID + 1,
         address_pools: init.address_pools.clone(),
         subnet_size: init.subnet_size,

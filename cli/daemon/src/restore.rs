@@ -43,7 +43,7 @@ pub async fn restore(
     let stored = identity(&cluster, node, now)?;
     let keys = stored.data_keys.clone().context("the new manager has no data key")?;
     let mut file = NodeFile::new(addresses, cluster.spec.liveness);
-    file.delete_at_start = true;
+    (file.level, file.delete_at_start) = (cluster.level, true);
     file.save(&setup.folder)?;
     identity_file::save(&setup.folder.identity_file(), &stored)?;
 

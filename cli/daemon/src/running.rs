@@ -169,7 +169,7 @@ impl RunningNode {
         if let Some(engine) = &setup.describer.engine {
             tasks.spawn_until_stopped(engine.clone().follow());
         }
-        let description = setup.describer.describe(&identity);
+        let description = setup.describer.describe(&identity, file.level);
         let (about, about_reader) =
             watch::channel(NodeAnnouncement { description, addr: file.advertise.to_string() });
         let (session_state, session) = watch::channel(SessionState::default());
@@ -310,11 +310,11 @@ impl RunningNode {
 
     /// Updates the description of this node, and sends it to the managers if it has changed.
     pub fn describe(&self) {
-        let mut description = self.setup.describer.describe(&self.identity());
+        let file = self.file();
+        let mut description = self.setup.describer.describe(&self.identity(), file.level);
         description.problems = self.problems();
         let failure = self.failure.borrow().as_ref().map(ToString::to_string);
         description.problems.extend(failure.map(|text| NodeProblem { kind: NodeProblemKind::Manager, text }));
-        let file = self.file();
         description.reverted_raft_id = file.raft_id.filter(|_| file.raft_reverted);
         self.about.send_if_modified(|about| {
             std::mem::replace(&mut about.description, description.clone()) != description

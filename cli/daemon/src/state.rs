@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use common::disk::{self, DiskError};
 use common::identity::{IdentityFile, file as identity_file};
-use common::object::{LivenessPreset, NodeId};
+use common::object::level::UnsupportedLevel;
+use common::object::{FeatureLevel, LivenessPreset, NodeId};
 use common::wire::join::KnownManager;
 use serde::{Deserialize, Serialize};
 
@@ -92,10 +93,13 @@ impl StateFolder {
     }
 }
 
-/// Membership of this node in a cluster, as stored in `node.json`.
+/// Membership of this node in a cluster, as stored in `node.json`. Unknown fields are ignored, because a newer version
+/// can have written the file before a downgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct NodeFile {
+    /// The highest feature level that this node has used. Its files can contain data of this level.
+    #[serde(default)]
+    pub level: FeatureLevel,
     pub listen: SocketAddr,
     pub advertise: SocketAddr,
     /// `true` if the advertised address belongs to a network interface of this machine. If it no longer does at the
@@ -123,6 +127,7 @@ impl NodeFile {
     pub fn new(addresses: NodeAddresses, liveness: LivenessPreset) -> Self {
         let NodeAddresses { listen, advertise, advertises_local_address } = addresses;
         Self {
+            level: FeatureLevel::FIRST,
             listen,
             advertise,
             advertises_local_address,
@@ -161,6 +166,18 @@ impl NodeFile {
             Ok(file) => Ok(Some(file)),
             Err(error) => Err(DiskError::Damaged { path, reason: error.to_string() }),
         }
+    }
+
+    /// Returns an error if the node has used a feature level that this program does not support. Reads only the level,
+    /// because a newer version can have changed the rest of the file. `load` reports all other problems of the file.
+    pub fn check_level(folder: &StateFolder) -> Result<(), UnsupportedLevel> {
+        #[derive(Deserialize)]
+        struct UsedLevel {
+            level: FeatureLevel,
+        }
+        let content = disk::load(&folder.node_file(), KIND).ok().flatten();
+        let used = content.and_then(|(_, content)| serde_json::from_slice::<UsedLevel>(&content).ok());
+        used.map_or(Ok(()), |used| used.level.check_supported(common::program::level_max()))
     }
 
     pub fn save(&self, folder: &StateFolder) -> Result<(), DiskError> {

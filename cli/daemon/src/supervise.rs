@@ -213,12 +213,19 @@ async fn apply_membership(
         info!(preset = ?wanted.liveness, "liveness preset changed");
         let _ = running.gossip.set_preset(wanted.liveness).await; // gossip may have stopped
     }
+    let (level_before, level) = (running.file().level, wanted.level.min(common::program::level_max()));
     running.update_file(|file| {
+        file.level = file.level.max(level);
         if !wanted.managers.is_empty() {
             file.managers.clone_from(&wanted.managers);
         }
         file.liveness = wanted.liveness;
     })?;
+    if level > level_before {
+        // The node reports the level only after it is on disk. Tasks that need it therefore never meet an older program.
+        info!(%level, "feature level raised");
+        running.describe();
+    }
     let present = running.identity();
     if !wanted.trust_pem.is_empty()
         && wanted.trust_pem != present.root_pem()

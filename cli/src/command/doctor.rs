@@ -2,6 +2,7 @@
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::engine_api::system::{GossipMember, RemoteManager, SwarmInfo};
+use common::engine_api::upgrade::UpgradeStatus;
 use common::time::{Clock, SystemClock, Timestamp};
 use serde_json::{Value, json};
 
@@ -9,7 +10,7 @@ use crate::client::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::listing::{ListFlags, ListFormat, Listing};
 use crate::output::problem::printable;
-use crate::output::{human, print, problem};
+use crate::output::{human, note, print, problem};
 
 /// Find problems of the cluster
 ///
@@ -52,7 +53,13 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     problems.iter_mut().for_each(|problem| problem::prepare(problem, &client.options));
     let now = SystemClock.now();
     match args.list.format {
-        ListFormat::Table if problems.is_empty() => print("No problems found.\n")?,
+        ListFormat::Table if problems.is_empty() => {
+            print("No problems found.\n")?;
+            // An unfinished upgrade is not a problem if all nodes have the same version.
+            let upgrade: UpgradeStatus =
+                client.get("/swarm/x/upgrade?consistency=local").await.unwrap_or_default();
+            upgrade.summary().inspect(|summary| note(&client.options.add_to_text(summary)));
+        }
         // Print a paragraph for each problem, because the texts are too long for the columns of a table.
         ListFormat::Table => {
             let texts: Vec<String> = problems.iter().map(|problem| describe(problem, now)).collect();

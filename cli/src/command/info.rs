@@ -93,6 +93,10 @@ fn write_cluster(out: &mut String, swarm: &SwarmInfo, cluster: &Swarm) -> std::f
     writeln!(out, " ClusterID: {}", cluster.id)?;
     writeln!(out, " Managers: {}", swarm.managers)?;
     writeln!(out, " Nodes: {}", swarm.nodes)?;
+    if let Some(upgrade) = &swarm.upgrade {
+        writeln!(out, " Feature Level: {}", upgrade.level)?;
+        upgrade.summary().map_or(Ok(()), |summary| writeln!(out, "  {summary}"))?;
+    }
     if !cluster.default_addr_pool.is_empty() {
         writeln!(out, " Default Address Pool: {}", cluster.default_addr_pool.join("  "))?;
         writeln!(out, " SubnetSize: {}", cluster.subnet_size)?;

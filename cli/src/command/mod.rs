@@ -42,6 +42,7 @@ pub mod task_list;
 pub mod unlock;
 pub mod unlock_key;
 pub mod update;
+pub mod upgrade;
 pub mod version;
 pub mod volume;
 

@@ -91,9 +91,9 @@ bbbbbbbbbbbbbbbbbbbbbbbb2 *   node2      Ready     Active         Leader        
 aaaaaaaaaaaaaaaaaaaaaaaa1     node10     Down      Drain                           0.1.0
 ";
     let json = "\
-{\"Availability\":\"Active\",\"EngineVersion\":\"0.1.0\",\"Hostname\":\"node2\",\"ID\":\"bbbbbbbbbbbbbbbbbbbbbbbb2\",\
+{\"Availability\":\"Active\",\"EngineVersion\":\"0.1.0\",\"FeatureLevel\":\"\",\"Hostname\":\"node2\",\"ID\":\"bbbbbbbbbbbbbbbbbbbbbbbb2\",\
 \"ManagerStatus\":\"Leader\",\"Self\":true,\"Status\":\"Ready\",\"TLSStatus\":\"Ready\"}
-{\"Availability\":\"Drain\",\"EngineVersion\":\"0.1.0\",\"Hostname\":\"node10\",\"ID\":\"aaaaaaaaaaaaaaaaaaaaaaaa1\",\
+{\"Availability\":\"Drain\",\"EngineVersion\":\"0.1.0\",\"FeatureLevel\":\"\",\"Hostname\":\"node10\",\"ID\":\"aaaaaaaaaaaaaaaaaaaaaaaa1\",\
 \"ManagerStatus\":\"\",\"Self\":false,\"Status\":\"Down\",\"TLSStatus\":\"Ready\"}
 ";
     let tasks = "ID        NAME      IMAGE     NODE      DESIRED STATE   CURRENT STATE   ERROR     PORTS\n";

@@ -105,12 +105,14 @@ pub fn seeds() -> Vec<Vec<u8>> {
         at_rest: Some(EncryptionAtRest::default()),
     };
     let request = CertificateRequest {
+level_max: Default::default(),
         csr: vec![1, 2],
         token: "SWMTKN-1-a-b".into(),
         availability: NodeAvailability::Active,
     };
     let description = Box::new(NodeDescription::default());
     let membership = ClusterMembership {
+        level: Default::default(),
         role: NodeRole::Worker,
         raft_id: Some(3),
         managers: vec![known.clone()],

@@ -264,7 +264,10 @@ mod tests {
         let updates = [Member::new(id, 7, State::Suspect)];
         let (datagram, _) = compose(&header, &updates, &facts.map(|fact| fact.encode()));
         let hex: String = datagram.iter().map(|byte| format!("{byte:02x}")).collect();
-        assert_eq!(hex, "GOLDEN");
+        let expected = "0109000a000001fb490904010809000a000001fb490904010001000109000a000001fb49090401070100\
+                        0c000209000a000001fb490903000301090400030209050003030906002504000000000000000000fc4c\
+                        e11f1d00000000000000000000000000000000000000000000000f050109000a000001fb490904010700";
+        assert_eq!(hex, expected);
     }
 
     #[test]

@@ -302,6 +302,7 @@ fn refuse_unsupported(spec: &SwarmSpec) -> Result<(), ConvertError> {
 fn description_to_api(description: &node::NodeDescription) -> api_node::NodeDescription {
     api_node::NodeDescription {
         hostname: description.hostname.clone(),
+        feature_level: Some(description.level_max.0),
         platform: api_node::Platform {
             architecture: description.platform.architecture.clone(),
             os: description.platform.os.clone(),

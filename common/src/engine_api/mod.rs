@@ -27,6 +27,7 @@ pub mod stack;
 pub mod swarm;
 pub mod system;
 pub mod task;
+pub mod upgrade;
 pub mod volume;
 
 pub use error::{ApiErrorKind, ErrorBody};

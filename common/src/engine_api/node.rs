@@ -53,6 +53,9 @@ pub struct NodeDescription {
     /// Extension to Docker's API: current problems of this node, such as a nearly full disk.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub problems: Vec<String>,
+    /// Extension to Docker's API: the highest feature level that the program on this node supports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<u32>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,7 @@
 use super::document::document;
 use super::load::Load;
 use super::problem::{Problem, ServiceState};
+use super::upgrade::UpgradeStatus;
 
 document! {
     pub struct ClusterOverview {
@@ -29,6 +30,7 @@ document! {
         pub desired_tasks: u64,
 
         when_set:
+        pub upgrade: Option<UpgradeStatus>,
         /// Stacks of the services in `services`.
         pub stacks: Vec<StackOverview>,
         /// Tasks that should run but are not assigned to a node yet, at most `OVERVIEW_UNASSIGNED_TASKS_MAX`.

@@ -85,6 +85,9 @@ pub struct SwarmInfo {
     pub managers: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster: Option<Swarm>,
+    /// Extension to Docker's API: the feature level of the cluster. Only managers return it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub upgrade: Option<super::upgrade::UpgradeStatus>,
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_as_default")]
     pub warnings: Vec<String>,
 }

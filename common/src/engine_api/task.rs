@@ -116,6 +116,8 @@ document! {
         pub log_driver: Option<Driver>,
         /// Runtime of the task: `container`, or one of the extensions `process` and `fake`, which Docker does not have.
         pub runtime: String,
+        /// Extension for tests of upgrades: uses the additional field of the simulated next version.
+        pub trial: bool,
     }
 
     pub struct Resources {

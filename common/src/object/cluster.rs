@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::client::Clients;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
-use super::{ClusterId, NodeId, ObjectMeta};
+use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
 use crate::time::Timestamp;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,8 @@ pub struct Cluster {
     pub id: ClusterId,
     pub meta: ObjectMeta,
     pub spec: ClusterSpec,
+    /// Determines which fields and kinds of objects the store may contain.
+    pub level: FeatureLevel,
     pub authority: Authority,
     /// Nodes that were removed from the cluster, which rejects them. Each entry is kept at least until the given time,
     /// when all certificates of the node have expired.
@@ -44,6 +46,7 @@ impl Cluster {
             id,
             meta: ObjectMeta::default(),
             spec: ClusterSpec::default(),
+            level: FeatureLevel::FIRST,
             authority,
             denied: BTreeMap::new(),
             // The first manager has Raft ID 1.

@@ -11,6 +11,7 @@ pub mod dependency;
 pub mod id;
 pub mod image;
 pub mod labels;
+pub mod level;
 pub mod network;
 pub mod node;
 pub mod payload;
@@ -27,6 +28,7 @@ pub mod task;
 pub mod task_error;
 pub mod task_state;
 pub mod template;
+pub mod trial;
 pub mod version;
 pub mod volume;
 mod words;
@@ -36,6 +38,7 @@ pub use cidr::Cidr;
 pub use client::{AccessRole, ClientRecord, ClientSerial};
 pub use cluster::{Cluster, ClusterSpec, LivenessPreset};
 pub use id::{ClusterId, NetworkId, NodeId, PayloadId, ServiceId, StackRevisionId, TaskId, VolumeCopyId};
+pub use level::{Feature, FeatureLevel};
 pub use network::{Network, NetworkSpec};
 pub use node::{Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState};
 pub use payload::{Payload, PayloadKind};
@@ -43,6 +46,7 @@ pub use service::{Service, ServiceMode, ServiceSpec, TaskSpec};
 pub use stack::StackRevision;
 pub use task::{Task, TaskSlot, TaskStatus};
 pub use task_state::TaskState;
+pub use trial::TrialRecord;
 pub use version::{ObjectMeta, Version};
 pub use volume::{LocalData, VolumeCopy};
 pub use words::{UnknownWord, closest_word, similar_name};
@@ -61,6 +65,7 @@ pub enum ObjectKind {
     StackRevision,
     Attachment,
     VolumeCopy,
+    TrialRecord,
 }
 
 impl std::fmt::Display for ObjectKind {
@@ -75,6 +80,7 @@ impl std::fmt::Display for ObjectKind {
             ObjectKind::StackRevision => "stack revision",
             ObjectKind::Attachment => "attachment",
             ObjectKind::VolumeCopy => "volume copy",
+            ObjectKind::TrialRecord => "trial record",
         })
     }
 }

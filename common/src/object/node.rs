@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
 use super::words::words;
-use super::{NodeId, ObjectMeta, Version};
+use super::{FeatureLevel, NodeId, ObjectMeta, Version};
 use crate::time::Timestamp;
 
 /// A node. The object is created when a new node joins the cluster and receives its first certificate.
@@ -51,6 +51,16 @@ impl Node {
             self.spec = spec;
             self.version_before_spec_change = self.meta.version;
         }
+    }
+
+    /// Returns the highest feature level that the node has reported to support.
+    pub fn level_max(&self) -> FeatureLevel {
+        self.description.as_ref().map_or(FeatureLevel::FIRST, |description| description.level_max)
+    }
+
+    /// Returns the feature level that the node has reported to use.
+    pub fn level(&self) -> FeatureLevel {
+        self.description.as_ref().map_or(FeatureLevel::FIRST, |description| description.level)
     }
 
     /// Returns the hostname, or an empty string until the node has sent its description.
@@ -178,6 +188,11 @@ pub struct NodeDescription {
     pub hostname: String,
     /// Version of the program `swarm` on this node.
     pub swarm_version: String,
+    /// The highest feature level that the program on this node supports.
+    pub level_max: FeatureLevel,
+    /// The feature level that the node uses: the cluster's level, or `level_max` if that is lower. The node has stored it
+    /// on its disk, and no longer starts with a program that does not support it.
+    pub level: FeatureLevel,
     pub platform: Platform,
     pub resources: NodeResources,
     pub engine: EngineDescription,

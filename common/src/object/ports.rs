@@ -71,7 +71,7 @@ pub const ACCEPT_PROXY_LABEL: &str = "swarm.accept-proxy";
 pub const HOST_IP_LABEL: &str = "swarm.host-ip";
 
 /// Version of the PROXY protocol, which transmits the address of the client to a task.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ProxyProtocol {
     V1,
     V2,

@@ -19,6 +19,7 @@ use super::task_error::TaskError;
 use super::words::words;
 use super::{NetworkId, ObjectMeta, ServiceId, TaskId};
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// A service. After a user has removed it, it stays in the store, but hidden, until its last task has stopped, because
 /// the spec determines how to stop a task.
@@ -243,6 +244,9 @@ pub struct TaskSpec {
     /// Content of the image at the time at which the service got this image. `None` if the manager did not have the
     /// image.
     pub image_content: Option<ImageContent>,
+    /// The additional field of the simulated next version (module `trial`). It has no effect on the task.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trial: bool,
 }
 
 /// How a task runs on its node.

@@ -47,6 +47,7 @@ pub struct Task {
     /// until it has ended.
     #[serde(default, skip_serializing_if = "is_default")]
     pub addresses: Option<Box<[(NetworkId, IpAddr)]>>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub milestones: TaskMilestones,
 }
 

@@ -65,7 +65,7 @@ impl VolumeCopy {
 }
 
 /// What happens to a task if the node with its data is lost.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LostDataPolicy {
     /// The task waits until the node returns.
     #[default]

@@ -184,6 +184,6 @@ mod tests {
         assert_ne!(of(&[&a], &[1]), of(&[&a], &[]));
         let payload = |version| digest([].into_iter(), [(PayloadId(1), version)].into_iter());
         assert_ne!(payload(1), payload(2));
-        assert_eq!(of(&[&a], &[1]), 3, "nodes of all versions compare this digest");
+        assert_eq!(of(&[&a], &[1]), 99_531_124_894_485_253, "nodes of all versions compare this digest");
     }
 }

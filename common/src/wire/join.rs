@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::object::cluster::EncryptionAtRest;
-use crate::object::{ClusterId, LivenessPreset, NodeAvailability, NodeId, NodeRole};
+use crate::object::{ClusterId, FeatureLevel, LivenessPreset, NodeAvailability, NodeId, NodeRole};
 
 /// Request of a new node that has no certificate yet.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -28,6 +28,8 @@ pub struct CertificateRequest {
     /// Join token that the user has passed to `swarm join`.
     pub token: String,
     pub availability: NodeAvailability,
+    /// The highest feature level that the node supports. A manager must support the level of the cluster.
+    pub level_max: FeatureLevel,
 }
 
 impl std::fmt::Debug for CertificateRequest {

@@ -204,6 +204,10 @@ mod tests {
         ];
         let different: std::collections::BTreeSet<u64> = digests.into_iter().collect();
         assert_eq!(different.len(), digests.len());
-        assert_eq!((digests[0], digests[4]), (1, 2), "nodes of all versions compare these digests");
+        assert_eq!(
+            (digests[0], digests[4]),
+            (18_426_416_428_803_486_513, 8_758_672_631_340_744_292),
+            "nodes of all versions compare these digests"
+        );
     }
 }

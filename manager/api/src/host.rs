@@ -366,6 +366,7 @@ impl From<ControlError> for ApiError {
             ControlError::Rejected(Rejection::Forbidden { .. }) => {
                 ApiError::new(StatusCode::FORBIDDEN, message)
             }
+            ControlError::Rejected(Rejection::Level { .. }) => ApiError::precondition(message),
             ControlError::Rejected(Rejection::Invalid { .. })
             | ControlError::OutcomeUnknown { .. }
             | ControlError::Failed { .. } => ApiError::internal(message),

@@ -10,7 +10,7 @@
 use common::object::AccessRole;
 use futures_util::future::BoxFuture;
 
-use super::cluster::{backup, client_certs, load, membership, nodes, registries, status, system};
+use super::cluster::{backup, client_certs, load, membership, nodes, registries, status, system, upgrade};
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
 use super::context::{ApiCall, ApiContext};
@@ -176,6 +176,9 @@ routes! {
     GET    "swarm/x/backup"                Admin    Always   Request backup::take;
     POST   "swarm/x/restore"               Admin    Always   Handler backup::restore;
     POST   "swarm/x/rotate-data-keys"      Admin    Always   Request membership::rotate_data_keys;
+    GET    "swarm/x/upgrade"               Viewer   Rejected Request upgrade::status;
+    POST   "swarm/x/upgrade/finish"        Admin    Always   Request upgrade::finish;
+    GET    "swarm/x/digest"                Admin    Rejected Request upgrade::digest;
     GET    "swarm/x/client-certs"          Admin    Rejected Request client_certs::list;
     POST   "swarm/x/client-certs"          Admin    Always   Request client_certs::create;
     DELETE "swarm/x/client-certs/*"        Admin    Always   Request client_certs::revoke;
@@ -329,7 +332,7 @@ mod tests {
                 GET swarm/x/overview, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
-                GET swarm/x/registries, GET swarm/x/caller"),
+                GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/upgrade"),
             (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
                 POST secrets/create, POST secrets/s/update, DELETE secrets/s, \
                 POST configs/create, POST configs/c/update, DELETE configs/c, \
@@ -347,6 +350,7 @@ mod tests {
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
+                POST swarm/x/upgrade/finish, GET swarm/x/digest, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

@@ -7,11 +7,14 @@ use common_fuzz::take_byte;
 use manager::store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
+/// Accepts every level, because a proposal can write any level.
+const LEVEL_MAX: common::object::FeatureLevel = common::object::FeatureLevel(u32::MAX);
+
 use crate::api::fake::FakeCluster;
 
 pub fn tables(data: &[u8]) {
-    let Ok(tables) = read_tables(&mut &data[..]) else { return };
-    assert_eq!(read_tables(&mut &written(&tables)[..]).expect("written tables can be read"), tables);
+    let Ok(tables) = read_tables(&mut &data[..], LEVEL_MAX) else { return };
+    assert_eq!(read_tables(&mut &written(&tables)[..], LEVEL_MAX).expect("written tables can be read"), tables);
 }
 
 fn written(tables: &Tables) -> Vec<u8> {
@@ -41,9 +44,9 @@ pub fn proposals(mut data: &[u8]) {
         let length = u16::from_be_bytes([take_byte(&mut data), take_byte(&mut data)]);
         let (entry, rest) = data.split_at(data.len().min(length.into()));
         data = rest;
-        let Ok(proposal) = decode_proposal(entry) else { continue };
+        let Ok(proposal) = decode_proposal(entry, LEVEL_MAX) else { continue };
         let outcome = store.apply(index, proposal.clone());
-        let again = decode_proposal(&encode_proposal(&proposal)).expect("an encoded proposal can be decoded");
+        let again = decode_proposal(&encode_proposal(&proposal), LEVEL_MAX).expect("an encoded proposal can be decoded");
         assert_eq!(
             twin.apply(index, again),
             outcome,
@@ -52,7 +55,7 @@ pub fn proposals(mut data: &[u8]) {
     }
     let tables = store.snapshot();
     assert_eq!(twin.snapshot(), tables);
-    assert_eq!(read_tables(&mut &written(&tables)[..]).expect("written tables can be read"), tables);
+    assert_eq!(read_tables(&mut &written(&tables)[..], LEVEL_MAX).expect("written tables can be read"), tables);
 }
 
 pub fn proposal_seeds() -> Vec<Vec<u8>> {

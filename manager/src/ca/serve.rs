@@ -113,6 +113,9 @@ async fn join(
             return NodeJoinResponse::Refused { reason: refusal.to_string() };
         }
     };
+    if let (NodeRole::Manager, Err(error)) = (role, cluster.level.check_supported(request.level_max)) {
+        return NodeJoinResponse::Refused { reason: format!("cannot join as a manager: {error}") };
+    }
     let node = NodeId::generate(&mut SystemRandom);
     let (certificate, issued) = match issue(forward, external, &cluster, node, role, &request.csr).await {
         Ok(issued) => issued,

@@ -1,4 +1,4 @@
-//! The part of the control loop for the cluster object: turns the steps of `decide::rotate_root` into changes.
+//! The part of the control loop for the cluster object: the steps of a CA rotation, and the end of an upgrade.
 //!
 //! Pure. Runs after each change of a node or of the cluster object, and in each full pass. A step that depends on the
 //! time is therefore at most `FULL_PASS_PERIOD` late.
@@ -7,16 +7,26 @@ use common::object::Cluster;
 use common::random::Random;
 use common::time::Timestamp;
 
+use super::nodes::NodeControl;
 use super::{ControlDecision, ControlReason};
 use crate::decide::rotate_root::{RotationStep, decide_rotation};
+use crate::decide::upgrade::decide_upgrade;
 use crate::root_ca::finish;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Returns the next write to the cluster object, if one is due. The write causes the next decision.
-pub fn decide_cluster(tables: &Tables, now: Timestamp, random: &mut dyn Random) -> ControlDecision {
-    let Some((cluster, reason)) = rotate_root(tables, now, random) else { return ControlDecision::default() };
-    let proposals = vec![vec![ProposedChange::Cluster(ObjectWrite::update(cluster))]];
-    ControlDecision { proposals, reasons: vec![reason], ..ControlDecision::default() }
+pub fn decide_cluster(
+    tables: &Tables,
+    nodes: &NodeControl,
+    now: Timestamp,
+    random: &mut dyn Random,
+) -> ControlDecision {
+    let rotation = rotate_root(tables, now, random)
+        .map(|(cluster, reason)| (ProposedChange::Cluster(ObjectWrite::update(cluster)), reason));
+    let upgrade =
+        || Some((decide_upgrade(tables, now, &|node| nodes.level_max(node))?, ControlReason::Upgrade));
+    let Some((change, reason)) = rotation.or_else(upgrade) else { return ControlDecision::default() };
+    ControlDecision { proposals: vec![vec![change]], reasons: vec![reason], ..ControlDecision::default() }
 }
 
 /// Returns the cluster object after the next step of the CA rotation, or `None` if no step is due.

@@ -131,5 +131,7 @@ pub enum ControlReason {
         step: RotationStep,
         left: usize,
     },
+    /// All managers have supported a higher feature level for `FINISH_DELAY`, or the level has just risen.
+    Upgrade,
     Service(ServiceReason),
 }

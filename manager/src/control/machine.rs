@@ -129,7 +129,7 @@ impl ControlMachine {
             ControlTopic::Roles => self.roles.decide(&tables, view, self.settings.me),
             ControlTopic::Cluster => {
                 self.is_cluster_dirty = false;
-                decide_cluster(&tables, view.wall, random)
+                decide_cluster(&tables, &self.nodes, view.wall, random)
             }
             ControlTopic::Services => {
                 let mut ctx = Ctx { now: view.wall, random, tasks_max: self.settings.tasks_max };

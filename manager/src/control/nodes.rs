@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::{Node, NodeId};
+use common::object::{FeatureLevel, Node, NodeId};
 use common::time::Monotonic;
 use common::wire::session::GoodbyeReason;
 use gossip::MemberState;
@@ -33,6 +33,8 @@ pub struct NodeControl {
     lost_since: BTreeMap<NodeId, Monotonic>,
     /// Descriptions that nodes have sent and that are not in the store yet.
     described: BTreeMap<NodeId, ReceivedDescription>,
+    /// The highest feature level of each node, according to its current session.
+    levels_max: BTreeMap<NodeId, FeatureLevel>,
     /// The last rejected copy of each node.
     copies: BTreeMap<NodeId, RejectedCopy>,
     /// How far the other managers have replicated the Raft log, and since when a manager is behind.
@@ -47,6 +49,11 @@ impl NodeControl {
         Self { me, leading_since: now, ..Self::default() }
     }
 
+    /// Returns the highest feature level that a node supports, or `None` if the node has no session with this leader.
+    pub fn level_max(&self, node: NodeId) -> Option<FeatureLevel> {
+        self.levels_max.get(&node).copied()
+    }
+
     pub fn handle_session_event(&mut self, event: SessionEvent, now: Monotonic) {
         match event {
             SessionEvent::Opened(node) => {
@@ -55,10 +62,12 @@ impl NodeControl {
                 self.wake.node(node);
             }
             SessionEvent::Closed(node) => {
+                self.levels_max.remove(&node);
                 self.lost_since.entry(node).or_insert(now);
                 self.wake.node(node);
             }
             SessionEvent::Described { node, description, addr } => {
+                self.levels_max.insert(node, description.level_max);
                 self.described.insert(node, ReceivedDescription { description: *description, addr });
                 self.wake.node(node);
             }

@@ -179,6 +179,7 @@ fn log(reason: ControlReason) {
             RotationStep::Finish { missing } => info!(missing, "root CA rotation completed"),
             RotationStep::DropIntermediates => info!("removed intermediate certificates"),
         },
+        ControlReason::Upgrade => info!("finishing the upgrade of the cluster"),
         ControlReason::Service(why) => info!(%why, "decided"),
     }
 }

@@ -91,7 +91,8 @@ pub fn for_each_affected_node(
         | AppliedChange::Service { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
-        | AppliedChange::VolumeCopy { .. } => {}
+        | AppliedChange::VolumeCopy { .. }
+        | AppliedChange::TrialRecord { .. } => {}
     }
 }
 
@@ -126,7 +127,8 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
         | AppliedChange::Payload { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
-        | AppliedChange::VolumeCopy { .. } => {}
+        | AppliedChange::VolumeCopy { .. }
+        | AppliedChange::TrialRecord { .. } => {}
     }
 }
 

@@ -22,9 +22,11 @@ use common::time::Clock;
 use common::transport::TransportStream;
 use common::wire::assignment::{AssignmentUpdate, TaskReport};
 use common::wire::codec::encoded_bytes;
-use common::wire::frame::{MessageError, expect_message, read_message, write_message};
+use common::wire::frame::{MessageError, expect_message, write_message};
 use common::wire::join::KnownManager;
-use common::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
+use common::wire::session::{
+    ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage, read_known_message, send_trial_message,
+};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -294,6 +296,7 @@ impl Sessions {
         }
         send(stream, &ManagerMessage::Welcome).await?;
         send(stream, &ManagerMessage::Membership(sent_membership.clone())).await?;
+        send_trial_message(&mut stream.send).await?;
         self.send_event(SessionEvent::Described { node, description, addr }).await;
         self.send_event(SessionEvent::Opened(node)).await;
         // A read must not be cancelled in the middle of a frame. It therefore runs as a separate future instead of
@@ -326,7 +329,7 @@ impl Sessions {
     ) -> Result<(), MessageError> {
         let node = from.node;
         let mut pace = RateLimiter::new(DESCRIPTIONS_PER_SECOND_MAX, DESCRIPTIONS_AT_ONCE_MAX, 1);
-        while let Some(message) = read_message::<NodeMessage>(reader, FRAME_BYTES_MAX).await? {
+        while let Some(message) = read_known_message(reader).await? {
             if let Some(open) = self.open.lock().expect("no holder panics").get_mut(&node) {
                 open.line = SessionActivity::active_at(self.clock.monotonic());
             }
@@ -539,6 +542,7 @@ fn membership(tables: &Tables, node: NodeId) -> Option<ClusterMembership> {
         trust_pem: authority.map(Authority::trust_pem).unwrap_or_default(),
         issuer_public_key: issuer.map(|pem| public_key(pem)).unwrap_or_default(),
         access: node_access(&node.spec.labels),
+        level: tables.level(),
     })
 }
 

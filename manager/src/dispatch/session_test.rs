@@ -4,6 +4,7 @@ use super::*;
 use crate::store::{ObjectWrite, Proposal, ProposedChange};
 use common::object::{NodeAvailability, NodeRole};
 use common::time::SystemClock;
+use common::wire::frame::read_message;
 use std::time::Duration;
 
 fn duplex() -> (TransportStream, TransportStream) {

@@ -23,7 +23,6 @@ use super::snapshot::Snapshots;
 use super::snapshot_file::SnapshotError;
 use super::types::{LogId, RaftMember, SnapshotMeta, StoredMembership, Vote};
 use crate::store::{ClusterStore, Proposal, Rejection, Tables};
-use common::wire::codec::DecodeError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ForceError {
@@ -41,7 +40,7 @@ pub enum ForceError {
     Entry {
         index: u64,
         #[source]
-        source: DecodeError,
+        source: crate::store::format::FormatError,
     },
     #[error("cannot write the initial state of the new cluster")]
     Amend(#[source] Rejection),
@@ -165,9 +164,9 @@ fn read(folder: &Path, sealer: Arc<RecordCipher>) -> Result<RecoveredState, Forc
         first = first.or(Some(index));
         raft_ids.insert(entry.log_id.committed_leader_id().node_id);
         match &entry.payload {
-            EntryPayload::Normal(command) => match command.proposal() {
+            EntryPayload::Normal(command) => match command.apply(&store, index) {
                 // A rejection needs no handling: every manager that applies this proposal rejects it, too.
-                Ok(proposal) => drop(store.apply(index, proposal)),
+                Ok(_) => {}
                 Err(source) => failed = Some(ForceError::Entry { index, source }),
             },
             EntryPayload::Membership(membership) => {

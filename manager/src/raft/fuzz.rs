@@ -77,7 +77,7 @@ fn look_at(entry: &LogEntry) {
     entry_bytes(entry);
     let _ = entry.to_string();
     match &entry.payload {
-        EntryPayload::Normal(command) => drop(command.proposal()),
+        EntryPayload::Normal(command) => drop(command.apply(&Default::default(), 1)),
         EntryPayload::Membership(membership) => drop(membership.voter_ids().count()),
         EntryPayload::Blank => {}
     }
@@ -133,7 +133,7 @@ fn seed<T: Serialize>(kind: u8, value: &T) -> Vec<u8> {
 pub fn snapshot_file(bytes: &[u8]) {
     let file = file_of(bytes);
     if let Ok(mut reader) = ChunkReader::new(Arc::new(file), Path::new("snapshot"), sealer()) {
-        let _ = format::read_tables(&mut reader);
+        let _ = format::read_tables(&mut reader, common::program::level_max());
     }
 }
 

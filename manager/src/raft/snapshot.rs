@@ -152,7 +152,7 @@ impl Snapshots {
         }
         let mut reader = self.read(snapshot)?;
         let meta = reader.meta().clone();
-        let tables = format::read_tables(&mut reader)
+        let tables = format::read_tables(&mut reader, common::program::level_max())
             .map_err(|source| SnapshotError::Tables { path: snapshot.path.clone(), source })?;
         if let Some(unfinished) = &snapshot.unfinished {
             self.name(unfinished, &meta)?;

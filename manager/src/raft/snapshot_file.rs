@@ -55,7 +55,7 @@ pub enum SnapshotError {
         #[source]
         source: DecodeError,
     },
-    #[error("the snapshot {} does not contain valid tables", path.display())]
+    #[error("cannot read the tables in the snapshot {}", path.display())]
     Tables {
         path: PathBuf,
         #[source]
@@ -70,6 +70,7 @@ impl SnapshotError {
     pub fn is_damage(&self) -> bool {
         match self {
             Self::Io { source, .. } => source.kind() == io::ErrorKind::UnexpectedEof,
+            Self::Tables { source: FormatError::Level(_), .. } => false,
             Self::Damaged { .. } | Self::Unseal { .. } | Self::Meta { .. } | Self::Tables { .. } => true,
             Self::Closed => false,
         }

@@ -78,14 +78,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             bytes += entry_bytes(&entry) as u64;
             let answer = match entry.payload {
                 EntryPayload::Normal(command) => {
-                    let proposal = command.proposal().map_err(|error| {
+                    let outcome = command.apply(&self.store, index).map_err(|error| {
                         // An unreadable entry must not be skipped. Other managers may have read and applied it, so the
                         // states would differ.
                         let error = format!("cannot apply log entry {index}: {error}");
                         self.failure.set(&error);
                         io::Error::other(error)
                     })?;
-                    EntryResult(Some(self.store.apply(index, proposal)))
+                    EntryResult(Some(outcome))
                 }
                 EntryPayload::Membership(membership) => {
                     self.position.membership = StoredMembership::new(Some(entry.log_id), membership);

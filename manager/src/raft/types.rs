@@ -13,8 +13,8 @@ use zeroize::Zeroizing;
 
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
-use crate::store::{ApplyResult, Proposal, format};
-use common::wire::codec::DecodeError;
+use crate::store::format::FormatError;
+use crate::store::{ApplyResult, ClusterStore, Proposal, format};
 
 openraft::declare_raft_types!(
     pub TypeConfig:
@@ -50,8 +50,9 @@ impl EncodedProposal {
         Self(Arc::new(Zeroizing::new(format::encode_proposal(proposal))))
     }
 
-    pub fn proposal(&self) -> Result<Proposal, DecodeError> {
-        format::decode_proposal(&self.0)
+    /// Applies the proposal as the log entry at `index`. Returns an error if this program is too old for the entry.
+    pub fn apply(&self, store: &ClusterStore, index: u64) -> Result<ApplyResult, FormatError> {
+        store.apply_entry(index, &self.0, common::program::level_max())
     }
 
     pub fn bytes(&self) -> usize {

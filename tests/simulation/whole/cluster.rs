@@ -405,6 +405,7 @@ fn brief(change: &ProposedChange) -> String {
         ProposedChange::Network(_) => "network".into(),
         ProposedChange::StackRevision(_) => "stack revision".into(),
         ProposedChange::VolumeCopy(_) => "volume copy".into(),
+        ProposedChange::TrialRecord(_) => "trial record".into(),
         ProposedChange::Attachment(_) => "attachment".into(),
         ProposedChange::Node(change) => write(change, |node| {
             format!("node {} {} {}", node.id.0, node.status.state, node.spec.availability)

@@ -25,6 +25,10 @@ struct Problems {
     rollouts: String,
     summary: String,
     leader: String,
+    /// Feature level of the cluster, if the daemon reports it.
+    level: Option<u32>,
+    /// State of an unfinished upgrade. While nodes have different versions, a problem contains this text instead.
+    upgrade: Option<String>,
     has_rows: bool,
     items: ListItems,
     first_steps: Vec<FirstStep>,
@@ -68,6 +72,7 @@ pub fn title(data: &ClusterOverview, filter: &str) -> String {
 pub fn part(data: &ClusterOverview, filter: &str, context: &PageContext) -> Part {
     let rollouts: Vec<IssueRow> = rollouts::rows(data, context.now);
     let is_new = is_new(data, filter);
+    let is_new_text = |text: &String| data.problems.iter().all(|problem| problem.effect != *text);
     let mut template = Problems {
         title: title(data, filter),
         is_well: data.problems.is_empty() && !is_new,
@@ -77,6 +82,8 @@ pub fn part(data: &ClusterOverview, filter: &str, context: &PageContext) -> Part
         },
         summary: summary(data),
         leader: data.leader.clone(),
+        level: data.upgrade.as_ref().map(|upgrade| upgrade.level),
+        upgrade: data.upgrade.as_ref().and_then(|upgrade| upgrade.summary()).filter(is_new_text),
         has_rows: false,
         items: ListItems,
         first_steps: if is_new { first_steps() } else { Vec::new() },

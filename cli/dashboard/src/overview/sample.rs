@@ -174,6 +174,7 @@ pub fn cluster() -> ClusterOverview {
     ClusterOverview {
         time: NOW.to_rfc3339(),
         leader: "manager2".into(),
+        upgrade: None,
         problems: vec![
             problem(
                 "node-down",

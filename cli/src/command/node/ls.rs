@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::client::ApiClient;
 use crate::output::human::title;
-use crate::output::listing::{ListFlags, Listing};
-use crate::output::{natural, print};
+use crate::output::listing::{ListFlags, ListFormat, Listing};
+use crate::output::{natural, note, print};
 use crate::parse::filter::{FilterOption, with_filters};
 
 /// List nodes in the cluster
@@ -21,7 +21,7 @@ Filters:
   id, name, label, node.label, role (worker|manager), membership (accepted|pending)
 
 Columns for --format:
-  .ID .Self .Hostname .Status .Availability .ManagerStatus .EngineVersion .TLSStatus
+  .ID .Self .Hostname .Status .Availability .ManagerStatus .EngineVersion .TLSStatus .FeatureLevel
 
 Examples:
   swarm node ls
@@ -51,6 +51,7 @@ const LISTING: Listing<'_> = Listing {
         ("ManagerStatus", "MANAGER STATUS"),
         ("EngineVersion", "ENGINE VERSION"),
         ("TLSStatus", "TLS STATUS"),
+        ("FeatureLevel", "FEATURE LEVEL"),
     ],
     table: "{{.ID}} {{if .Self}}*{{else}} {{end}}\t{{.Hostname}}\t{{.Status}}\t{{.Availability}}\t{{.ManagerStatus}}\t\
             {{.EngineVersion}}",
@@ -69,7 +70,14 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         if nodes.is_empty() || args.quiet { InfoResponse::default() } else { client.get("/info").await? };
     nodes.sort_by(by_name);
     let rows: Vec<Value> = nodes.iter().map(|node| row(node, &info.swarm)).collect();
-    print(&LISTING.show(&args.list, args.quiet, &rows)?)?;
+    // Without an upgrade, the table has the same columns as in Docker.
+    let upgrade = info.swarm.upgrade.and_then(|upgrade| upgrade.summary());
+    let with_level = format!("{}\t{{{{.FeatureLevel}}}}", LISTING.table);
+    let table = if upgrade.is_some() { &with_level } else { LISTING.table };
+    print(&Listing { table, ..LISTING }.show(&args.list, args.quiet, &rows)?)?;
+    if let (Some(upgrade), ListFormat::Table) = (upgrade, &args.list.format) {
+        note(&upgrade);
+    }
     Ok(())
 }
 
@@ -93,6 +101,7 @@ fn row(node: &Node, this: &SwarmInfo) -> Value {
         "ManagerStatus": title(manager_status),
         "EngineVersion": node.description.engine.engine_version,
         "TLSStatus": tls_status(&node.description.tls_info, this),
+        "FeatureLevel": node.description.feature_level.map(|level| level.to_string()).unwrap_or_default(),
     })
 }
 

@@ -117,6 +117,7 @@ pub fn task_spec_to_api(spec: &TaskSpec) -> api::TaskSpec {
         networks: spec.networks.iter().map(attachment_to_api).collect(),
         log_driver: spec.log_driver.as_ref().map(driver_to_api),
         runtime: spec.runtime.to_string(),
+        trial: spec.trial,
     }
 }
 
@@ -133,6 +134,7 @@ pub fn task_spec_from_api(spec: api::TaskSpec) -> Result<TaskSpec, ConvertError>
         force_update: spec.force_update,
         registry_auth: None,
         image_content: None,
+        trial: spec.trial,
     })
 }
 

@@ -37,6 +37,7 @@ pub fn record_control(role: AccessRole, tables: &Tables, changes: &mut Vec<Propo
             | ProposedChange::Network(_)
             | ProposedChange::StackRevision(_)
             | ProposedChange::VolumeCopy(_)
+            | ProposedChange::TrialRecord(_)
             | ProposedChange::Attachment(_) => {}
         }
     }

@@ -103,6 +103,7 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
         | ProposedChange::Network(_)
         | ProposedChange::StackRevision(_)
         | ProposedChange::VolumeCopy(_)
+        | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => Ok(()),
     })
 }
@@ -285,6 +286,7 @@ fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
         force_update: _,
         registry_auth: _,
         image_content: _, // set by managers
+        trial: _,
     } = task;
     let ContainerSpec {
         image: _,

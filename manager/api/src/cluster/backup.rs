@@ -252,7 +252,7 @@ pub(crate) enum RestoreError {
 /// verifies this.
 pub(crate) fn open(input: impl Read, key: &BackupKey) -> Result<(BackupMeta, Tables), RestoreError> {
     let mut reader = EncryptedBackup::read(input)?.open(key)?;
-    let tables = read_tables(&mut reader).map_err(|error| match error {
+    let tables = read_tables(&mut reader, common::program::level_max()).map_err(|error| match error {
         FormatError::Io(error) => match error.downcast::<BackupError>() {
             Ok(error) => RestoreError::Backup(error),
             Err(error) => RestoreError::Tables(FormatError::Io(error)),

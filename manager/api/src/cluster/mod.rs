@@ -10,3 +10,4 @@ mod requests;
 pub mod rules;
 pub(crate) mod status;
 pub(crate) mod system;
+pub(crate) mod upgrade;

@@ -35,6 +35,14 @@ pub fn update_node(
     if read_at <= node.version_before_spec_change || read_at > node.meta.version {
         return Err(ApiError::out_of_sequence());
     }
+    let level = tables.level();
+    if node.spec.role == NodeRole::Worker && spec.role == NodeRole::Manager && node.level_max() < level {
+        return Err(ApiError::precondition(format!(
+            "cannot promote node {}: it does not support feature level {level} of the cluster. Install a newer version \
+             of swarm on the node",
+            node.hostname_or_id()
+        )));
+    }
     let mut changes = Vec::new();
     if node.spec.role == NodeRole::Manager && spec.role == NodeRole::Worker {
         check_demotion(tables, node, reachable)?;

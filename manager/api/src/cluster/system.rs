@@ -152,6 +152,7 @@ fn swarm_info(host: &dyn ApiHost, status: &HostStatus) -> SwarmInfo {
 /// Adds information that only a manager has. It comes from the local state, and may be outdated if there is no leader.
 /// A warning then reports this.
 fn add_cluster(info: &mut SwarmInfo, tables: &Tables, leader: Option<NodeId>) {
+    info.upgrade = Some(cluster_state::decide::upgrade::upgrade_status(tables));
     info.nodes = tables.nodes.len() as u64;
     info.managers = tables.managers().count() as u64;
     if info.managers == 2 {

@@ -20,6 +20,7 @@ pub fn event_of(changed: &AppliedChange, tables: &Tables, at: Timestamp) -> Opti
         AppliedChange::Cluster { .. }
         | AppliedChange::StackRevision { .. }
         | AppliedChange::VolumeCopy { .. }
+        | AppliedChange::TrialRecord { .. }
         | AppliedChange::Attachment { .. } => None,
         AppliedChange::Payload { before, after } => of_payload(before.as_deref(), after.as_deref(), at),
         AppliedChange::Network { before, after } => of_network(before.as_deref(), after.as_deref(), at),

@@ -205,6 +205,7 @@ impl LogResponse {
                 | AppliedChange::Network { .. }
                 | AppliedChange::StackRevision { .. }
                 | AppliedChange::VolumeCopy { .. }
+                | AppliedChange::TrialRecord { .. }
                 | AppliedChange::Attachment { .. } => {}
             }
         }

@@ -15,6 +15,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
+use cluster_state::decide::upgrade::upgrade_status;
 use cluster_state::load::{LoadQuery, OverviewLoad};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
@@ -102,6 +103,7 @@ fn describe(view: &OverviewView<'_>, query: &ServiceQuery) -> ClusterOverview {
         service_count: services.count,
         running_tasks: services.running_tasks,
         desired_tasks: services.desired_tasks,
+        upgrade: Some(upgrade_status(tables)),
         stacks: services::stacks(tables, &services.shown),
         unassigned: tasks::unassigned(tables, &counts.unassigned),
         unassigned_count: counts.unassigned.len() as u64,

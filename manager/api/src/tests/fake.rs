@@ -486,6 +486,8 @@ fn node(number: u8, role: NodeRole, hostname: &str, state: NodeState) -> Node {
         description: Some(NodeDescription {
             hostname: hostname.into(),
             swarm_version: "1.0.0".into(),
+            level_max: Default::default(),
+            level: Default::default(),
             platform: Platform { architecture: "x86_64".into(), os: "linux".into() },
             resources: NodeResources {
                 nano_cpus: 2_000_000_000,

@@ -57,6 +57,7 @@ async fn node_is_shown_in_docker_format() {
             "Spec": {"Labels": {}, "Role": "manager", "Availability": "active"},
             "Description": {
                 "Hostname": "host-1",
+                "FeatureLevel": 1,
                 "Platform": {"Architecture": "x86_64", "OS": "linux"},
                 "Resources": {"NanoCPUs": 2_000_000_000, "MemoryBytes": 1_073_741_824},
                 "Engine": {"EngineVersion": "20.10", "Labels": {"disk": "ssd"}, "Plugins": [{"Type": "Volume", "Name": "local"}]},

@@ -36,7 +36,10 @@ pub fn record_description(
     let since = |kind| status.problems_since.get(&kind).copied().unwrap_or(now);
     status.problems_since =
         description.problems.iter().map(|problem| (problem.kind, since(problem.kind))).collect();
-    if before.is_none_or(|before| before.swarm_version != description.swarm_version) {
+    let is_same = |before: &NodeDescription| {
+        (&before.swarm_version, before.level_max) == (&description.swarm_version, description.level_max)
+    };
+    if !before.is_some_and(is_same) {
         status.version_since = now;
     }
 }

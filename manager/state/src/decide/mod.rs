@@ -6,6 +6,7 @@
 //! - `health`: since when a node has problems, and whether its clock or its manager is one of them.
 //! - `roles`: which nodes should be in the Raft group, and the next step to get there.
 //! - `rotate_root`: during a CA rotation, which nodes must renew their certificate, and when the rotation is complete.
+//! - `upgrade`: when the feature level of the cluster rises.
 //!
 //! Services and tasks, in the order in which `planner` runs the steps:
 //! - `reports`: merges the task states that workers report.
@@ -49,6 +50,7 @@ mod slot;
 mod start_order;
 mod up_to_date;
 mod update;
+pub mod upgrade;
 mod volumes;
 
 pub use mode::may_run_global_task;

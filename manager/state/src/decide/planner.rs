@@ -103,7 +103,8 @@ impl Planner {
         match change {
             AppliedChange::Cluster { .. }
             | AppliedChange::Payload { .. }
-            | AppliedChange::StackRevision { .. } => {}
+            | AppliedChange::StackRevision { .. }
+            | AppliedChange::TrialRecord { .. } => {}
             AppliedChange::Network { before, after } => {
                 let network = after.as_ref().or(before.as_ref());
                 network.into_iter().for_each(|network| self.addresses.noted_network(network.id));
@@ -143,6 +144,7 @@ impl Planner {
                 ProposedChange::Cluster(_)
                 | ProposedChange::Payload(_)
                 | ProposedChange::Network(_)
+                | ProposedChange::TrialRecord(_)
                 | ProposedChange::StackRevision(_) => {}
                 ProposedChange::VolumeCopy(_) => self.dirty.copies = true,
                 ProposedChange::Node(write) => drop(self.dirty.nodes.insert(write.id())),

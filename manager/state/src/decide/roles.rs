@@ -15,7 +15,7 @@
 use std::net::SocketAddr;
 
 use common::object::node::ManagerRecord;
-use common::object::{Node, NodeId, NodeRole};
+use common::object::{FeatureLevel, Node, NodeId, NodeRole};
 
 use super::NodeReason;
 use crate::store::Tables;
@@ -93,8 +93,9 @@ pub fn decide_roles(
     address: &dyn Fn(NodeId) -> Option<SocketAddr>,
 ) -> RoleDecision {
     let mut waiting = Vec::new();
-    let step = removal(snapshot, group, &mut waiting)
-        .or_else(|| snapshot.nodes.iter().find_map(|node| node_step(node, group, address, &mut waiting)));
+    let step = removal(snapshot, group, &mut waiting).or_else(|| {
+        snapshot.nodes.iter().find_map(|node| node_step(node, snapshot.level(), group, address, &mut waiting))
+    });
     RoleDecision { step, waiting }
 }
 
@@ -145,6 +146,7 @@ fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, Stri
 
 fn node_step(
     node: &Node,
+    level: FeatureLevel,
     group: &RaftMembership,
     address: &dyn Fn(NodeId) -> Option<SocketAddr>,
     waiting: &mut Vec<NodeReason>,
@@ -158,6 +160,9 @@ fn node_step(
         (NodeRole::Worker, None) if node.role == NodeRole::Worker => None,
         (NodeRole::Worker, Some(record)) if in_group(record.raft_id).is_some() => None, // `removal` handles this member
         (NodeRole::Worker, _) => Some(RoleStep::Dismiss { node: node.id }),
+        (NodeRole::Manager, None) if node.level_max() < level => {
+            wait("cannot promote the node until it supports the feature level of the cluster")
+        }
         (NodeRole::Manager, None) => match address(node.id) {
             Some(addr) => Some(RoleStep::Admit { node: node.id, addr }),
             None => wait("cannot promote the node until it is alive"),

@@ -100,6 +100,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.resources == b.resources
         && a.networks == b.networks
         && a.log_driver == b.log_driver
+        && a.trial == b.trial
         && a.force_update == b.force_update
         && earlier.endpoint.clone().unwrap_or_default() == current.endpoint.clone().unwrap_or_default();
     match same {

@@ -14,6 +14,7 @@ use common::time::Timestamp;
 
 use super::ProblemView;
 use super::nodes::{inspect_node, node_reference};
+use crate::decide::upgrade::upgrade_status;
 use std::time::Duration;
 
 /// How long the managers can be without a leader before this is a problem. An election with the preset `wan` takes up
@@ -172,7 +173,9 @@ fn mixed_versions(view: &ProblemView<'_>) -> Option<Problem> {
     Some(Problem {
         severity: ProblemSeverity::Warning,
         summary: format!("Nodes run different versions of Swarm: {}", texts.collect::<Vec<_>>().join(", ")),
-        effect: "Some features may not work until all nodes run the same version.".into(),
+        effect: upgrade_status(view.tables)
+            .summary()
+            .unwrap_or_else(|| "Some features may not work until all nodes run the same version.".into()),
         command: inspect_node(view.tables, rarest),
         ..problem(view, "mixed-versions", "nodes", since)
     })

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use common::limits::PROPOSAL_CHANGES_MAX;
 use common::object::container::FileReference;
 use common::object::{
-    Attachment, Cluster, Network, NetworkId, Node, ObjectKind, Payload, PayloadId, PayloadKind, Service,
-    ServiceId, StackRevision, StackRevisionId, Task, TaskId, Version, VolumeCopy, VolumeCopyId,
+    Attachment, Cluster, ClusterId, Network, NetworkId, Node, ObjectKind, Payload, PayloadId, PayloadKind,
+    Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy,
+    VolumeCopyId,
 };
 use common::time::Timestamp;
 
 use super::addresses::{AddressHolder, NetworkAddress, of_service, of_task};
 use super::change::{ObjectWrite, Proposal, Rejection};
 use super::indexes::StoreIndexes;
-use super::network_sharing;
 use super::table::Object;
 use super::{AppliedChange, ApplyResult, Tables};
+use super::{levels, network_sharing};
 
 /// Applies all changes of `proposal`, or none if one of them is rejected. The written objects get the version
 /// `version`.
@@ -54,8 +55,7 @@ pub(super) fn applied_version<T: Object>(
     write: &ObjectWrite<T>,
     id: u64,
 ) -> Option<Version> {
-    let (ObjectWrite::Create(value) | ObjectWrite::Update { value, .. }) = write else { return None };
-    let meta = T::table(tables).get(value.id())?.meta();
+    let meta = T::table(tables).get(write.value()?.id())?.meta();
     (meta.written_by == id).then_some(meta.version)
 }
 
@@ -92,7 +92,18 @@ pub trait StoredObject: Object {
     fn index(_indexes: &mut StoreIndexes, _before: Option<&Self>, _after: Option<&Self>) {}
 }
 
-impl StoredObject for Cluster {}
+impl StoredObject for Cluster {
+    fn check(
+        tables: &Tables,
+        _: ClusterId,
+        before: Option<&Self>,
+        after: Option<&Self>,
+    ) -> Result<(), Rejection> {
+        before.zip(after).map_or(Ok(()), |(before, after)| levels::check_level_change(tables, before, after))
+    }
+}
+
+impl StoredObject for TrialRecord {}
 
 impl StoredObject for Node {
     fn index(indexes: &mut StoreIndexes, before: Option<&Self>, after: Option<&Self>) {

@@ -61,6 +61,14 @@ impl<T: Object> ObjectWrite<T> {
         ObjectWrite::Update { value, read_at }
     }
 
+    /// Returns the object after the write, or `None` for a removal.
+    pub fn value(&self) -> Option<&Arc<T>> {
+        match self {
+            ObjectWrite::Create(value) | ObjectWrite::Update { value, .. } => Some(value),
+            ObjectWrite::Remove { .. } => None,
+        }
+    }
+
     pub fn id(&self) -> T::Id {
         match self {
             ObjectWrite::Create(value) | ObjectWrite::Update { value, .. } => value.id(),
@@ -85,4 +93,7 @@ pub enum Rejection {
     /// The author of the change does not have the necessary permissions.
     #[error("{reason}")]
     Forbidden { reason: String },
+    /// The feature level of the cluster or of a manager does not permit the change.
+    #[error("{reason}")]
+    Level { reason: String },
 }

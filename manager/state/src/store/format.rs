@@ -4,7 +4,7 @@
 //! record per object. Only one object is encoded or decoded at a time, so a million objects need no additional memory.
 //!
 //! ```text
-//! the header as a record, then the objects of each table that the header lists
+//! records: the feature level, the header, then the objects of each table that the header lists
 //! record: length u32 + bytes
 //! ```
 
@@ -12,7 +12,8 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use common::limits::PROPOSAL_BYTES_MAX;
-use common::object::{ObjectKind, Version};
+use common::object::level::UnsupportedLevel;
+use common::object::{FeatureLevel, ObjectKind, Version};
 use common::time::Timestamp;
 use common::wire::codec::{self, DecodeError};
 use serde::de::DeserializeOwned;
@@ -21,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::apply::StoredObject;
 use super::kinds;
 use super::table::{Object, ObjectTable};
-use super::{Proposal, Tables};
+use super::{Proposal, ProposedChange, Tables};
 
 /// Maximum size of a record. An object is at most as large as the proposal that wrote it, plus the metadata that the
 /// store adds.
@@ -31,9 +32,11 @@ const RECORD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX + 1024;
 pub enum FormatError {
     #[error("cannot read the stream of tables")]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Level(#[from] UnsupportedLevel),
     #[error("a record of {length} bytes is larger than any object")]
     TooLarge { length: usize },
-    #[error("cannot decode a record")]
+    #[error(transparent)]
     Decode(#[from] DecodeError),
     #[error("{kind} {id} occurs twice")]
     Twice { kind: ObjectKind, id: String },
@@ -41,7 +44,7 @@ pub enum FormatError {
     Trailing,
 }
 
-/// The first record of a snapshot.
+/// The second record of a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct TablesHeader {
     version: Version,
@@ -54,13 +57,15 @@ pub struct TablesHeader {
 /// Writes a snapshot. Equal tables have equal bytes, also in different versions of the program.
 pub fn write_tables(tables: &Tables, stream: &mut dyn Write) -> io::Result<()> {
     let counts = kinds::table_counts(tables).filter(|(_, count)| *count > 0).collect();
+    write_record(stream, &tables.level())?;
     write_record(stream, &TablesHeader { version: tables.version, newest: tables.newest, counts })?;
     kinds::write_objects(tables, stream)
 }
 
-/// Reads the output of `write_tables` up to the end of the stream. Returns an error for any other input, and never
-/// panics.
-pub fn read_tables(stream: &mut dyn Read) -> Result<Tables, FormatError> {
+/// Reads the output of `write_tables` up to the end of the stream. Returns an error for any other input, or if the
+/// state has a higher level than `level_max`. Never panics.
+pub fn read_tables(stream: &mut dyn Read, level_max: FeatureLevel) -> Result<Tables, FormatError> {
+    read_record::<FeatureLevel>(stream)?.check_supported(level_max)?;
     let TablesHeader { version, newest, counts } = read_record(stream)?;
     let mut tables = Tables { version, newest, ..Tables::default() };
     for (kind, count) in counts {
@@ -76,8 +81,12 @@ pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
     codec::encode(proposal)
 }
 
-pub fn decode_proposal(bytes: &[u8]) -> Result<Proposal, DecodeError> {
-    codec::decode_exactly(bytes)
+/// Decodes a log entry. Returns an error if it contains anything that a program with `level_max` does not know.
+pub fn decode_proposal(bytes: &[u8], level_max: FeatureLevel) -> Result<Proposal, FormatError> {
+    let proposal: Proposal = codec::decode_exactly(bytes)?;
+    let mut features = proposal.changes.iter().filter_map(ProposedChange::feature);
+    features.try_for_each(|feature| feature.level.check_supported(level_max))?;
+    Ok(proposal)
 }
 
 pub(super) fn write_table<T: Object + Serialize>(
@@ -127,6 +136,10 @@ mod tests {
     use crate::store::testing::any_tables;
     use proptest::prelude::*;
 
+    fn read(mut bytes: &[u8]) -> Result<Tables, FormatError> {
+        read_tables(&mut bytes, FeatureLevel::NEWEST)
+    }
+
     fn bytes(tables: &Tables) -> Vec<u8> {
         let mut bytes = Vec::new();
         write_tables(tables, &mut bytes).unwrap();
@@ -136,19 +149,19 @@ mod tests {
     proptest! {
         #[test]
         fn tables_come_back_as_they_were(tables in any_tables()) {
-            prop_assert_eq!(read_tables(&mut &bytes(&tables)[..]).unwrap(), tables);
+            prop_assert_eq!(read(&bytes(&tables)[..]).unwrap(), tables);
         }
 
         #[test]
         fn a_cut_stream_is_refused(tables in any_tables(), cut in 1usize..40) {
             let bytes = bytes(&tables);
-            prop_assert!(read_tables(&mut &bytes[..bytes.len().saturating_sub(cut)]).is_err());
+            prop_assert!(read(&bytes[..bytes.len().saturating_sub(cut)]).is_err());
         }
 
         #[test]
         fn no_bytes_panic(bytes: Vec<u8>) {
-            let _ = read_tables(&mut &bytes[..]);
-            let _ = read_tables(&mut &[&[0, 0, 0, 8, codec::FORMAT][..], &bytes].concat()[..]);
+            let _ = read(&bytes[..]);
+            let _ = read(&[&[0, 0, 0, 8, codec::FORMAT][..], &bytes].concat()[..]);
         }
     }
 
@@ -156,10 +169,10 @@ mod tests {
     fn invalid_streams_return_specific_errors() {
         let empty = bytes(&Tables::default());
         let longer = [&empty[..], &[0]].concat();
-        assert!(matches!(read_tables(&mut &longer[..]), Err(FormatError::Trailing)));
-        let other_format = read_tables(&mut &[0, 0, 0, 1, 9][..]);
+        assert!(matches!(read(&longer[..]), Err(FormatError::Trailing)));
+        let other_format = read(&[0, 0, 0, 1, 9][..]);
         assert!(matches!(other_format, Err(FormatError::Decode(DecodeError::Format { found: 9 }))));
         let huge = [0xff; 4];
-        assert!(matches!(read_tables(&mut &huge[..]), Err(FormatError::TooLarge { .. })));
+        assert!(matches!(read(&huge[..]), Err(FormatError::TooLarge { .. })));
     }
 }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use common::object::{
     Attachment, Cluster, ClusterId, Network, NetworkId, Node, NodeId, ObjectKind, ObjectMeta, Payload,
-    PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, Version, VolumeCopy,
-    VolumeCopyId,
+    PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version,
+    VolumeCopy, VolumeCopyId,
 };
 use common::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -141,4 +141,5 @@ object_kinds! {
     StackRevision: StackRevisionId in stack_revisions;
     Attachment: TaskId in attachments;
     VolumeCopy: VolumeCopyId in volume_copies;
+    TrialRecord: ClusterId in trial_records;
 }

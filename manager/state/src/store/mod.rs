@@ -10,6 +10,7 @@ pub mod feed;
 pub mod format;
 pub mod indexes;
 pub mod kinds;
+pub mod levels;
 pub mod network_sharing;
 pub mod table;
 pub mod tables;
@@ -25,9 +26,10 @@ pub use kinds::{AppliedChange, ProposedChange};
 pub use table::{Object, ObjectTable};
 pub use tables::Tables;
 
-use common::object::Version;
+use common::object::{FeatureLevel, Version};
 use common::time::{Clock, Timestamp};
 
+use self::format::FormatError;
 use self::time::ClusterTime;
 
 /// Result of applying a proposal: the version at which all its changes were written, or the reason why none was.
@@ -69,7 +71,22 @@ impl ClusterStore {
         &self.shared.feed
     }
 
-    /// Applies the proposal from the log entry at `index`. Only Raft calls this, in log order.
+    /// Decodes and applies the log entry at `index`. Only Raft calls this, in log order. After an error, a program with
+    /// `level_max` must not apply further entries.
+    pub fn apply_entry(
+        &self,
+        index: u64,
+        entry: &[u8],
+        level_max: FeatureLevel,
+    ) -> Result<ApplyResult, FormatError> {
+        let outcome = self.apply(index, format::decode_proposal(entry, level_max)?);
+        // Check the level of the state instead of the level in the entry. A rejected attempt to raise the level stays in
+        // the log, and must not stop older programs.
+        self.shared.tables.read().expect("no holder panics").level().check_supported(level_max)?;
+        Ok(outcome)
+    }
+
+    /// Applies a proposal as the log entry at `index`.
     pub fn apply(&self, index: u64, proposal: Proposal) -> ApplyResult {
         let mut tables = self.shared.tables.write().expect("no holder panics");
         let (outcome, changed) = apply::apply(&mut tables, Version(index), proposal);

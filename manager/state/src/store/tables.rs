@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use common::object::{
-    Attachment, Cluster, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadKind, Service,
-    ServiceId, StackRevision, Task, TaskSlot, Version, VolumeCopy,
+    Attachment, Cluster, FeatureLevel, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadKind,
+    Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version, VolumeCopy,
 };
 use common::time::Timestamp;
 
@@ -29,6 +29,7 @@ pub struct Tables {
     pub stack_revisions: ObjectTable<StackRevision>,
     pub attachments: ObjectTable<Attachment>,
     pub volume_copies: ObjectTable<VolumeCopy>,
+    pub trial_records: ObjectTable<TrialRecord>,
     pub(super) indexes: StoreIndexes,
 }
 
@@ -36,6 +37,10 @@ impl Tables {
     /// Returns the cluster object. It exists as soon as the first proposal has been applied.
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.clusters.iter().next()
+    }
+
+    pub fn level(&self) -> FeatureLevel {
+        self.cluster().map_or(FeatureLevel::FIRST, |cluster| cluster.level)
     }
 
     /// Returns the hostname of a node for display, or its ID if the node is unknown or has not reported a hostname.

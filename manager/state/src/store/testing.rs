@@ -136,6 +136,7 @@ prop_compose! {
         Cluster {
             id: ClusterId(id),
             meta,
+            level: Default::default(),
             spec: ClusterSpec {
                 labels,
                 node_certificate_expiry: Duration::from_secs(expiry.into()),

@@ -90,6 +90,7 @@ fn issue(root: &RootAuthority, request: &CertificateRequest) -> NodeJoinResponse
 
 fn certificate_request(key: &NodeKey) -> CertificateRequest {
     CertificateRequest {
+        level_max: Default::default(),
         csr: key.signing_request().unwrap(),
         token: String::new(),
         availability: NodeAvailability::Active,

@@ -58,6 +58,7 @@ async fn a_worker_cannot_answer_join_requests() {
     let root = authority();
     let evil = EchoNode::start(identity(&root, 66, NodeRole::Worker));
     let request = crate::wire::join::CertificateRequest {
+        level_max: Default::default(),
         csr: NodeKey::generate().unwrap().signing_request().unwrap(),
         token: "a secret".into(),
         availability: crate::object::NodeAvailability::Active,

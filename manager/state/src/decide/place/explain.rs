@@ -83,6 +83,7 @@ pub fn describe_rejection(filter: NodeFilter, nodes: u32) -> String {
     match filter {
         NodeFilter::Ready => format!("{nodes} not available for new tasks"),
         NodeFilter::Runtime => format!("missing runtime on {nodes}"),
+        NodeFilter::Level => format!("version of Swarm too old on {nodes}"),
         NodeFilter::Resources => format!("insufficient resources on {nodes}"),
         NodeFilter::Plugins => format!("missing plugin on {nodes}"),
         NodeFilter::Constraints => format!("scheduling constraints not satisfied on {nodes}"),

@@ -17,6 +17,7 @@ use super::nodes::NodeEntry;
 pub enum NodeFilter {
     Ready,
     Runtime,
+    Level,
     Resources,
     Plugins,
     Constraints,
@@ -27,9 +28,10 @@ pub enum NodeFilter {
 }
 
 impl NodeFilter {
-    pub const ALL: [NodeFilter; 9] = [
+    pub const ALL: [NodeFilter; 10] = [
         NodeFilter::Ready,
         NodeFilter::Runtime,
+        NodeFilter::Level,
         NodeFilter::Resources,
         NodeFilter::Plugins,
         NodeFilter::Constraints,
@@ -44,6 +46,7 @@ impl NodeFilter {
         match self {
             NodeFilter::Ready => "availability",
             NodeFilter::Runtime => "runtime",
+            NodeFilter::Level => "feature-level",
             NodeFilter::Resources => "resources",
             NodeFilter::Plugins => "plugins",
             NodeFilter::Constraints => "constraints",
@@ -67,6 +70,7 @@ impl fmt::Display for FilterFailure {
         let what = match self.filter {
             NodeFilter::Ready => "not available for new tasks",
             NodeFilter::Runtime => "missing runtime",
+            NodeFilter::Level => "version of Swarm too old",
             NodeFilter::Resources => "insufficient resources",
             NodeFilter::Plugins => "missing plugin",
             NodeFilter::Constraints => "scheduling constraints not satisfied",
@@ -85,6 +89,7 @@ pub fn static_failure(needs: &Needs, node: &Node) -> Option<NodeFilter> {
     let failing = [
         (NodeFilter::Ready, is_ready(node)),
         (NodeFilter::Runtime, has_runtime(needs.runtime, node)),
+        (NodeFilter::Level, node.level() >= needs.level),
         (NodeFilter::Plugins, needs.plugins.iter().all(|plugin| has_plugin(plugin, node))),
     ];
     let first = failing.into_iter().find(|(_, passes)| !passes).map(|(filter, _)| filter);
@@ -113,7 +118,7 @@ pub fn first_failure(
     entry: &NodeEntry,
     tasks_of_service: u32,
 ) -> Option<NodeFilter> {
-    if let Some(first @ (NodeFilter::Ready | NodeFilter::Runtime)) = facts {
+    if let Some(first @ (NodeFilter::Ready | NodeFilter::Runtime | NodeFilter::Level)) = facts {
         return Some(first);
     }
     if needs.reserves() && !entry.has_room(needs) {
@@ -174,6 +179,7 @@ pub fn explain_failure(
         }
         NodeFilter::Ready
         | NodeFilter::Runtime
+        | NodeFilter::Level
         | NodeFilter::Plugins
         | NodeFilter::Constraints
         | NodeFilter::Platform
@@ -191,6 +197,7 @@ pub fn failure_detail(filter: NodeFilter, needs: &Needs, node: &Node) -> String 
         }
         NodeFilter::Ready => format!("availability is {}", node.spec.availability),
         NodeFilter::Runtime => needs.runtime.node_runtime().into(),
+        NodeFilter::Level => format!("needs feature level {}, has {}", needs.level, node.level()),
         NodeFilter::Plugins => {
             let missing = needs.plugins.iter().filter(|plugin| !has_plugin(plugin, node));
             joined(missing.map(|plugin| format!("{} {}", plugin.kind, plugin.name)))

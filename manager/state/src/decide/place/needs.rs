@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use common::object::ServiceSpec;
 use common::object::container::MountKind;
 use common::object::node::{Platform, image_architecture};
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortProtocol, PublishMode};
 use common::object::resources::GenericRequest;
 use common::object::service::RuntimeKind;
+use common::object::{FeatureLevel, ServiceSpec};
 
 /// What a task requires of its node. Specs with equal requirements share cached rankings of nodes (module `index`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Needs {
     pub runtime: RuntimeKind,
+    /// Feature level that the node must use.
+    pub level: FeatureLevel,
     /// Reserved CPU time in billionths of a CPU, or 0 for no reservation.
     pub nano_cpus: i64,
     /// Reserved memory, or 0 for no reservation.
@@ -58,6 +60,7 @@ impl Needs {
         let fixed = ports.filter(|port| port.mode == PublishMode::Host && port.published != 0);
         Self {
             runtime: task.runtime,
+            level: task.feature().map(|feature| feature.level).unwrap_or_default(),
             nano_cpus: reserved.nano_cpus.max(0),
             memory_bytes: reserved.memory_bytes.max(0),
             generic: reserved
