@@ -46,5 +46,6 @@ mod secrets;
 mod service_clients;
 mod stacks;
 mod survival;
+mod upgrades;
 mod volumes;
 mod wall_clock;

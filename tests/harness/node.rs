@@ -232,6 +232,11 @@ impl TestDaemon {
         self.options.addr = addr;
     }
 
+    /// Replaces the additional arguments of the daemon, from its next start on.
+    pub fn set_arguments(&mut self, arguments: &[&str]) {
+        self.options.arguments = arguments.iter().map(ToString::to_string).collect();
+    }
+
     pub fn socket(&self) -> PathBuf {
         self.folder.join("swarm.sock")
     }

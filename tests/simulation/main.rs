@@ -3,6 +3,7 @@
 //! - `gossip`: failure detection. `decisions`: node states and roles. `scenarios`: services, as readable scripts.
 //! - `clusters`: whole clusters with the real agents of the nodes.
 //! - `stacks`: deployments during which the leader is killed.
+//! - `upgrades`: clusters with two versions of the program.
 //!
 //! A small number of seeds runs by default. `SWARM_SIM_SEEDS=1000` runs more, and `SWARM_SIM_SEED=17` repeats one.
 
@@ -15,4 +16,5 @@ mod scenarios;
 mod services;
 mod simulator;
 mod stacks;
+mod upgrades;
 mod whole;
