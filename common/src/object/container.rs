@@ -9,59 +9,97 @@ use serde::{Deserialize, Serialize};
 
 use super::words::words;
 use super::{PayloadId, PayloadKind};
+use crate::wire::codec::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
     /// Image reference. Empty for a process task.
     pub image: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
     /// Command that replaces the entrypoint of the image. For a process task, the program to run.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub command: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub args: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: String,
     /// Environment variables in the form `NAME=value`. The values can contain templates.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub env: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub dir: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub user: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub groups: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub privileges: Option<Privileges>,
     /// Runs a small init process as the first process in the container. `None` means the default of the Docker Engine.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub init: Option<bool>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub tty: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub open_stdin: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub read_only: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub mounts: Vec<Mount>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub stop_signal: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub stop_grace_period: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub health: Option<HealthCheck>,
     /// Additional entries for `/etc/hosts`, in the form `IP name…`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub hosts: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub dns: Option<DnsConfig>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub secrets: Vec<FileReference>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub configs: Vec<FileReference>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub isolation: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub sysctls: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub capabilities_add: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub capabilities_drop: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ulimits: Vec<Ulimit>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub oom_score_adj: i64,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub extra: ContainerExtensions,
 }
 
 /// Settings that Docker's services do not have, although their users often request them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerExtensions {
+    #[serde(default, skip_serializing_if = "is_default")]
     pub privileged: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub devices: Vec<DeviceMapping>,
     /// GPUs for the container, as in `docker run --gpus`: `all`, a number, or `device=…`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub gpus: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub shm_bytes: i64,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub security_options: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub cgroup_parent: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub cpuset_cpus: String,
     /// Check that decides when the task can accept connections. It is independent of the health check.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ready: Option<ReadyCheck>,
     /// Command that runs in the task before the stop signal is sent.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub pre_stop: Vec<String>,
 }
 

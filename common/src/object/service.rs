@@ -182,14 +182,19 @@ impl ServiceSpecVersion {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSpec {
     pub name: String,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
     pub task: TaskSpec,
     pub mode: ServiceMode,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub update: Option<UpdateConfig>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rollback: Option<UpdateConfig>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub endpoint: Option<EndpointSpec>,
     /// `true` if the client set `task.networks` in the deprecated member `Networks` of the service. Clients that do so,
     /// such as docker-py, also read the networks there.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub has_deprecated_networks: bool,
 }
 
@@ -232,17 +237,25 @@ impl ServiceMode {
 pub struct TaskSpec {
     pub runtime: RuntimeKind,
     pub container: ContainerSpec,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub resources: Requirements,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub restart: Option<RestartPolicy>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub placement: Placement,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub networks: Vec<NetworkAttachment>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub log_driver: Option<DriverConfig>,
     /// Number of updates with `--force`. Each change of this number replaces all tasks.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub force_update: u64,
     /// Credentials for the registry of the image, as the client sent them.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub registry_auth: Option<Sensitive>,
     /// Content of the image at the time at which the service got this image. `None` if the manager did not have the
     /// image.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub image_content: Option<ImageContent>,
     /// The additional field of the simulated next version (module `trial`). It has no effect on the task.
     #[serde(default, skip_serializing_if = "is_default")]
