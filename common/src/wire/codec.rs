@@ -5,18 +5,23 @@
 //!
 //! Not here: when a new field may be used (`object::level`), and the datagrams of gossip, which have their own format.
 
+use std::collections::BTreeMap;
 use std::{fmt, io};
 
 use rmp_serde::decode::Error as MessagePackError;
 use serde::de::value::StrDeserializer;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny};
 use serde::{Deserialize, Serialize};
+
+use super::element_count::ElementBudget;
 
 /// First byte of each encoded value. New fields, variants and types do not change it.
 pub const FORMAT: u8 = 2;
 
 /// Maximum depth of nested values. The limit prevents a stack overflow while an unknown field is skipped.
 const DEPTH_MAX: usize = 48;
+/// Maximum number of list elements, map entries and fields in one value. It limits the memory of the decoded value.
+const ELEMENTS_MAX: usize = 2 << 20;
 /// Maximum length of the description of invalid data. The description can quote names that a peer has chosen.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -57,8 +62,16 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
         Some((&FORMAT, body)) => body,
         Some((&found, _)) => return Err(DecodeError::Format { found }),
     };
-    let mut decoder = rmp_serde::Deserializer::from_read_ref(body);
-    decoder.set_max_depth(DEPTH_MAX);
+    let new_decoder = || {
+        let mut decoder = rmp_serde::Deserializer::from_read_ref(body);
+        decoder.set_max_depth(DEPTH_MAX);
+        decoder
+    };
+    // Each element takes at least one byte, so only large values need to be counted.
+    if body.len() > ELEMENTS_MAX {
+        ElementBudget(ELEMENTS_MAX).deserialize(&mut new_decoder()).map_err(invalid_content)?;
+    }
+    let mut decoder = new_decoder();
     let value = T::deserialize(&mut decoder).map_err(invalid_content)?;
     // The decoder does not reveal its position. It is at the end if the first byte of another value is missing.
     match bool::deserialize(&mut decoder) {
@@ -78,10 +91,13 @@ pub fn decode_exactly<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T
 /// not count.
 pub fn unknown_variant<T: DeserializeOwned>(bytes: &[u8]) -> Option<String> {
     // A variant without fields is encoded as its name, and every other variant as a map from its name to its fields.
-    let name: String = decode(bytes).ok().or_else(|| {
-        let map: std::collections::BTreeMap<String, IgnoredAny> = decode(bytes).ok()?;
-        map.into_keys().next()
-    })?;
+    const MAP_WITH_ONE_ENTRY: u8 = 0x81;
+    let name: String = match bytes.get(1) {
+        Some(&MAP_WITH_ONE_ENTRY) => {
+            decode::<BTreeMap<String, IgnoredAny>>(bytes).ok()?.into_keys().next()?
+        }
+        _ => decode(bytes).ok()?,
+    };
     let probe = T::deserialize(StrDeserializer::<VariantProbe>::new(&name));
     matches!(probe, Err(VariantProbe::Unknown)).then(|| printable(&name))
 }
@@ -239,6 +255,15 @@ mod tests {
             assert!(decode::<Vec<u8>>(&huge_length).is_err());
             assert!(decode::<String>(&huge_length).is_err());
         }
+    }
+
+    #[test]
+    fn number_of_elements_is_limited_but_not_their_size() {
+        let length = u32::try_from(ELEMENTS_MAX + 1).unwrap().to_be_bytes();
+        let empty_texts = [&[FORMAT, 0xdd][..], &length, &vec![0xa0; ELEMENTS_MAX + 1]].concat();
+        assert!(decode::<Vec<String>>(&empty_texts).unwrap_err().to_string().ends_with("too many elements"));
+        let large = (old_run(), u128::MAX, None::<u8>, -1, 0.5, true, "x".repeat(ELEMENTS_MAX));
+        assert!(decode(&encode(&large)).is_ok_and(|decoded| large == decoded));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub mod assignment;
 pub mod attach;
 pub mod codec;
+mod element_count;
 pub mod frame;
 pub mod images;
 pub mod join;
