@@ -11,7 +11,7 @@ use std::time::Duration;
 use common::engine_api::access::AuditAnswer;
 use common::error_chain::Report;
 use common::limits::{FRAME_BYTES_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
-use common::object::{NodeId, Version};
+use common::object::{FeatureLevel, NodeId, Version};
 use common::random::{Random, SystemRandom};
 use common::time::{Clock, Monotonic, Timestamp};
 use common::transport::{Peer, StreamKind, Transport, TransportStream};
@@ -28,8 +28,8 @@ use crate::store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejec
 /// Maximum time for each of the two steps in which a manager forwards a request to the leader: opening the stream, and
 /// the leader's response.
 const MANAGER_CALL_WAIT: Duration = Duration::from_millis(1_000);
-/// Maximum time that another manager can take to return its part of the audit log.
-const AUDIT_MANAGER_WAIT: Duration = Duration::from_secs(3);
+/// Maximum time that another manager can take to return its part of the audit log, or its feature level.
+const MANAGER_QUERY_WAIT: Duration = Duration::from_secs(3);
 
 /// Request from one manager to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -40,6 +40,8 @@ pub enum ManagerRequest {
     Audit(AuditFilter),
     /// Read the load of nodes and services. Only the leader has it.
     Load(LoadQuery),
+    /// Read the highest feature level that the other manager supports.
+    LevelMax,
 }
 
 /// Response to a `ManagerRequest`.
@@ -56,6 +58,7 @@ pub enum ManagerResponse {
     Audit(#[serde(with = "serde_bytes")] Vec<u8>),
     /// The requested load, in the JSON format of the API.
     Load(#[serde(with = "serde_bytes")] Vec<u8>),
+    LevelMax(FeatureLevel),
 }
 
 /// Why a write to the leader or a consistent read has failed.
@@ -190,6 +193,7 @@ impl Forward {
                 let audit = self.audit.get().cloned().unwrap_or_default();
                 ManagerResponse::Audit(within_a_frame(audit.read(selection.bounded()).await))
             }
+            ManagerRequest::LevelMax => ManagerResponse::LevelMax(common::program::level_max()),
             ManagerRequest::Load(query) => {
                 self.own_load(&query).map_or(ManagerResponse::NotLeader, ManagerResponse::Load)
             }
@@ -225,6 +229,7 @@ impl Forward {
                 ManagerResponse::Uncertain
                 | ManagerResponse::ReadIndex(_)
                 | ManagerResponse::Audit(_)
+                | ManagerResponse::LevelMax(_)
                 | ManagerResponse::Load(_),
             )
             | Err(AskError::NoAnswer) => AttemptOutcome::Unknown,
@@ -255,26 +260,31 @@ impl Forward {
 
     /// Reads the audit records of another manager. Returns a reason if this fails.
     pub async fn audit_of(&self, peer: Peer, selection: AuditFilter) -> Result<AuditAnswer, String> {
+        match self.query(peer, ManagerRequest::Audit(selection)).await? {
+            ManagerResponse::Audit(json) => serde_json::from_slice(&json).map_err(|error| error.to_string()),
+            _ => Err("unexpected response type".into()),
+        }
+    }
+
+    /// Returns the highest feature level that another manager supports, or `None` if the manager does not respond.
+    pub async fn level_max_of(&self, peer: Peer) -> Option<FeatureLevel> {
+        match self.query(peer, ManagerRequest::LevelMax).await {
+            Ok(ManagerResponse::LevelMax(level)) => Some(level),
+            _ => None,
+        }
+    }
+
+    /// Sends a request to a manager that need not be the leader. Returns a reason if this fails.
+    async fn query(&self, peer: Peer, request: ManagerRequest) -> Result<ManagerResponse, String> {
         let exchange = async {
-            let mut stream = self
-                .transport
-                .open(peer, StreamKind::Manager)
-                .await
-                .map_err(|error| Report(&error).to_string())?;
+            let opened = self.transport.open(peer, StreamKind::Manager).await;
+            let mut stream = opened.map_err(|error| Report(&error).to_string())?;
             let describe = |error: MessageError| Report(&error).to_string();
-            write_message(&mut stream.send, &ManagerRequest::Audit(selection)).await.map_err(describe)?;
-            match expect_message::<ManagerResponse>(&mut stream.recv, FRAME_BYTES_MAX)
-                .await
-                .map_err(describe)?
-            {
-                ManagerResponse::Audit(json) => {
-                    serde_json::from_slice(&json).map_err(|error| error.to_string())
-                }
-                _ => Err("unexpected response type".into()),
-            }
+            write_message(&mut stream.send, &request).await.map_err(describe)?;
+            expect_message(&mut stream.recv, FRAME_BYTES_MAX).await.map_err(describe)
         };
-        let result = tokio::time::timeout(AUDIT_MANAGER_WAIT, exchange).await;
-        result.unwrap_or_else(|_| Err(format!("no response within {} s", AUDIT_MANAGER_WAIT.as_secs())))
+        let result = tokio::time::timeout(MANAGER_QUERY_WAIT, exchange).await;
+        result.unwrap_or_else(|_| Err(format!("no response within {} s", MANAGER_QUERY_WAIT.as_secs())))
     }
 
     /// Returns the load that the leader knows, as JSON.

@@ -47,6 +47,7 @@ async fn upgrade_and_downgrade_lose_no_write() {
 
         let upgraded: Vec<usize> = up_again.into_iter().filter(|index| *index != OLD_WORKER).collect();
         install(&mut cluster, &upgraded, NEXT).await;
+        expect_that_a_silent_manager_prevents_the_level(&mut cluster).await;
         expect_output(&cluster, &["upgrade", "--finish"], 0, "Raised the feature level from 1 to 2").await;
         use_the_new_level(&mut cluster).await;
         for index in [1, 3] {
@@ -161,6 +162,17 @@ async fn stop_until_outdated(cluster: &mut TestCluster, leader: usize, follower:
         (raft.purged_index > last).then_some(raft.purged_index).ok_or(format!("{raft:?}"))
     };
     cluster.wait_until("the leader has shortened its log", SOON, is_purged).await.unwrap()
+}
+
+/// The store still shows the manager as ready, but it could return with the old version.
+async fn expect_that_a_silent_manager_prevents_the_level(cluster: &mut TestCluster) {
+    let leader = cluster.leader(SOON).await.unwrap();
+    let follower = (leader + 1) % MANAGERS;
+    cluster.nodes[follower].pause().unwrap();
+    let refusal = cluster.client(leader).post("/swarm/x/upgrade/finish", &()).await.unwrap();
+    cluster.nodes[follower].resume().unwrap();
+    assert!(!refusal.is_ok(), "the level has risen");
+    cluster.all_ready(SOON).await.unwrap();
 }
 
 async fn use_the_new_level(cluster: &mut TestCluster) {

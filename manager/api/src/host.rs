@@ -21,7 +21,7 @@ use common::identity::UnlockKey;
 use common::object::cluster::{Authority, ExternalAuthority};
 use common::object::sensitive::Sensitive;
 use common::object::{
-    AccessRole, ClusterSpec, NodeAvailability, NodeId, NodeRole, TaskId, TaskState, Version,
+    AccessRole, ClusterSpec, FeatureLevel, NodeAvailability, NodeId, NodeRole, TaskId, TaskState, Version,
 };
 use common::time::Timestamp;
 use common::transport::TransportStream;
@@ -205,6 +205,11 @@ pub trait ClusterControl: Send + Sync + 'static {
         _root_pem: &'a str,
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(std::future::ready(Err("external CAs are not supported".into())))
+    }
+
+    /// Queries the running program of a manager for its highest feature level. Returns `None` if it does not respond.
+    fn level_max_of(&self, _manager: NodeId) -> BoxFuture<'_, Option<FeatureLevel>> {
+        Box::pin(async { None })
     }
 
     /// Returns the matching audit records of all other managers. If a manager does not respond in time, its

@@ -9,7 +9,7 @@ use common::identity::NodeKey;
 use common::identity::token::JoinToken;
 use common::object::cluster::{Authority, ExternalAuthority};
 use common::object::sensitive::Sensitive;
-use common::object::{Node, NodeId, NodeState, Version};
+use common::object::{FeatureLevel, Node, NodeId, NodeState, Version};
 use common::random::SystemRandom;
 use common::time::Timestamp;
 use common::transport::{StreamKind, TransportStream};
@@ -159,6 +159,15 @@ impl ClusterControl for ManagerHandle {
                 .await
                 .map(drop)
                 .map_err(|error| text(&error))
+        })
+    }
+
+    fn level_max_of(&self, manager: NodeId) -> BoxFuture<'_, Option<FeatureLevel>> {
+        Box::pin(async move {
+            if manager == self.forward.me {
+                return Some(common::program::level_max());
+            }
+            self.forward.level_max_of(self.gossip.member(manager)?.id.peer()).await
         })
     }
 

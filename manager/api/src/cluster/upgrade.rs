@@ -4,12 +4,14 @@ use std::io::{self, Write};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use cluster_state::decide::upgrade::{raise, upgrade_status};
+use cluster_state::store::Tables;
 use cluster_state::store::format::write_tables;
-use cluster_state::store::{ProposedChange, Tables};
 use common::engine_api::upgrade::StateDigest;
 use common::object::FeatureLevel;
+use futures_util::future::join_all;
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
+use crate::host::ClusterControl;
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
@@ -22,25 +24,38 @@ pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
 /// change if no node supports a higher level.
 pub(crate) async fn finish(context: &ApiContext, _: ApiCall) -> ApiResult {
     let control = context.control()?;
-    change(&*control, |tables| Ok((finishing_change(tables)?.into_iter().collect(), ()))).await?;
+    let tables = control.read().await?;
+    let status = upgrade_status(&tables);
+    let Some(level) = status.next_level.map(FeatureLevel) else { return response::json(&status) };
+    let objections = match status.blockers.is_empty() {
+        true => current_objections(&*control, &tables, level).await,
+        false => status.blockers_text(),
+    };
+    if !objections.is_empty() {
+        return Err(ApiError::precondition(format!(
+            "cannot raise the feature level to {level}: {objections}. Start the newer version on these managers, or \
+             demote them"
+        )));
+    }
+    change(&*control, |tables| {
+        let cluster = tables.cluster().filter(|cluster| cluster.level < level);
+        Ok((cluster.map(|cluster| raise(cluster, level)).into_iter().collect(), ()))
+    })
+    .await?;
     response::json(&upgrade_status(&control.local_tables()))
 }
 
-fn finishing_change(tables: &Tables) -> Result<Option<ProposedChange>, ApiError> {
-    let status = upgrade_status(tables);
-    let (Some(cluster), Some(next)) = (tables.cluster(), status.next_level) else { return Ok(None) };
-    if !status.blockers.is_empty() {
-        return Err(ApiError::precondition(format!(
-            "cannot raise the feature level to {next}: {}. Start the newer version on these managers, or demote them",
-            status.blockers_text()
-        )));
-    }
-    // Immediately after a downgrade, the store still contains the description of the newer version.
-    let level = FeatureLevel(next);
-    if level > common::program::level_max() {
-        return Err(ApiError::precondition(format!("this manager does not support feature level {level}")));
-    }
-    Ok(Some(raise(cluster, level)))
+/// Queries all managers, and describes those that do not confirm `level`. The store is not sufficient: it needs some
+/// seconds to record that a manager was killed, and the manager can return with the older version.
+async fn current_objections(control: &dyn ClusterControl, tables: &Tables, level: FeatureLevel) -> String {
+    let queries = tables.managers().map(|manager| async move {
+        match control.level_max_of(manager.id).await {
+            Some(supported) if supported >= level => None,
+            Some(supported) => Some(format!("{} supports level {supported}", manager.hostname_or_id())),
+            None => Some(format!("{} does not respond", manager.hostname_or_id())),
+        }
+    });
+    join_all(queries.collect::<Vec<_>>()).await.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
 /// Returns a digest of the state that this manager has applied. Needs no leader.
