@@ -207,7 +207,7 @@ async fn expect_refused_downgrade(cluster: &mut TestCluster, index: usize) {
     node.set_arguments(OLD);
     let error = format!("{:#}", node.launch().await.unwrap_err());
     assert!(
-        error.contains("uses feature level 2, but the version of swarm on this node only supports"),
+        error.contains("it has feature level 2, but this version of swarm only supports level 1"),
         "{error}"
     );
     assert!(files_in(&node.state_folder()) == before, "the old version has changed a file");

@@ -250,7 +250,7 @@ impl NodeHost {
         }
         let NewCluster { stored, cluster, node } = new_cluster::create(&init, setup.clock.now())?;
         let mut file = NodeFile::new(addresses, cluster.spec.liveness);
-        file.delete_at_start = true;
+        (file.level, file.delete_at_start) = (cluster.level, true);
         file.save(&setup.folder)?;
         identity_file::save(&setup.folder.identity_file(), &stored)?;
         let running = RunningNode::start(setup.clone(), file, stored).await?;

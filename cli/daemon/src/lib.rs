@@ -97,7 +97,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
         common::program::simulate_next_version();
     }
     // This check precedes everything that writes to the state directory.
-    NodeFile::check_level(&StateFolder::new(args.state_dir()))
+    NodeFile::check_version(&StateFolder::new(args.state_dir()))
         .with_context(|| format!("cannot start with the data in {}", args.state_dir().display()))?;
     let stored = StoredListeners::take();
     metrics::process::started();

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use common::disk::{self, DiskError};
 use common::identity::{IdentityFile, file as identity_file};
-use common::object::level::UnsupportedLevel;
 use common::object::{FeatureLevel, LivenessPreset, NodeId};
 use common::wire::join::KnownManager;
 use serde::{Deserialize, Serialize};
@@ -14,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::address::NodeAddresses;
 
 const KIND: &str = "node";
-const FORMAT: u32 = 1;
+/// Format of the whole state directory. New fields and features do not change it.
+const FORMAT: u32 = 2;
 
 /// Paths of this node's files in its state directory.
 #[derive(Clone, Debug)]
@@ -98,7 +98,6 @@ impl StateFolder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFile {
     /// The highest feature level that this node has used. Its files can contain data of this level.
-    #[serde(default)]
     pub level: FeatureLevel,
     pub listen: SocketAddr,
     pub advertise: SocketAddr,
@@ -168,16 +167,28 @@ impl NodeFile {
         }
     }
 
-    /// Returns an error if the node has used a feature level that this program does not support. Reads only the level,
-    /// because a newer version can have changed the rest of the file. `load` reports all other problems of the file.
-    pub fn check_level(folder: &StateFolder) -> Result<(), UnsupportedLevel> {
+    /// Returns an error if this program does not support the format or the feature level of the node's files. Reads only
+    /// the level, because a newer version can have changed the rest of the file. `load` reports all other problems.
+    pub fn check_version(folder: &StateFolder) -> anyhow::Result<()> {
         #[derive(Deserialize)]
         struct UsedLevel {
             level: FeatureLevel,
         }
-        let content = disk::load(&folder.node_file(), KIND).ok().flatten();
-        let used = content.and_then(|(_, content)| serde_json::from_slice::<UsedLevel>(&content).ok());
-        used.map_or(Ok(()), |used| used.level.check_supported(common::program::level_max()))
+        let Ok(Some((format, content))) = disk::load(&folder.node_file(), KIND) else { return Ok(()) };
+        let advice = "Install the version that has written it. To keep this version instead, run `swarm leave --force` \
+                      with the other one, and then join or restore a cluster";
+        anyhow::ensure!(
+            format == FORMAT,
+            "it has format {format}, but this version of swarm reads {FORMAT}. {advice}"
+        );
+        let level =
+            serde_json::from_slice(&content).map_or(FeatureLevel::FIRST, |used: UsedLevel| used.level);
+        let level_max = common::program::level_max();
+        anyhow::ensure!(
+            level <= level_max,
+            "it has feature level {level}, but this version of swarm only supports level {level_max}. {advice}"
+        );
+        Ok(())
     }
 
     pub fn save(&self, folder: &StateFolder) -> Result<(), DiskError> {

@@ -51,7 +51,8 @@ pub fn upgrade_status(tables: &Tables) -> UpgradeStatus {
     let mut blockers: Vec<UpgradeBlocker> = blockers.collect();
     blockers.sort_by(|a, b| a.hostname.cmp(&b.hostname));
     let is_due = next.is_some() && blockers.is_empty();
-    let described = tables.nodes.iter().filter_map(|node| node.description.as_ref());
+    let workers = tables.nodes.iter().filter(|node| node.manager.is_none());
+    let described = workers.filter_map(|node| node.description.as_ref());
     UpgradeStatus {
         level: level.0,
         next_level: next.map(|next| next.0),
