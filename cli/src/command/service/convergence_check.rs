@@ -75,7 +75,10 @@ impl ConvergenceCheck {
                 );
                 Some(Err(ConvergenceFailure::new(ExitReason::Failed, reason, cause)))
             }
-            ServiceState::Starting | ServiceState::Failing | ServiceState::Degraded
+            ServiceState::Starting
+            | ServiceState::Updating
+            | ServiceState::Failing
+            | ServiceState::Degraded
                 if verdict.needs_action
                     && !(is_patient && cause.is_some_and(|cause| cause.kind == "task-pending")) =>
             {
@@ -206,7 +209,8 @@ mod tests {
             (ServiceState::Stopped,  false, "",             false, "ok"),
             (ServiceState::Finished, false, "",             false, "ok"),
             (ServiceState::Starting, false, "",             false, "waits"),
-            (ServiceState::Updating, true,  "crash-loop",   false, "waits"), // the settings of the update decide
+            (ServiceState::Updating, false, "crash-loop",   false, "waits"),
+            (ServiceState::Updating, true,  "task-pending", false, broken),
             (ServiceState::Failing,  false, "crash-loop",   false, "waits"),
             (ServiceState::Failing,  true,  "crash-loop",   true,  broken),
             (ServiceState::Degraded, true,  "task-pending", false, broken),

@@ -480,3 +480,26 @@ fn published_ports_that_another_program_uses_are_a_problem() {
         assert_eq!(world.shown(), Vec::from_iter(expected), "{seconds} s");
     }
 }
+
+#[test]
+fn update_needs_a_user_only_if_no_node_could_ever_run_its_new_tasks() {
+    let no_node = "no suitable node (insufficient resources on 2 nodes)";
+    #[rustfmt::skip]
+    let cases = [ // reserved MiB, spec of the pending task, progress deadline, start of the verdict
+        (4000, 2, None,     "updating! "),
+        (4000, 2, Some(60), "updating "), // the managers end the update
+        (500,  2, None,     "updating "), // old tasks can still release memory
+        (500,  1, None,     "updating "), // the update solves the problem
+    ];
+    for (reserved, spec, deadline, expected) in cases {
+        let world = World::new().update(UpdateState::Updating, "").spec(|spec| {
+            spec.task.resources.reservations.memory_bytes = reserved * MIB;
+            spec.update.get_or_insert_default().progress_deadline =
+                deadline.map(std::time::Duration::from_secs);
+        });
+        let world =
+            world.running(2..=4).changed_task(1, TaskState::Pending, 600, no_node, |task| task.spec = spec);
+        let verdict = world.verdict();
+        assert!(verdict.starts_with(expected), "{reserved} {spec} {deadline:?}: {verdict}");
+    }
+}

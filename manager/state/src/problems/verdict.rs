@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use common::engine_api::problem::{ServiceState, ServiceVerdict};
+use common::object::policy::UpdateConfig;
 use common::object::ports::PublishMode;
 use common::object::service::UpdateState;
+use common::object::task_error::TaskCause;
 use common::object::{Service, ServiceMode, Task, TaskState};
 use common::time::Timestamp;
 
 use super::causes::{CauseFinder, ServiceFindings};
 use super::slots::ServiceSlot;
+use crate::decide::place::could_run;
 use crate::store::Tables;
 
 /// Time in which nodes report that another program uses a new published port.
@@ -17,6 +20,7 @@ const PORT_REPORT_TIME: Duration = Duration::from_secs(2);
 
 /// Judges services of the same tables. Information about nodes is collected only once.
 pub struct ServiceJudge<'a> {
+    tables: &'a Tables,
     finder: CauseFinder<'a>,
     now: Timestamp,
     has_leader: bool,
@@ -25,11 +29,11 @@ pub struct ServiceJudge<'a> {
 impl<'a> ServiceJudge<'a> {
     /// Without a leader, `tables` can be outdated, so the state of every service is unknown.
     pub fn new(tables: &'a Tables, now: Timestamp, has_leader: bool) -> Self {
-        Self { finder: CauseFinder::new(tables, now), now, has_leader }
+        Self { tables, finder: CauseFinder::new(tables, now), now, has_leader }
     }
 
     pub fn verdict(&mut self, service: &Service) -> ServiceVerdict {
-        let verdict = verdict(&self.finder.find(service), service, self.now);
+        let verdict = verdict(self.tables, &self.finder.find(service), service, self.now);
         if self.has_leader {
             verdict
         } else {
@@ -38,7 +42,12 @@ impl<'a> ServiceJudge<'a> {
     }
 }
 
-fn verdict(found: &ServiceFindings<'_>, service: &Service, now: Timestamp) -> ServiceVerdict {
+fn verdict(
+    tables: &Tables,
+    found: &ServiceFindings<'_>,
+    service: &Service,
+    now: Timestamp,
+) -> ServiceVerdict {
     let unstable = stable_in(service, &found.slots, now);
     let state = state(service, found, unstable);
     let causes = found.causes.iter().map(|cause| cause.problem.clone()).collect();
@@ -48,10 +57,32 @@ fn verdict(found: &ServiceFindings<'_>, service: &Service, now: Timestamp) -> Se
         state,
         since: since(service, found, state).to_rfc3339(),
         causes,
-        needs_action: !state.has_converged(service.job.is_some())
-            && found.causes.iter().any(|cause| cause.needs_action),
+        needs_action: match state {
+            // The settings of the update decide what happens after a task has failed.
+            ServiceState::Updating => is_update_stuck(tables, service, &found.slots),
+            _ => {
+                !state.has_converged(service.job.is_some())
+                    && found.causes.iter().any(|cause| cause.needs_action)
+            }
+        },
         stable_in_ms: if is_verifying { unstable.as_millis() as u64 } else { 0 },
     }
+}
+
+/// Returns `true` if a new task waits for a node although no node could ever run it, and no deadline ends the update.
+fn is_update_stuck(tables: &Tables, service: &Service, slots: &[ServiceSlot<'_>]) -> bool {
+    let is_unplaced = |task: &Task| {
+        task.spec == service.current.number && task.status.error.cause().is_some_and(TaskCause::is_placement)
+    };
+    update_config(service).is_none_or(|config| config.progress_deadline.is_none())
+        && slots.iter().filter_map(|slot| slot.wanted).any(is_unplaced)
+        && !tables.nodes.iter().any(|node| could_run(node, service.spec()))
+}
+
+/// Returns the settings for the service's last update or rollback.
+fn update_config(service: &Service) -> Option<&UpdateConfig> {
+    let is_rollback = service.update.as_ref().is_some_and(|update| update.state.is_rollback());
+    if is_rollback { service.spec().rollback.as_ref() } else { service.spec().update.as_ref() }
 }
 
 fn state(service: &Service, found: &ServiceFindings<'_>, unstable: Duration) -> ServiceState {
@@ -149,9 +180,8 @@ fn stable_in(service: &Service, slots: &[ServiceSlot<'_>], now: Timestamp) -> Du
 fn monitoring_time_left(service: &Service, task: &Task, now: Timestamp) -> Duration {
     let spec = service.spec();
     let update = service.update.as_ref();
-    let is_rollback = update.is_some_and(|update| update.state.is_rollback());
-    let config = if is_rollback { &spec.rollback } else { &spec.update };
-    let set = config.as_ref().and_then(|config| config.monitor).filter(|time| !time.is_zero());
+    let config = update_config(service);
+    let set = config.and_then(|config| config.monitor).filter(|time| !time.is_zero());
     let container = &spec.task.container;
     let has_health =
         container.health.iter().any(|check| check.test.first().is_some_and(|kind| kind != "NONE"));
@@ -162,5 +192,5 @@ fn monitoring_time_left(service: &Service, task: &Task, now: Timestamp) -> Durat
     if update.and_then(|update| update.completed_at).is_some_and(|completed| since <= completed) {
         return Duration::ZERO;
     }
-    set.unwrap_or_else(|| config.clone().unwrap_or_default().monitor()).saturating_sub(now.since(since))
+    set.unwrap_or_else(|| config.cloned().unwrap_or_default().monitor()).saturating_sub(now.since(since))
 }
