@@ -3,7 +3,7 @@
 
 use common::engine_api::problem::ProblemCommand;
 use common::object::placement::Constraint;
-use common::object::ports::PortConfig;
+use common::object::ports::{PortConfig, PortProtocol, PublishMode};
 use common::object::task_error::TaskCause;
 use common::object::{Node, NodeAvailability, NodeState, Service, Task};
 
@@ -108,8 +108,12 @@ fn logs(service: &Service) -> ProblemCommand {
 /// Recommends another published port in place of the one that is in use. `ports` are the ports that may be in use.
 pub(super) fn other_port(service: &Service, ports: Vec<&PortConfig>) -> ProblemCommand {
     match ports[..] {
-        [PortConfig { target, .. }] => {
+        [PortConfig { target, protocol: PortProtocol::Tcp, mode: PublishMode::Ingress, .. }] => {
             update(service, &format!("--publish-rm {target} --publish-add PORT:{target}"))
+        }
+        [PortConfig { target, protocol, mode, .. }] => {
+            let port = format!("target={target},protocol={protocol},mode={mode}");
+            update(service, &format!("--publish-rm {port} --publish-add published=PORT,{port}"))
         }
         _ => update(service, "--publish-rm TARGET --publish-add PORT:TARGET"),
     }
@@ -168,8 +172,11 @@ mod tests {
         };
         let port = PortConfig { target: 80, published: 8080, ..PortConfig::default() };
         let published = with(&|spec| spec.endpoint.get_or_insert_default().ports = vec![port.clone()]);
+        let on_host = PortConfig { mode: PublishMode::Host, ..port.clone() };
+        let on_host = with(&|spec| spec.endpoint.get_or_insert_default().ports = vec![on_host.clone()]);
         #[rustfmt::skip]
         let cases = [
+            (&on_host,   TaskCause::PortInUse,          "swarm service update --publish-rm target=80,protocol=tcp,mode=host --publish-add published=PORT,target=80,protocol=tcp,mode=host web"),
             (&plain,     TaskCause::ImageNotFound,      "swarm service update --image IMAGE web"),
             (&plain,     TaskCause::NoCredentials,      "swarm service update --with-registry-auth web"),
             (&published, TaskCause::PortInUse,          "swarm service update --publish-rm 80 --publish-add PORT:80 web"),
