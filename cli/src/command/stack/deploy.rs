@@ -104,6 +104,14 @@ pub async fn send(
         images::check_builds(client, &converted.builds, &missing).await?;
     }
     request.prune = content.prune;
+    if content.files.strict {
+        request.dry_run = true;
+        let plan: StackResult = client.post_for(&path(&stack), &request).await?;
+        if !plan.warnings.is_empty() {
+            changes::print_warnings(&plan);
+            anyhow::bail!("stack {stack} was not changed, because --strict treats these warnings as errors");
+        }
+    }
     request.dry_run = options.dry_run;
     let result = client.post_for(&path(&stack), &request).await?;
     Ok((stack, result))
