@@ -94,7 +94,8 @@ async fn install(cluster: &mut TestCluster, nodes: &[usize], version: &[&str]) {
 /// Checks a cluster in which the manager `old` is the only one with the old version. Each version is the leader once, and
 /// sends a snapshot to the other version.
 async fn run_both_versions(cluster: &mut TestCluster, old: usize) {
-    let waits = format!("Level 2 waits for managers: {} supports level 1.", cluster.nodes[old].name());
+    let waits =
+        format!("Level 2 needs all managers, but {} only supports level 1.", cluster.nodes[old].name());
     expect_output(
         cluster,
         &["info"],
@@ -176,7 +177,7 @@ async fn expect_that_a_silent_manager_prevents_the_level(cluster: &mut TestClust
 }
 
 async fn use_the_new_level(cluster: &mut TestCluster) {
-    expect_output(cluster, &["upgrade"], 0, "feature level 2. 1 worker does not support it").await;
+    expect_output(cluster, &["upgrade"], 0, "feature level 2. 1 worker still has an older").await;
     expect_output(cluster, &["node", "promote", "w2"], 1, "does not support feature level 2").await;
     cluster.client(0).create_service(&service_of_the_next_version()).await.unwrap();
     let tasks = cluster.wait_for_running("next", 4, SOON).await.unwrap();

@@ -46,9 +46,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     text += &status.summary().unwrap_or_else(settled);
     if let Some(at) = Timestamp::from_rfc3339(&status.finish_at) {
         let left = human::duration(at.since(SystemClock.now())).to_lowercase();
-        text += &format!(
-            "\nOtherwise, the level rises in {left}. Until then, you can return to the old version."
-        );
+        text += &format!("\nTime until the level rises: {left}");
     }
     Ok(print_text(&(text + "\n"))?)
 }

@@ -16,7 +16,7 @@ document! {
         pub blockers: Vec<UpgradeBlocker>,
         /// Time at which the leader raises the level by itself, in RFC 3339 format. Empty while there are blockers.
         pub finish_at: String,
-        /// Number of workers that do not support the level of the cluster. They receive no tasks that need this level.
+        /// Number of workers that do not support the level of the cluster, or `next_level` if no manager prevents it.
         pub outdated_workers: u64,
     }
 
@@ -25,7 +25,7 @@ document! {
         #[serde(rename = "ID")]
         pub id: String,
         pub hostname: String,
-        /// Why the manager prevents the next level, such as `supports level 1` or `is down`.
+        /// Why the manager prevents the next level, such as `only supports level 1` or `is down`.
         pub reason: String,
     }
 
@@ -48,17 +48,22 @@ impl UpgradeStatus {
     /// `is_settled`.
     pub fn summary(&self) -> Option<String> {
         let next = self.next_level.map(|next| match &self.blockers[..] {
-            [] => format!(" All managers support level {next}. Run `swarm upgrade --finish` to use it."),
-            _ => format!(" Level {next} waits for managers: {}.", self.blockers_text()),
+            [] => format!(
+                " All managers support level {next}. The level rises 24 hours after their upgrade, or with `swarm upgrade \
+                 --finish`. Then, upgraded nodes cannot return to the old version."
+            ),
+            _ => format!(" Level {next} needs all managers, but {}.", self.blockers_text()),
         });
         let workers = match self.outdated_workers {
             0 => String::new(),
-            1 => " 1 worker does not support it, and receives no tasks that need it.".into(),
-            count => format!(" {count} workers do not support it, and receive no tasks that need it."),
+            1 => " 1 worker still has an older version, and receives no tasks that need new features.".into(),
+            count => format!(
+                " {count} workers still have an older version, and receive no tasks that need new features."
+            ),
         };
         let level = self.level;
         (!self.is_settled())
-            .then(|| format!("The cluster has feature level {level}.{workers}{}", next.unwrap_or_default()))
+            .then(|| format!("The cluster has feature level {level}.{}{workers}", next.unwrap_or_default()))
     }
 
     pub fn blockers_text(&self) -> String {

@@ -83,7 +83,12 @@ pub fn part(data: &ClusterOverview, filter: &str, context: &PageContext) -> Part
         summary: summary(data),
         leader: data.leader.clone(),
         level: data.upgrade.as_ref().map(|upgrade| upgrade.level),
-        upgrade: data.upgrade.as_ref().and_then(|upgrade| upgrade.summary()).filter(is_new_text),
+        upgrade: data
+            .upgrade
+            .as_ref()
+            .and_then(|upgrade| upgrade.summary())
+            .filter(is_new_text)
+            .map(|text| text.replace('`', "")),
         has_rows: false,
         items: ListItems,
         first_steps: if is_new { first_steps() } else { Vec::new() },

@@ -51,7 +51,7 @@ async fn current_objections(control: &dyn ClusterControl, tables: &Tables, level
     let queries = tables.managers().map(|manager| async move {
         match control.level_max_of(manager.id).await {
             Some(supported) if supported >= level => None,
-            Some(supported) => Some(format!("{} supports level {supported}", manager.hostname_or_id())),
+            Some(supported) => Some(format!("{} only supports level {supported}", manager.hostname_or_id())),
             None => Some(format!("{} does not respond", manager.hostname_or_id())),
         }
     });

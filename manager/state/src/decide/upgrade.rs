@@ -51,6 +51,7 @@ pub fn upgrade_status(tables: &Tables) -> UpgradeStatus {
     let mut blockers: Vec<UpgradeBlocker> = blockers.collect();
     blockers.sort_by(|a, b| a.hostname.cmp(&b.hostname));
     let is_due = next.is_some() && blockers.is_empty();
+    let wanted = next.filter(|_| is_due).unwrap_or(level);
     let workers = tables.nodes.iter().filter(|node| node.manager.is_none());
     let described = workers.filter_map(|node| node.description.as_ref());
     UpgradeStatus {
@@ -58,7 +59,7 @@ pub fn upgrade_status(tables: &Tables) -> UpgradeStatus {
         next_level: next.map(|next| next.0),
         blockers,
         finish_at: if is_due { finish_at(tables).to_rfc3339() } else { String::new() },
-        outdated_workers: described.filter(|description| description.level_max < level).count() as u64,
+        outdated_workers: described.filter(|description| description.level_max < wanted).count() as u64,
     }
 }
 

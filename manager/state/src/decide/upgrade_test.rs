@@ -51,10 +51,10 @@ fn level_rises_only_if_every_manager_supports_it() {
     #[rustfmt::skip]
     let cases: [(&[_], bool, &str); 5] = [ // nodes, whether level 2 is possible, end of the summary
         (&[(Manager, 1, Ready), (Worker, 1, Ready)],  false, ""),
-        (&[(Manager, 1, Ready), (Worker, 2, Ready)],  false, "Level 2 waits for managers: n1 supports level 1."),
-        (&[(Manager, 2, Ready), (Manager, 1, Ready)], false, "Level 2 waits for managers: n2 supports level 1."),
-        (&[(Manager, 2, Ready), (Manager, 2, Down)],  false, "Level 2 waits for managers: n2 is down."),
-        (&[(Manager, 3, Ready), (Manager, 2, Ready), (Worker, 1, Down)], true, "Run `swarm upgrade --finish` to use it."),
+        (&[(Manager, 1, Ready), (Worker, 2, Ready)],  false, "Level 2 needs all managers, but n1 only supports level 1."),
+        (&[(Manager, 2, Ready), (Manager, 1, Ready)], false, "Level 2 needs all managers, but n2 only supports level 1."),
+        (&[(Manager, 2, Ready), (Manager, 2, Down)],  false, "Level 2 needs all managers, but n2 is down."),
+        (&[(Manager, 3, Ready), (Manager, 2, Ready), (Worker, 1, Down)], true, "old version. 1 worker still has an older version, and receives no tasks that need new features."),
     ];
     for (nodes, is_possible, summary) in cases {
         let mut tables = cluster_of(1, nodes);
@@ -84,8 +84,7 @@ fn leader_waits_for_a_day_and_for_the_current_report_of_each_manager() {
 #[test]
 fn level_never_falls_and_outdated_workers_are_counted() {
     let mut tables = cluster_of(2, &[(Manager, 2, Ready), (Worker, 1, Ready)]);
-    let summary =
-        "The cluster has feature level 2. 1 worker does not support it, and receives no tasks that need it.";
+    let summary = "The cluster has feature level 2. 1 worker still has an older version, and receives no tasks that need new features.";
     assert_eq!(upgrade_status(&tables).summary().as_deref(), Some(summary));
     let lower = proposal(raise(tables.cluster().unwrap(), FeatureLevel(1)));
     assert!(matches!(apply(&mut tables, Version(1), lower).0, Err(Rejection::Level { .. })));

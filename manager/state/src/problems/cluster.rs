@@ -170,13 +170,18 @@ fn mixed_versions(view: &ProblemView<'_>) -> Option<Problem> {
         [node] => format!("{version} on {}", node.hostname_or_id()),
         _ => format!("{version} on {} nodes", nodes.len()),
     });
+    let (effect, command) = match upgrade_status(view.tables).summary() {
+        Some(summary) => (summary, inspect("swarm node ls")),
+        None => {
+            let effect = "Some features may not work until all nodes run the same version.";
+            (effect.into(), inspect_node(view.tables, rarest))
+        }
+    };
     Some(Problem {
         severity: ProblemSeverity::Warning,
         summary: format!("Nodes run different versions of Swarm: {}", texts.collect::<Vec<_>>().join(", ")),
-        effect: upgrade_status(view.tables)
-            .summary()
-            .unwrap_or_else(|| "Some features may not work until all nodes run the same version.".into()),
-        command: inspect_node(view.tables, rarest),
+        effect,
+        command,
         ..problem(view, "mixed-versions", "nodes", since)
     })
 }

@@ -51,7 +51,7 @@ pub fn check_features(tables: &Tables, changes: &[ProposedChange]) -> Result<(),
 /// session always prevents it, because its program may have been replaced by an older one.
 pub fn objection(manager: &Node, level: FeatureLevel) -> Option<String> {
     match manager.status.state {
-        _ if manager.level_max() < level => Some(format!("supports level {}", manager.level_max())),
+        _ if manager.level_max() < level => Some(format!("only supports level {}", manager.level_max())),
         NodeState::Ready => None,
         NodeState::Unknown => Some("has no session with the leader".into()),
         state @ (NodeState::Down | NodeState::Disconnected) => Some(format!("is {state}")),
