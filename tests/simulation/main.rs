@@ -4,12 +4,14 @@
 //! - `clusters`: whole clusters with the real agents of the nodes.
 //! - `stacks`: deployments during which the leader is killed.
 //! - `upgrades`: clusters with two versions of the program.
+//! - `formats`: encoded samples of all stored objects and messages. Not a simulation, but it needs the same crates.
 //!
 //! A small number of seeds runs by default. `SWARM_SIM_SEEDS=1000` runs more, and `SWARM_SIM_SEED=17` repeats one.
 
 mod clusters;
 mod decide;
 mod decisions;
+mod formats;
 mod gossip;
 mod invariants;
 mod scenarios;
