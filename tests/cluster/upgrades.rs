@@ -12,7 +12,7 @@ use harness::commands::run_swarm;
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::node::NodeOptions;
 use harness::sample;
-use harness::services::{TestRuntime, TestSpec};
+use harness::services::{TestRuntime, TestSpec, TestTask};
 use serde_json::json;
 
 const OLD: &[&str] = &["--lab"];
@@ -50,16 +50,14 @@ async fn upgrade_and_downgrade_lose_no_write() {
         expect_that_a_silent_manager_prevents_the_level(&mut cluster).await;
         expect_output(&cluster, &["upgrade", "--finish"], 0, "Raised the feature level from 1 to 2").await;
         use_the_new_level(&mut cluster).await;
+        let now = cluster.wait_for_running("web", 5, SOON).await.unwrap();
+        let pids = |tasks: &[TestTask]| tasks.iter().map(|task| task.pid).collect::<BTreeSet<_>>();
+        assert_eq!(pids(&now), pids(&tasks), "no task was restarted");
+
         for index in [1, 3] {
             expect_refused_downgrade(&mut cluster, index).await;
         }
         finish_load(&cluster, load).await;
-
-        let now = cluster.wait_for_running("web", 5, SOON).await.unwrap();
-        let pids = |tasks: &[harness::services::TestTask]| {
-            tasks.iter().map(|task| task.pid).collect::<BTreeSet<_>>()
-        };
-        assert_eq!(pids(&now), pids(&tasks), "no task was restarted");
     }
 }
 
@@ -71,7 +69,10 @@ async fn start_cluster() -> TestCluster {
     (swarm.spec.raft.snapshot_interval, swarm.spec.raft.log_entries_for_slow_followers) = (20, 5);
     let path = format!("/swarm/update?version={}", swarm.version.index);
     cluster.client(0).post(&path, &swarm.spec).await.unwrap().ok().unwrap();
-    cluster.client(0).create_service(&TestRuntime::Process.service("web", 5)).await.unwrap();
+    // The test stops managers for so long that their tasks would move.
+    let on_workers = json!({"Constraints": ["node.role==worker"]});
+    let web = TestRuntime::Process.service("web", 5).with("TaskTemplate.Placement", on_workers);
+    cluster.client(0).create_service(&web).await.unwrap();
     cluster
 }
 
