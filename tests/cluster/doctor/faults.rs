@@ -83,7 +83,8 @@ const FAULTS: [Fault; 9] = [
         name: "memory",
         options: "--limit-memory 32m $image",
         compose: "image: $image, mem_limit: 32m",
-        script: "exec dd if=/dev/zero of=/dev/null bs=2000M count=1",
+        // The Docker Engine can miss the kernel's report if the container ends at the same moment, so the shell waits.
+        script: "dd if=/dev/zero of=/dev/null bs=2000M count=1; sleep 2; exit 137",
         kind: "out-of-memory",
         cause: "1 of 1 task runs out of memory",
         command: "service update --limit-memory 64m $name",
