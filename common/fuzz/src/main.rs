@@ -4,13 +4,15 @@
 mod files;
 mod gossip;
 mod identity;
+mod mux;
 mod text;
 mod wire;
 
 use common_fuzz::FuzzTarget;
 
-const TARGETS: [FuzzTarget; 6] = [
+const TARGETS: [FuzzTarget; 7] = [
     FuzzTarget { name: "wire", run: wire::run, seeds: wire::seeds },
+    FuzzTarget { name: "mux", run: mux::run, seeds: mux::seeds },
     FuzzTarget { name: "gossip", run: gossip::run, seeds: gossip::seeds },
     FuzzTarget { name: "certificate", run: identity::certificate, seeds: identity::certificate_seeds },
     FuzzTarget { name: "signing-request", run: identity::request, seeds: identity::request_seeds },

@@ -3,6 +3,7 @@
 //! A node generates its own private key and sends only a signing request, which `authority` signs. `NodeIdentity` is
 //! the verified result. It is stored in a single file (`file`). The other modules:
 //! - `client`: certificates for remote clients of the API
+//! - `traffic`: the certificate of the node's traffic process
 //! - `token`: join tokens
 //! - `data_key`: the key that encrypts the Raft log of a manager
 //! - `unlock_key`: the key that users need to unlock a manager if autolock is enabled
@@ -26,6 +27,7 @@ pub mod local_key;
 pub mod locked_key;
 pub mod sealed;
 pub mod token;
+pub mod traffic;
 pub mod unlock_key;
 
 pub use authority::{AuthorityError, RootAuthority};
@@ -40,6 +42,7 @@ pub use node::{IdentityError, NodeIdentity};
 pub(crate) use node::{provider, root_store};
 pub use sealed::{ValueDecryptionKey, ValueEncryptionError, ValueEncryptionKey};
 pub use token::{InvalidToken, JoinToken};
+pub use traffic::TrafficIdentity;
 pub use unlock_key::{InvalidUnlockKey, UnlockKey};
 
-mod node;
+pub(crate) mod node;

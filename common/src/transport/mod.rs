@@ -4,13 +4,16 @@
 //! faults. `kind` defines which nodes can open and accept each kind of stream. The messages on the streams are defined
 //! in `wire`.
 //!
-//! `tls` is separate: it serves the API, whose clients are not nodes.
+//! `traffic_tls` and `mux` connect the traffic processes of nodes over TCP. `tls` serves the API, whose clients are not
+//! nodes.
 
 mod chain;
 mod kind;
 pub mod memory;
+pub mod mux;
 pub mod quic;
 pub mod tls;
+pub mod traffic_tls;
 
 use std::net::SocketAddr;
 
