@@ -222,6 +222,8 @@ pub const RESYNC_PAUSE: Duration = Duration::from_secs(1);
 /// How long the tasks of a node stay assigned to it after an orderly stop of its daemon. A restart of the daemon
 /// therefore does not move tasks.
 pub const STOPPED_NODE_WAIT: Duration = Duration::from_secs(10);
+/// How long the tasks of a node without a daemon stay assigned to it, as long as its traffic process responds.
+pub const DAEMONLESS_NODE_WAIT: Duration = Duration::from_secs(30);
 /// How long a node that leaves the cluster waits until its tasks have stopped.
 pub const LEAVE_TASKS_WAIT: Duration = Duration::from_secs(12);
 /// Maximum number of log streams that a node serves at the same time.

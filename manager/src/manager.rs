@@ -152,6 +152,7 @@ impl ManagerHandle {
             let control = ControlLoop {
                 forward: manager.forward.clone(),
                 gossip: manager.gossip.clone(),
+                identity: manager.identity.clone(),
                 sessions: manager.sessions.clone(),
                 events,
                 tasks: manager.tasks.clone(),

@@ -57,7 +57,14 @@ pub enum ControlTopic {
 pub enum ControlEvent {
     Session(SessionEvent),
     Gossip(GossipUpdate),
-    RoleStepEnded { succeeded: bool },
+    /// The traffic process of a node whose daemon is silent has begun or ceased to respond.
+    Traffic {
+        node: NodeId,
+        responds: bool,
+    },
+    RoleStepEnded {
+        succeeded: bool,
+    },
 }
 
 /// The time and the leader's observations at the moment of a call. The state machine only reads them.

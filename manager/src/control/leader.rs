@@ -3,18 +3,20 @@
 //! A new leader first applies everything that was committed before its term. Then it accepts sessions, announces its
 //! leadership by gossip, and checks every node once.
 
+use common::identity::NodeIdentity;
 use common::limits::CONTROL_RETRY;
 use common::object::Version;
 use common::shutdown::BackgroundTasks;
 use common::transport::Peer;
 use common::wire::join::KnownManager;
 use gossip::GossipHandle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::ControlSettings;
 use super::term::LeaderTerm;
+use super::traffic_probes::TrafficProbes;
 use crate::contacts::contacts;
 use crate::dispatch::follow::wake_sessions;
 use crate::dispatch::session::SessionLeadership;
@@ -25,6 +27,7 @@ use crate::forward::Forward;
 pub struct ControlLoop {
     pub forward: Forward,
     pub gossip: GossipHandle,
+    pub identity: watch::Receiver<NodeIdentity>,
     pub sessions: Sessions,
     pub events: mpsc::Receiver<SessionEvent>,
     pub tasks: BackgroundTasks,
@@ -97,7 +100,13 @@ impl ControlLoop {
         beside.spawn_until_stopped(wake_sessions(self.forward.store.clone(), self.sessions.clone()));
         self.sessions.set_lead(SessionLeadership::Leader(CancellationToken::new()));
         let _ = self.gossip.announce_leader(term).await; // gossip may already have stopped
-        control.run(term, &mut self.events).await;
+        let probes = TrafficProbes::start(
+            self.identity.clone(),
+            self.gossip.clone(),
+            self.sessions.clone(),
+            beside.clone(),
+        );
+        control.with_probes(probes).run(term, &mut self.events).await;
         beside.stop().await;
         info!(term, "stopped leading");
     }

@@ -183,6 +183,7 @@ impl ControlMachine {
                 ControlEvent::Session(event) => self.handle_session_event(event, now),
                 ControlEvent::Gossip(GossipUpdate::Event(event)) => self.handle_gossip(event),
                 ControlEvent::Gossip(GossipUpdate::Missed) => self.check_all_but_services(store),
+                ControlEvent::Traffic { node, responds } => self.nodes.record_traffic(node, responds),
                 ControlEvent::RoleStepEnded { succeeded } => self.roles.step_ended(succeeded, now),
             }
         }

@@ -12,6 +12,7 @@
 //! - `leader`: starts and stops the loop together with the leadership.
 //! - `term`: runs the state machine during one term.
 //! - `steps`: carries out changes to the Raft group in the background.
+//! - `traffic_probes`: checks the traffic processes of nodes whose daemons are silent.
 
 mod cluster;
 mod interface;
@@ -21,6 +22,7 @@ mod nodes;
 mod roles;
 mod steps;
 pub mod term;
+mod traffic_probes;
 mod wake;
 
 pub use interface::{

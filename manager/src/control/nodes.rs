@@ -42,6 +42,8 @@ pub struct NodeControl {
     /// Nodes that have announced over their session that they are stopping or leaving the cluster. Gossip reports this
     /// later.
     goodbyes: BTreeMap<NodeId, GoodbyeReason>,
+    /// Nodes whose traffic process has responded to the last check.
+    with_traffic: BTreeSet<NodeId>,
 }
 
 impl NodeControl {
@@ -84,6 +86,14 @@ impl NodeControl {
             }
             SessionEvent::Reports { .. } => {}
         }
+    }
+
+    pub fn record_traffic(&mut self, node: NodeId, responds: bool) {
+        match responds {
+            true => self.with_traffic.insert(node),
+            false => self.with_traffic.remove(&node),
+        };
+        self.wake.node(node);
     }
 
     /// Checks a node again if its stored state has changed. This includes changes by a write that seemed to have
@@ -180,6 +190,6 @@ impl NodeControl {
             },
         };
         let session = if goodbye.is_some() { None } else { (view.session)(node) };
-        NodeSignals { session, gossip }
+        NodeSignals { session, gossip, has_traffic: self.with_traffic.contains(&node) }
     }
 }

@@ -16,6 +16,7 @@ use tracing::field::Empty;
 use tracing::{Instrument, Span, debug, info, info_span};
 
 use super::steps::RoleStepRunner;
+use super::traffic_probes::TrafficProbes;
 use super::{
     ControlDecision, ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlTopic, ControlView,
 };
@@ -34,6 +35,8 @@ pub struct LeaderTerm {
     sessions: Sessions,
     /// `None` in benchmarks, which run without gossip.
     gossip: Option<GossipHandle>,
+    /// `None` in benchmarks.
+    probes: Option<TrafficProbes>,
     steps: RoleStepRunner,
     tasks: BackgroundTasks,
 }
@@ -48,7 +51,11 @@ impl LeaderTerm {
     ) -> Self {
         let machine = ControlMachine::new(settings, &forward.store.snapshot(), forward.clock.monotonic());
         let steps = RoleStepRunner::new(forward.clone(), tasks.child());
-        Self { machine, forward, sessions, gossip, steps, tasks }
+        Self { machine, forward, sessions, gossip, probes: None, steps, tasks }
+    }
+
+    pub(super) fn with_probes(self, probes: TrafficProbes) -> Self {
+        Self { probes: Some(probes), ..self }
     }
 
     /// Runs the control loop until the leadership of this term ends or the manager stops.
@@ -73,9 +80,13 @@ impl LeaderTerm {
                     None => break,
                 },
                 update = next_update(&mut updates) => match update {
-                    Some(update) => self.machine.receive(ControlEvent::Gossip(update)),
+                    Some(update) => {
+                        self.probes.iter_mut().for_each(|probes| probes.handle(&update));
+                        self.machine.receive(ControlEvent::Gossip(update));
+                    }
                     None => break,
                 },
+                Some(result) = async { Some(self.probes.as_mut()?.next_result().await) } => self.machine.receive(result),
                 () = self.forward.store.feed().wait_for(Version(self.machine.processed_version().0 + 1)) => {}
                 succeeded = self.steps.finished() => self.machine.receive(ControlEvent::RoleStepEnded { succeeded }),
                 () = pause(wait) => {}

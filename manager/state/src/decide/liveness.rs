@@ -6,13 +6,14 @@
 //! session, so the leader probes it over the session if gossip suspects a failure.
 //!
 //! A node that announces its shutdown is down immediately if it leaves the cluster. If only its daemon stops, the node
-//! has `STOPPED_NODE_WAIT` to return.
+//! has `STOPPED_NODE_WAIT` to return. As long as the traffic process of a node responds, its tasks remain reachable, so
+//! the node has `DAEMONLESS_NODE_WAIT` to return, even after a crash of its daemon.
 //!
 //! Not here: what happens to the tasks of a lost node.
 
 use std::time::Duration;
 
-use common::limits::STOPPED_NODE_WAIT;
+use common::limits::{DAEMONLESS_NODE_WAIT, STOPPED_NODE_WAIT};
 use common::object::{LivenessPreset, Node, NodeState};
 use common::time::Monotonic;
 use gossip::MemberState;
@@ -23,6 +24,8 @@ pub struct NodeSignals {
     /// Activity on the node's session with the leader, or `None` if the node has no session.
     pub session: Option<SessionActivity>,
     pub gossip: GossipState,
+    /// `true` if the node's traffic process responds. The leader only checks this while gossip doubts the node.
+    pub has_traffic: bool,
 }
 
 /// Activity on the session between a node and the leader.
@@ -136,7 +139,12 @@ pub fn assess_node(
         };
         return LivenessVerdict { probe: must_probe, ..LivenessVerdict::new(NodeState::Ready, "", Some(at)) };
     }
-    let mut verdict = assess_silent_node(node, signals.gossip, leading_since, lost_since, patience, now);
+    let daemonless_until = lost_since.unwrap_or(now).max(leading_since).plus(DAEMONLESS_NODE_WAIT);
+    let mut verdict = if is_without_daemon(node, signals) && now < daemonless_until {
+        LivenessVerdict::new(NodeState::Disconnected, NO_DAEMON, Some(daemonless_until))
+    } else {
+        assess_silent_node(node, signals.gossip, leading_since, lost_since, patience, now)
+    };
     if signals.session.is_some() {
         // The node can still answer late, for example if its process was paused. An answer does not trigger a check of
         // the node, so schedule the next check soon.
@@ -144,6 +152,18 @@ pub fn assess_node(
         verdict.look_again_at = Some(verdict.look_again_at.map_or(soon, |at| at.min(soon)));
     }
     verdict
+}
+
+/// Returns `true` if only the daemon of a node without a session is missing, or has just started again.
+fn is_without_daemon(node: &Node, signals: NodeSignals) -> bool {
+    let is_missing = match signals.gossip {
+        GossipState::Dead | GossipState::Stopped => node.status.state != NodeState::Down,
+        GossipState::Unknown | GossipState::Alive | GossipState::Suspect => {
+            node.status.state == NodeState::Disconnected
+        }
+        GossipState::Left => false,
+    };
+    is_missing && signals.has_traffic
 }
 
 /// Determines the state of a node that has no session or does not answer over its session.
@@ -212,7 +232,7 @@ pub fn lost_without_leader(gossip: MemberState, silent_for: Duration) -> Option<
 /// Returns the status message for a node that keeps its state. If possible, returns the stored message, so that no
 /// write is necessary.
 fn unchanged_message(node: &Node) -> &'static str {
-    let ours = [LEFT, STOPPED, STOPPING, SILENT, NO_SESSION, SESSION_LOST]
+    let ours = [LEFT, STOPPED, STOPPING, NO_DAEMON, SILENT, NO_SESSION, SESSION_LOST]
         .into_iter()
         .find(|ours| *ours == node.status.message);
     match node.status.state {
@@ -226,6 +246,7 @@ fn unchanged_message(node: &Node) -> &'static str {
 pub const LEFT: &str = "node left the swarm";
 const STOPPED: &str = "node was stopped and did not return";
 const STOPPING: &str = "node was stopped, waiting for it to return";
+const NO_DAEMON: &str = "daemon does not respond, but its tasks are reachable";
 const SILENT: &str = "heartbeat failure";
 const NO_SESSION: &str = "no session with a manager";
 const SESSION_LOST: &str = "session lost, but other nodes can reach the node";
@@ -314,9 +335,33 @@ mod tests {
             (Unknown, None,         GossipState::Unknown, 0,      Some(0),       100_000, Down),    // the node never had a session
         ];
         for (before, session, gossip, leading, lost, now, after) in cases {
-            let signals = NodeSignals { session: session.map(asked), gossip };
+            let signals = NodeSignals { session: session.map(asked), gossip, has_traffic: false };
             let verdict = assess_node(&node(before), signals, at(leading), lost.map(at), &PATIENCE, at(now));
             assert_eq!(verdict.state, after, "{before:?} {session:?} {gossip:?} {leading} {lost:?}");
+        }
+    }
+
+    #[test]
+    fn node_without_a_daemon_keeps_its_tasks_while_its_traffic_process_responds() {
+        use GossipState::{Alive, Dead, Left, Stopped};
+        use NodeState::{Disconnected, Down, Ready, Unknown};
+        #[rustfmt::skip]
+        let cases = [ // state, gossip, traffic process responds, session lost at, state at 100,000 ms
+            (Ready,        Dead,    true,  99_000, Disconnected),
+            (Ready,        Dead,    false, 99_000, Down),
+            (Disconnected, Dead,    true,  70_001, Disconnected),
+            (Disconnected, Dead,    true,  70_000, Down),
+            (Disconnected, Stopped, true,  70_001, Disconnected),
+            (Disconnected, Stopped, false, 70_001, Down),
+            (Disconnected, Alive,   true,  75_000, Disconnected), // the daemon has started again
+            (Ready,        Alive,   true,  99_000, Unknown),
+            (Ready,        Left,    true,  99_000, Down),
+            (Down,         Dead,    true,  99_000, Down),
+        ];
+        for (before, gossip, has_traffic, lost, after) in cases {
+            let signals = NodeSignals { session: None, gossip, has_traffic };
+            let verdict = assess_node(&node(before), signals, at(0), Some(at(lost)), &PATIENCE, at(100_000));
+            assert_eq!(verdict.state, after, "{before:?} {gossip:?} {has_traffic} {lost}");
         }
     }
 
@@ -332,7 +377,7 @@ mod tests {
             (NodeState::Ready,   None,         GossipState::Stopped, NodeState::Disconnected, Some(104_000)),
         ];
         for (before, session, gossip, after, again) in cases {
-            let signals = NodeSignals { session: session.map(asked), gossip };
+            let signals = NodeSignals { session: session.map(asked), gossip, has_traffic: false };
             let verdict =
                 assess_node(&node(before), signals, at(0), Some(at(99_000)), &PATIENCE, at(100_000));
             assert_eq!(
@@ -360,7 +405,7 @@ mod tests {
                 Some(SessionActivity { last_message: at(heard_at), unanswered_probe: asked_at.map(at) });
             let verdict = assess_node(
                 &node(NodeState::Ready),
-                NodeSignals { session, gossip },
+                NodeSignals { session, gossip, has_traffic: false },
                 at(0),
                 None,
                 &PATIENCE,
@@ -392,7 +437,7 @@ mod tests {
                 GossipState::Stopped,
                 GossipState::Left,
             ] {
-                let signals = NodeSignals { session: None, gossip };
+                let signals = NodeSignals { session: None, gossip, has_traffic: false };
                 let verdict =
                     assess_node(&node, signals, at(10_000), Some(at(10_000)), &PATIENCE, at(10_001));
                 assert_eq!((verdict.state, verdict.message), (state, kept), "{gossip:?}");
@@ -414,7 +459,7 @@ mod tests {
             later in 0u64..40_000,
         ) {
             let session = session.map(|(received, asked)| SessionActivity { last_message: at(received), unanswered_probe: asked.map(at) });
-            let signals = NodeSignals { session, gossip };
+            let signals = NodeSignals { session, gossip, has_traffic: false };
             let lost = Some(at(lost.unwrap_or(now)));
             let verdict = assess_node(&node(state), signals, at(leading), lost, &PATIENCE, at(now));
             let settled = node(verdict.state);
