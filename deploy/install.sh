@@ -10,6 +10,7 @@ program=${1:?usage: install.sh PROGRAM}
 here=$(cd "$(dirname "$0")" && pwd)
 
 getent group swarm >/dev/null || groupadd --system swarm
+getent passwd swarm-traffic >/dev/null || useradd --system --no-create-home --shell /usr/sbin/nologin swarm-traffic
 install -D -m 0755 "$program" /usr/local/bin/swarm
 install -D -m 0644 "$here/swarm.service" /etc/systemd/system/swarm.service
 [ -e /etc/swarm/swarm.env ] || install -D -m 0640 "$here/swarm.env" /etc/swarm/swarm.env

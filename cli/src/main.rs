@@ -43,9 +43,9 @@ use exit::{CommandFailure, ExitReason};
 use output::note;
 
 fn main() -> ExitCode {
-    // The daemon also starts this program as the supervisor of a process task. This check comes first, because each
-    // process task has its own supervisor, which must start fast and use little memory.
-    if let Some(code) = daemon::run_task_supervisor() {
+    // The daemon also starts this program as its traffic process and as the supervisor of a process task. This check
+    // comes first, because each process task has its own supervisor, which must start fast and use little memory.
+    if let Some(code) = daemon::run_child_process() {
         return code;
     }
     match arguments::parse() {

@@ -1,11 +1,13 @@
 //! Published ports in real clusters: requests through any node reach every task, and none fails while tasks are
 //! replaced. `changes` runs many clients during all kinds of changes, `options` tests labels for published ports, and
-//! `spread` checks how evenly requests are distributed and which client address the tasks see.
+//! `spread` checks how evenly requests are distributed and which client address the tasks see. `traffic` stops
+//! daemons and traffic processes.
 
 mod changes;
 pub(super) mod load;
 mod options;
 mod spread;
+mod traffic;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -347,7 +349,7 @@ async fn nodes_can_connect_only_to_published_ports_of_tasks() {
         ),
         (
             MeshRequest { task: "0000000000000000000000001".parse().unwrap(), ..good.clone() },
-            "does not exist on its node",
+            "does not run on its node",
         ),
     ];
     for (request, expected) in asks {

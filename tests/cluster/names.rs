@@ -134,10 +134,19 @@ async fn processes_reach_each_other_by_name_only_on_shared_networks() {
     }
     wait_for_result(&cluster, stranger, "look web", |answer| answer.starts_with("10.0.")).await;
 
-    // Tasks also reach each other while no manager is running.
     let worker = SocketAddr::new(cluster.nodes[1].addr().ip(), 28_701);
     wait_for_result(&cluster, worker, &format!("http db:{TARGET}"), is_page).await;
     let caller = client.tasks("web").await.unwrap().remove(0).node;
+
+    // Names, connections and isolation also work while no daemon is running.
+    cluster.nodes.iter_mut().for_each(|node| node.kill_daemon());
+    for verb in ["http", "udp"].repeat(5) {
+        wait_for_result(&cluster, web, &format!("{verb} db:{TARGET}"), is_page).await;
+    }
+    let answer = run_on_caller(stranger, &format!("http {address}:{TARGET}")).await.unwrap();
+    assert!(answer.starts_with("error"), "{answer}");
+
+    // If the manager's machine is lost, the other tasks still reach each other.
     if cluster.index_of(&caller) != Some(0) {
         cluster.nodes[0].kill();
         for _ in 0..10 {

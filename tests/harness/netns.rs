@@ -123,6 +123,12 @@ impl NetworkHosts {
         self.nft(index, rules)
     }
 
+    /// Rejects TCP connections to the node on a host, like a firewall that only permits its UDP port.
+    pub fn block_node_tcp_port(&self, index: usize) -> anyhow::Result<()> {
+        let chain = format!("type filter hook input priority 0; tcp dport {NODE_PORT} reject;");
+        self.nft(index, &format!("table inet deaf {{ chain input {{ {chain} }}; }}"))
+    }
+
     pub fn accept_incoming(&self, index: usize) -> anyhow::Result<()> {
         self.nft(index, "delete table inet deaf")
     }

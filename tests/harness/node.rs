@@ -12,6 +12,7 @@ use anyhow::Context;
 use common::identity::{IdentityFile, NodeIdentity, file as identity_file};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use worker::traffic::process as traffic;
 
 use crate::client::NodeClient;
 use crate::disk::SmallDisk;
@@ -160,8 +161,15 @@ impl TestDaemon {
         }
     }
 
-    /// Stops the daemon with SIGTERM, like a service manager, and returns its exit status.
+    /// Stops the daemon and its traffic process, like a shutdown of the machine. Returns the daemon's exit status.
     pub async fn stop(&mut self) -> anyhow::Result<ExitStatus> {
+        let status = self.stop_daemon().await?;
+        traffic::end(&self.state_folder());
+        Ok(status)
+    }
+
+    /// Stops the daemon with SIGTERM, like a service manager, and returns its exit status. Its traffic process continues.
+    pub async fn stop_daemon(&mut self) -> anyhow::Result<ExitStatus> {
         self.signal(Signal::SIGTERM)?;
         let what = format!("{} exits", self.name());
         let status = wait_until(&what, STOP_DEADLINE, async || self.exited().ok_or("still running".into()))
@@ -171,8 +179,14 @@ impl TestDaemon {
         Ok(status)
     }
 
-    /// Kills the daemon with SIGKILL, like a power failure. Does nothing if the daemon is not running.
+    /// Kills the daemon and its traffic process with SIGKILL, like a power failure.
     pub fn kill(&mut self) {
+        self.kill_daemon();
+        traffic::end(&self.state_folder());
+    }
+
+    /// Kills the daemon with SIGKILL, like a crash. Does nothing if the daemon is not running.
+    pub fn kill_daemon(&mut self) {
         if let Some(mut process) = self.process.take() {
             if let Some(disk) = &self.disk {
                 let _ = disk.unfreeze(); // A process that waits for a frozen disk cannot exit. This fails if the disk is not frozen.
@@ -183,18 +197,20 @@ impl TestDaemon {
         }
     }
 
-    /// Suspends the daemon with SIGSTOP. Other nodes get no response from it, but its sockets remain open.
+    /// Suspends the daemon and its traffic process with SIGSTOP. Other nodes get no response, but the sockets remain open.
     pub fn pause(&self) -> anyhow::Result<()> {
+        traffic::signal(&self.state_folder(), Signal::SIGSTOP);
         self.signal(Signal::SIGSTOP)
     }
 
     pub fn resume(&self) -> anyhow::Result<()> {
+        traffic::signal(&self.state_folder(), Signal::SIGCONT);
         self.signal(Signal::SIGCONT)
     }
 
     /// Stops the daemon with SIGTERM and starts it again.
     pub async fn restart(&mut self) -> anyhow::Result<()> {
-        self.stop().await?;
+        self.stop_daemon().await?;
         self.launch().await
     }
 
@@ -207,6 +223,11 @@ impl TestDaemon {
     /// Returns the process ID if the daemon is running.
     pub fn id(&self) -> Option<u32> {
         self.process.as_ref().map(Child::id)
+    }
+
+    /// Returns the IDs of the node's traffic processes.
+    pub fn traffic_processes(&self) -> Vec<i32> {
+        traffic::find(&self.state_folder())
     }
 
     pub fn is_running(&self) -> bool {

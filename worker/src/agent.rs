@@ -5,12 +5,13 @@
 //! is in no assignment is removed only after a complete set of assignments has arrived.
 //!
 //! - `journal`: writes changes to disk. `strays`: removes tasks that exist in a runtime but are not assigned.
-//!   `processes`: gives the API access to process tasks.
+//!   `processes`: gives the API access to process tasks. `mesh_tasks`: describes the tasks for the traffic process.
 //!
 //! Not here: the next step of a task (`task::next_step`), carrying out steps (`task::runner`), the connection to the
 //! leader (`session`).
 
 mod journal;
+mod mesh_tasks;
 mod processes;
 mod strays;
 #[cfg(test)]
@@ -28,7 +29,7 @@ use common::metrics::MetricsPage;
 use common::object::node::Platform;
 use common::object::service::RuntimeKind;
 use common::object::task_error::TaskError;
-use common::object::{NodeId, ServiceId, TaskId, TaskState, TaskStatus};
+use common::object::{NodeId, TaskId, TaskState, TaskStatus};
 use common::random::Random;
 use common::shutdown::BackgroundTasks;
 use common::time::{Clock, Timestamp};
@@ -40,10 +41,8 @@ use tracing::{info, warn};
 
 use crate::disk::TaskJournal;
 use crate::load::TaskProcess;
-use crate::mesh::dns::client_config::dns_client;
-use crate::mesh::gate::TaskGates;
-use crate::mesh::names::DnsClient;
 use crate::mesh::port_owner::PortOwners;
+use crate::mesh::relay::TrafficRelays;
 use crate::mesh::table::MeshTable;
 use crate::runtime::TaskRuntime;
 use crate::setup::LocalNode;
@@ -99,7 +98,9 @@ pub struct AgentState {
     whole_sets: watch::Sender<u64>,
     /// Services and endpoints that connections from this node can reach.
     mesh: watch::Sender<Arc<MeshTable>>,
-    gates: TaskGates,
+    /// Notified when a task has changed, so that the traffic process receives the change.
+    mesh_tasks: Notify,
+    traffic: TrafficRelays,
     port_owners: PortOwners,
     pub(crate) log_streams: Semaphore,
 }
@@ -131,7 +132,8 @@ impl Agent {
             written: watch::Sender::default(),
             whole_sets: watch::Sender::new(0),
             mesh: watch::Sender::default(),
-            gates: TaskGates::default(),
+            mesh_tasks: Notify::new(),
+            traffic: TrafficRelays::default(),
             port_owners: PortOwners::default(),
             log_streams: Semaphore::new(LOG_STREAMS_MAX),
         });
@@ -290,15 +292,6 @@ impl AgentHandle {
         self.shared.mesh.subscribe()
     }
 
-    /// Returns the service of a task on this node, and the properties of the task that decide which service names and
-    /// addresses it can resolve.
-    pub fn dns_client(&self, task: TaskId) -> Option<(ServiceId, DnsClient)> {
-        self.shared.with_entry(task, |entry| {
-            let order = entry.desired.borrow();
-            (order.assigned.service, dns_client(&order.spec))
-        })
-    }
-
     /// Returns the cluster networks of each task on this node that has not ended. Also known before the first contact
     /// with a manager, because the journal contains them.
     pub fn task_networks(&self) -> BTreeMap<TaskId, Vec<AssignedNetwork>> {
@@ -330,7 +323,7 @@ impl AgentHandle {
             let tasks: Vec<TaskId> = table.entries.keys().copied().collect();
             tasks.into_iter().for_each(|task| table.unassign(task));
         }
-        self.shared.unwritten.notify_one();
+        self.shared.tasks_changed();
         self.shared.whole_sets.send_modify(|sets| *sets += 1);
         let mut written = self.shared.written.subscribe();
         let all_removed = async {
@@ -362,6 +355,11 @@ impl AgentState {
         self.table.lock().expect("no holder panics")
     }
 
+    fn tasks_changed(&self) {
+        self.unwritten.notify_one();
+        self.mesh_tasks.notify_one();
+    }
+
     pub(crate) fn local_node(&self) -> &LocalNode {
         &self.local_node
     }
@@ -370,8 +368,8 @@ impl AgentState {
         self.runtimes.get(&kind).cloned()
     }
 
-    pub(crate) fn gates(&self) -> &TaskGates {
-        &self.gates
+    pub(crate) fn traffic(&self) -> &TrafficRelays {
+        &self.traffic
     }
 
     pub(crate) fn port_owners(&self) -> &PortOwners {
@@ -407,7 +405,7 @@ impl AgentState {
     ) -> u64 {
         let number = self.table().record_status(task, status, stopping);
         self.reports.notify_one();
-        self.unwritten.notify_one();
+        self.tasks_changed();
         number
     }
 
@@ -432,7 +430,6 @@ impl AgentState {
     pub(crate) fn forget(self: &Arc<Self>, task: TaskId) {
         let mut table = self.table();
         table.remove(task);
-        self.gates.forget(task);
         self.port_owners.forget(task);
         if let Some((assigned, spec)) = table.assigned.task(task) {
             let order = DesiredTask {
@@ -453,7 +450,7 @@ impl AgentState {
             self.reports.notify_one();
         }
         drop(table);
-        self.unwritten.notify_one();
+        self.tasks_changed();
     }
 
     fn update(self: &Arc<Self>, update: AssignmentUpdate) -> Result<(), AssignmentError> {
@@ -481,7 +478,7 @@ impl AgentState {
         if delta.is_full {
             self.whole_sets.send_modify(|sets| *sets += 1);
         }
-        self.unwritten.notify_one();
+        self.tasks_changed();
         Ok(())
     }
 

@@ -7,8 +7,8 @@
 //! - `task`: decides the next step of each task and carries it out.
 //! - `setup`: converts an assigned task into the input of a runtime. `ready`: readiness checks. `logs`: log streams of
 //!   tasks.
-//! - `mesh`: the routing mesh, which forwards connections from any node to a task, and the DNS server for service
-//!   names.
+//! - `mesh`: the routing mesh, which connects any node to a task and resolves service names. `traffic`: the process
+//!   that forwards its connections.
 //! - `load`: measures the load of this node and its tasks.
 //! - `payloads`: secrets and configs that tasks of this node use. They are kept in memory only.
 //! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
@@ -27,5 +27,6 @@ pub mod runtime;
 pub mod session;
 pub mod setup;
 pub mod task;
+pub mod traffic;
 #[cfg(test)]
 mod world_test;

@@ -494,16 +494,16 @@ impl ApiHost for NodeHost {
         self.running().map(|running| view::gossip(&running)).unwrap_or_default()
     }
 
-    fn mesh(&self) -> Option<MeshView> {
-        Some(self.running()?.mesh.view())
+    fn mesh(&self) -> BoxFuture<'_, Option<MeshView>> {
+        Box::pin(async { Some(self.running()?.mesh.view().await) })
     }
 
     fn process_tasks(&self) -> Option<ProcessTaskServer> {
         Some(self.running()?.processes.clone())
     }
 
-    fn metrics(&self) -> String {
-        metrics::page(&self.status().state, self.running().as_deref())
+    fn metrics(&self) -> BoxFuture<'_, String> {
+        Box::pin(async { metrics::page(&self.status().state, self.running().as_deref()).await })
     }
 
     fn debug(&self) -> DebugInfo {
@@ -550,6 +550,7 @@ impl ApiHost for NodeHost {
             _ if self.shared.lab.is_none() => Err(ApiError::invalid("faults can be injected only in a lab")),
             NodePhase::Running(running) => {
                 running.transport.faults().cut_all(fault == LabFault::Cut);
+                running.mesh.cut(fault == LabFault::Cut);
                 Ok(())
             }
             NodePhase::Inactive | NodePhase::Pending(_) | NodePhase::Locked(_) | NodePhase::Broken(_) => {

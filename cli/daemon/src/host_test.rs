@@ -58,6 +58,7 @@ impl TestNode {
             folder: self.state(),
             describer,
             runtimes,
+            start_traffic: Arc::new(|_, _| Err(std::io::ErrorKind::Unsupported.into())),
             files: TaskFiles::new(self.folder.path().join("secrets")),
             clock: Arc::new(SystemClock),
             audit: Audit::default(),
@@ -109,6 +110,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         match path.is_dir() {
             true => found.extend(contents(&path)),
+            false if !path.is_file() => {} // the socket of the traffic process
             false => drop(found.insert(path.clone(), fs::read(&path).unwrap())),
         }
     }

@@ -11,9 +11,10 @@ use worker::runtime::files::TaskFiles;
 use super::ENGINE_SOCKET;
 use super::state::StateFolder;
 
-/// Removes the secrets, containers and packet filter rules of the node whose state is in `state_dir`. The caller must
-/// have ended all processes of this node.
+/// Removes the traffic process, secrets, containers and packet filter rules of the node whose state is in `state_dir`.
+/// The caller must have ended its daemon and its process tasks.
 pub async fn remove_all(state_dir: &Path) -> Result<(), RunError> {
+    worker::traffic::process::end(state_dir);
     TaskFiles::new(common::paths::secrets_dir(state_dir)).close();
     match StateFolder::new(state_dir.into()).node() {
         Some(node) => remove(node, Some(Path::new(ENGINE_SOCKET)), LeftoverScope::AllContainers).await,

@@ -5,7 +5,8 @@
 //!   data on disk. `new_cluster`: creates a cluster. `restore`: creates a cluster from a backup.
 //! - `state`, `lock`: files on disk. `recovery`: instructions for missing files. `leftovers`: removes what a killed
 //!   daemon has left outside its state directory. `address`, `port`: where to listen. `runtimes`: what runs tasks.
-//!   `engine`: state of the Docker Engine. `attach`: networks for containers that users start.
+//!   `engine`: state of the Docker Engine. `attach`: networks for containers that users start. `mesh`: starts the
+//!   routing mesh and its traffic process.
 //! - `managers`: selects the managers to contact. `certificate`: requests certificates. `worker_access`: sends requests
 //!   of this node's users to managers. `images`: exchanges images with other nodes.
 //! - `api_socket`: the Unix sockets of the API.
@@ -29,6 +30,7 @@ pub mod leftovers;
 mod lock;
 mod log;
 mod managers;
+mod mesh;
 mod metrics;
 mod new_cluster;
 mod port;
@@ -63,6 +65,7 @@ use worker::runtime::files::TaskFiles;
 use worker::runtime::process;
 
 pub use args::Args;
+pub use worker::traffic::process as traffic_process;
 
 use self::api_socket::{ApiSocket, StoredListeners};
 use self::args::EngineOption;
@@ -82,12 +85,15 @@ const NODE_API_STREAMS_WAITING_MAX: usize = 64;
 /// Default socket of the Docker Engine.
 const ENGINE_SOCKET: &str = "/var/run/docker.sock";
 
-/// If this process was started as the supervisor of a process task, runs the supervisor and returns its exit code.
-/// Otherwise, returns `None`.
-pub fn run_task_supervisor() -> Option<ExitCode> {
+/// If a daemon has started this process as the supervisor of a process task or as its traffic process, runs it and
+/// returns its exit code. Otherwise, returns `None`.
+pub fn run_child_process() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
-    let entry = arguments.next()?;
-    (entry == process::ENTRY).then(|| process::supervisor_main(arguments))
+    match arguments.next()? {
+        entry if entry == process::ENTRY => Some(process::supervisor_main(arguments)),
+        entry if entry == worker::traffic::process::ENTRY => Some(mesh::traffic_main(arguments)),
+        _ => None,
+    }
 }
 
 /// Runs the daemon until it receives SIGTERM or SIGINT.
@@ -166,6 +172,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         folder,
         describer,
         runtimes,
+        start_traffic: mesh::traffic_starter(&args),
         files: TaskFiles::new(args.secrets_dir()),
         clock: Arc::new(SystemClock),
         audit: audit.clone(),
@@ -191,7 +198,10 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     if let Some(listener) = metrics {
         info!(addr = %listener.local_addr()?, "started metrics listener");
         let host = host.clone();
-        let page = Arc::new(move || host.metrics());
+        let page: metrics::serve::MakePage = Arc::new(move || {
+            let host = host.clone();
+            Box::pin(async move { host.metrics().await })
+        });
         api.spawn_until_stopped(metrics::serve::serve(listener, page, api.clone()));
     }
     // Waits until the node has resumed its membership in the cluster. The API is already available during this time,

@@ -20,7 +20,7 @@ use super::running::RunningNode;
 use super::{build, crash, log};
 
 /// Returns the metrics page. `running` is the node if it is in a cluster, and `None` otherwise.
-pub fn page(state: &LocalState, running: Option<&RunningNode>) -> String {
+pub async fn page(state: &LocalState, running: Option<&RunningNode>) -> String {
     let mut page = MetricsPage::default();
     write_daemon(&mut page, state);
     process::write(&mut page);
@@ -33,7 +33,7 @@ pub fn page(state: &LocalState, running: Option<&RunningNode>) -> String {
         if let Some(manager) = running.manager() {
             manager.metrics(&mut page);
         }
-        running.mesh.metrics(&mut page);
+        running.mesh.metrics(&mut page).await;
     }
     page.into_text()
 }

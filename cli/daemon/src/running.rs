@@ -13,12 +13,11 @@ use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
 use common::identity::{
-    DataKey, DataKeys, IdentityLock, NodeIdentity, StoredIdentity, file as identity_file,
+    DataKey, DataKeys, IdentityLock, NodeIdentity, StoredIdentity, TrafficIdentity, file as identity_file,
 };
 use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::service::RuntimeKind;
 use common::object::{NodeId, NodeRole};
-use common::open_files::FileShares;
 use common::random::{Random, SystemRandom};
 use common::shutdown::BackgroundTasks;
 use common::time::Clock;
@@ -34,7 +33,7 @@ use manager::raft::{self, StopReason};
 use tokio::sync::{Notify, mpsc, watch};
 use tracing::{info, warn};
 use worker::agent::{Agent, AgentHandle, AgentSettings};
-use worker::mesh::{Mesh, MeshSettings};
+use worker::mesh::Mesh;
 use worker::runtime::docker::{Attachments, ImageExchange};
 use worker::runtime::files::TaskFiles;
 use worker::session::{LeaderSession, NodeAnnouncement, SessionState};
@@ -43,6 +42,7 @@ use super::describe::Describer;
 use super::disk_space;
 use super::images::{image_fetcher, image_nodes};
 use super::managers::managers_to_try;
+use super::mesh::{MeshParts, TrafficStarter};
 use super::runtimes::{self, Runtimes};
 use super::state::{NodeFile, StateFolder};
 use std::time::Duration;
@@ -60,6 +60,7 @@ pub struct NodeSetup {
     pub describer: Describer,
     /// Kinds of runtimes that this node offers for tasks.
     pub runtimes: Vec<RuntimeKind>,
+    pub start_traffic: TrafficStarter,
     /// Stores the secrets and configs of this node's tasks as files in memory.
     pub files: Arc<TaskFiles>,
     pub clock: Arc<dyn Clock>,
@@ -131,6 +132,7 @@ impl RunningNode {
     ) -> anyhow::Result<Arc<Self>> {
         let identity = stored.identity.clone();
         let local_key = stored.local_key.clone();
+        let traffic = TrafficIdentity::issue(&identity)?;
         // Saves the new gossip generation before gossip uses it. Otherwise, the next start could use the same
         // generation after a crash, and other nodes could not distinguish the two starts.
         let seconds = setup.clock.now().0 / 1_000_000_000;
@@ -174,8 +176,14 @@ impl RunningNode {
             watch::channel(NodeAnnouncement { description, addr: file.advertise.to_string() });
         let (session_state, session) = watch::channel(SessionState::default());
         let (goodbye, goodbye_reader) = watch::channel(None);
-        let mesh = Mesh::start(mesh_settings(&identity, &file, &transport, &gossip, &agent, tasks));
-        mesh.serve_local_tasks(attached);
+        let parts = MeshParts {
+            identity: traffic,
+            transport: transport.clone(),
+            gossip: gossip.clone(),
+            agent: agent.clone(),
+            attached,
+        };
+        let mesh = super::mesh::start(&setup, (identity.node, &file), parts, tasks);
         let processes = ProcessTaskServer::new(Arc::new(agent.clone()), tasks.clone());
         let mut containers =
             task_container_server(&setup, &agent, tasks).with_process_tasks(processes.clone());
@@ -301,6 +309,7 @@ impl RunningNode {
     ) -> anyhow::Result<()> {
         self.update_stored_identity(|stored| stored.renew(identity.clone(), lock))?;
         self.transport.set_identity(identity.clone())?;
+        self.mesh.set_identity(TrafficIdentity::issue(&identity)?);
         let runs_manager = identity.role == NodeRole::Manager && self.failure.borrow().is_none();
         let _ = self.gossip.set_manager(runs_manager).await; // gossip may have stopped
         self.identity.send_replace(identity);
@@ -448,14 +457,16 @@ impl RunningNode {
         // Removes the tasks from this machine, because the other machine with the same identity runs them.
         self.agent.leave().await;
         self.stop_parts().await;
+        worker::traffic::process::end(self.setup.folder.path());
     }
 
     /// Stops all parts of the node and releases its port. Does not notify the other nodes.
     async fn stop_parts(&self) {
         self.gossip.stop().await;
         self.pause_manager().await;
-        self.mesh.stop().await;
+        // Without the mesh, the agent would stop tasks before their connections have ended.
         self.agent.stop().await;
+        self.mesh.stop().await;
         self.transport.stop().await;
         self.tasks.stop().await;
     }
@@ -487,41 +498,6 @@ fn task_container_server(
         Arc::new(move |container| agent.is_task_container(container)),
         tasks.clone(),
     )
-}
-
-/// Creates the settings of the mesh. Published ports listen on all addresses of the machine. If the node itself uses a
-/// loopback address, they listen only there, because other nodes run on the same machine.
-fn mesh_settings(
-    identity: &NodeIdentity,
-    file: &NodeFile,
-    transport: &Arc<QuicTransport>,
-    gossip: &GossipHandle,
-    agent: &AgentHandle,
-    tasks: &BackgroundTasks,
-) -> MeshSettings {
-    let own = [file.listen.ip(), file.advertise.ip()].into_iter().find(|address| address.is_loopback());
-    let (opening, suspecting) = (transport.clone(), transport.clone());
-    let (gossip, neighbours) = (gossip.clone(), gossip.clone());
-    MeshSettings {
-        node: identity.node,
-        agent: agent.clone(),
-        open: Arc::new(move |peer, kind| {
-            let transport = opening.clone();
-            Box::pin(async move { transport.open(peer, kind).await })
-        }),
-        find: Arc::new(move |node| {
-            gossip.member(node).map(|member| (member.id.peer(), member.state.is_active()))
-        }),
-        suspect: Arc::new(move |node| suspecting.suspect(node)),
-        neighbours: Arc::new(move || {
-            let addresses = neighbours.members().into_iter().map(|member| member.id.peer().addr);
-            addresses.filter(|address| address.ip().is_loopback()).collect()
-        }),
-        listen: own,
-        sockets_max: FileShares::current().mesh_sockets,
-        random: Box::new(SystemRandom),
-        tasks: tasks.clone(),
-    }
 }
 
 fn peers(managers: &[KnownManager], me: NodeId) -> Vec<Peer> {

@@ -47,7 +47,6 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
         containers: Arc::new(TaskDirectory::awaiting_mesh()),
         processes: Arc::new(TaskDirectory::awaiting_mesh()),
         group: Arc::new(|_| None),
-        clock: setup.clock.clone(),
     };
     let (mut attachments, mut images) = (None, None);
     for kind in &setup.runtimes {

@@ -185,7 +185,7 @@ fn renewal_after(before: Timestamp, identity: &NodeIdentity, now: Timestamp) -> 
     if in_lifetime && before > now { before } else { identity.renew_at(&mut SystemRandom).max(now) }
 }
 
-/// Makes the transport reject all removed nodes: those that gossip has recorded and, on a manager, those in the store.
+/// Rejects all removed nodes: those that gossip has recorded and, on a manager, those in the store.
 fn deny_removed_nodes(running: &RunningNode) {
     let mut denied = running.gossip.denied();
     if let Some(manager) = running.manager()
@@ -193,6 +193,7 @@ fn deny_removed_nodes(running: &RunningNode) {
     {
         denied.extend(cluster.denied.keys());
     }
+    running.mesh.deny(denied.clone());
     running.transport.deny(denied);
 }
 

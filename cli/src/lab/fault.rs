@@ -5,6 +5,7 @@
 
 use anyhow::Context;
 use common::limits::LAB_STOP_TIME_MAX;
+use daemon::traffic_process;
 use nix::sys::signal::Signal;
 
 use super::process::ProcessState;
@@ -49,6 +50,7 @@ pub async fn heal(args: Args, current: Option<LabName>) -> anyhow::Result<()> {
 pub async fn kill(args: Args, current: Option<LabName>) -> anyhow::Result<()> {
     for_each_node(args, current, async |node| {
         stop_process(node, Signal::SIGKILL).await?;
+        traffic_process::end(&node.state_dir());
         Ok("is killed")
     })
     .await
@@ -76,6 +78,7 @@ pub async fn restart(args: Args, current: Option<LabName>) -> anyhow::Result<()>
             output::note(&format!("{} does not stop: killing it.", node.name));
             stop_process(node, Signal::SIGKILL).await?;
         }
+        traffic_process::signal(&node.state_dir(), Signal::SIGCONT); // the node may have been paused
         node.cut = None;
         node.process = Some(up::spawn(node).await?);
         up::wait_until_responding(node).await?;
@@ -141,10 +144,13 @@ fn require_state(node: &LabNode, needed: ProcessState) -> anyhow::Result<()> {
     Err(CommandFailure::new(ExitReason::Conflict, text).into())
 }
 
+/// Sends `signal` to the daemon of a node and to its traffic process.
 fn signal(node: &LabNode, signal: Signal) -> anyhow::Result<()> {
     let process = node.process.filter(|_| node.process_state() != ProcessState::Gone);
     let Some(process) = process else { return require_state(node, ProcessState::Running) };
-    Ok(process.signal(&node.state_dir(), signal)?)
+    process.signal(&node.state_dir(), signal)?;
+    traffic_process::signal(&node.state_dir(), signal);
+    Ok(())
 }
 
 /// Sends `signal` to the daemon of a node and waits until the daemon has ended. Does nothing if it is not running.

@@ -100,7 +100,9 @@ pub fn daemons_within(folder: &Path) -> io::Result<Vec<(ProcessId, PathBuf)>> {
     for entry in fs::read_dir("/proc")? {
         let Some(pid) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let arguments = arguments_of(pid);
-        let Some(state_dir) = state_dir_in(&arguments) else { continue };
+        let is_traffic =
+            arguments.split(|byte| *byte == 0).nth(1) == Some(daemon::traffic_process::ENTRY.as_bytes());
+        let Some(state_dir) = state_dir_in(&arguments).filter(|_| !is_traffic) else { continue };
         let state_dir = Path::new(OsStr::from_bytes(state_dir));
         if state_dir.starts_with(folder)
             && let Some(process) = ProcessId::of(pid)

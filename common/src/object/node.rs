@@ -221,6 +221,10 @@ pub enum NodeProblemKind {
     Port(PortProtocol, u16),
     /// The routing mesh does not work for some tasks.
     Mesh,
+    /// The node cannot open TCP connections to some nodes, so the routing mesh uses the daemons' slower connections.
+    MeshFallback,
+    /// The traffic process does not start, so the node forwards no connections.
+    Traffic,
     /// The Docker Engine does not respond.
     Engine,
     /// A disk that the node needs is nearly full.

@@ -68,11 +68,11 @@ pub trait ApiHost: Send + Sync + 'static {
     /// Returns all nodes that this node knows from gossip, including itself. Never waits.
     fn gossip(&self) -> Vec<GossipMember>;
 
-    /// Returns the endpoints and connection statistics of this node's mesh, or `None` outside a cluster. Never waits.
-    fn mesh(&self) -> Option<MeshView>;
+    /// Returns the endpoints and connection statistics of this node's mesh, or `None` outside a cluster.
+    fn mesh(&self) -> BoxFuture<'_, Option<MeshView>>;
 
-    /// Returns the metrics of this node in the text format of Prometheus. Never waits.
-    fn metrics(&self) -> String;
+    /// Returns the metrics of this node in the text format of Prometheus.
+    fn metrics(&self) -> BoxFuture<'_, String>;
 
     /// Returns the latest log lines and the crash reports of this daemon.
     fn debug(&self) -> DebugInfo {

@@ -6,7 +6,7 @@
 //! - `sample`: computes a sample from two measurements.
 //!
 //! All values come from files of the kernel and from counters in memory, so a measurement sends no requests to the
-//! Docker Engine. Connections are counted by the routing mesh (`mesh::stats`).
+//! Docker Engine. Connections are counted by the routing mesh (`traffic::stats`).
 
 mod cgroup;
 mod machine;
@@ -55,7 +55,9 @@ pub async fn measure(
     let mut meter = LoadMeter::default();
     loop {
         timer.tick().await;
-        let (processes, traffic, now) = (agent.running_processes(), mesh.traffic(), clock.monotonic());
+        // Without a response, this interval has no traffic, and the next one includes it.
+        let traffic = mesh.traffic().await.unwrap_or_else(|| meter.before.traffic.clone());
+        let (processes, now) = (agent.running_processes(), clock.monotonic());
         let measuring = tokio::task::spawn_blocking(move || {
             let report = meter.measure(processes, traffic, now);
             (meter, report)

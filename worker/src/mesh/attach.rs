@@ -16,21 +16,18 @@ use std::sync::Arc;
 
 use common::object::cidr::Cidr;
 use common::object::{NodeId, TaskId};
-use common::random::SystemRandom;
-use common::shutdown::BackgroundTasks;
-use common::time::Clock;
 use common::wire::assignment::AssignedNetwork;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::debug;
 
+use super::MeshState;
 use super::dns::client_config::PROCESS_PORT;
-use super::dns::{self, Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT, TaskDirectory};
-use super::inlet::{ListenerKind, RedirectedCallers};
+use super::dns::{self, RESOLV_CONF, RESOLVER_PORT, TaskDirectory};
 use super::redirect::rules::{ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
 use super::redirect::{nft, rules};
 use super::table::MeshTable;
-use super::{MeshState, listen, udp};
+use crate::traffic::orders::{ListenerId, ServedAddress};
 use std::time::Duration;
 
 /// Pause before a node tries again to set up DNS or the redirection of connections for its tasks.
@@ -59,16 +56,11 @@ pub struct LocalTasks {
     /// Returns the control group directory of a process task, or `None` if kernel rules cannot refer to the control
     /// group.
     pub group: Arc<dyn Fn(TaskId) -> Option<PathBuf> + Send + Sync>,
-    pub clock: Arc<dyn Clock>,
 }
 
 const NOT_CONNECTED: &str = "tasks on this node cannot connect to services on their networks";
 const UNKNOWN_PROCESSES: &str = "process tasks on this node cannot resolve service names or connect to services on \
      their networks: this requires root privileges and control groups of version 2. Run the daemon as root";
-
-/// An address at which the mesh accepts connections and DNS queries from tasks of this node, and the process task that
-/// it belongs to. The task is `None` for the address that all containers share.
-type ServedAddress = (IpAddr, Option<TaskId>);
 
 /// The cluster networks of each task on this node.
 type TaskNetworks = BTreeMap<TaskId, Vec<AssignedNetwork>>;
@@ -78,7 +70,6 @@ type TaskNetworks = BTreeMap<TaskId, Vec<AssignedNetwork>>;
 const CLOSED_PORT: u16 = 9;
 
 struct ServedListener {
-    tasks: BackgroundTasks,
     /// Port on which the mesh accepts redirected connections of the tasks.
     port: u16,
     has_dns_server: bool,
@@ -95,7 +86,7 @@ struct AppliedRules {
 /// Starts and stops listeners, DNS servers and kernel rules whenever the tasks or networks of this node change. Runs
 /// until the mesh stops.
 pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
-    let mut open: BTreeMap<ServedAddress, ServedListener> = BTreeMap::new();
+    let mut has_seen_bridge = false;
     let mut applied = AppliedRules::default();
     let mut renew = false;
     let mut table = inner.table.clone();
@@ -110,24 +101,21 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         let there = attached.processes.all().into_iter().map(|(address, task)| (address, Some(task)));
         let places: BTreeSet<ServedAddress> =
             there.chain(behind.as_ref().map(|bridge| (bridge.address, None))).collect();
-        let unused: Vec<ServedAddress> =
-            open.keys().filter(|place| !places.contains(place)).copied().collect();
-        for place in unused.iter().filter_map(|place| open.remove(place)).collect::<Vec<_>>() {
-            place.tasks.stop().await;
-        }
-        let mut problems = Vec::new();
+        // After a start of the daemon, the bridge is unknown until the engine responds. Its listeners must stay open.
+        has_seen_bridge |= behind.is_some();
+        inner.listeners.retain(|id| match id {
+            ListenerId::Redirected(place) | ListenerId::Dns(place) => {
+                places.contains(place) || (place.1.is_none() && !has_seen_bridge)
+            }
+            ListenerId::Control | ListenerId::Nodes(_) | ListenerId::Published(_) => true,
+        });
+        let (mut open, mut problems) = (BTreeMap::new(), Vec::new());
         for place in &places {
-            let found = match open.remove(place) {
-                Some(open) => Ok(open),
-                None => take_connections(&inner, &attached, *place).await,
-            };
-            match found {
-                Ok(mut found) => {
-                    if !found.has_dns_server {
-                        let started = start_dns_server(&inner, &attached, *place, &found.tasks).await;
-                        found.has_dns_server = started.map_err(|problem| problems.push(problem)).is_ok();
-                    }
-                    open.insert(*place, found);
+            match take_connections(&inner, *place).await {
+                Ok(port) => {
+                    let started = start_dns_server(&inner, *place).await;
+                    let has_dns_server = started.map_err(|problem| problems.push(problem)).is_ok();
+                    open.insert(*place, ServedListener { port, has_dns_server });
                 }
                 Err(problem) => problems.push(problem),
             }
@@ -248,50 +236,22 @@ async fn other_subnets(
     }
 }
 
-async fn take_connections(
-    inner: &Arc<MeshState>,
-    attached: &LocalTasks,
-    (at, task): ServedAddress,
-) -> Result<ServedListener, String> {
-    let callers = match task {
-        Some(task) => RedirectedCallers::SingleTask(task),
-        None => RedirectedCallers::ByAddress(attached.containers.clone()),
-    };
-    let failed = |error| format!("{NOT_CONNECTED}: cannot listen on {at}: {error}");
-    let (socket, listener) = dns::bind_udp_and_tcp(SocketAddr::new(at, 0)).await.map_err(failed)?;
-    let port = listener.local_addr().map_err(failed)?.port();
-    let (streams, datagrams) = (ListenerKind::Redirected(callers.clone()), ListenerKind::Redirected(callers));
-    let (tasks, accepting, receiving) = (inner.tasks.child(), inner.clone(), inner.clone());
-    tasks.spawn_until_stopped(async move { listen::accept(&accepting, listener, streams).await });
-    tasks.spawn_until_stopped(async move { udp::listen(&receiving, socket, datagrams).await });
-    Ok(ServedListener { tasks, port, has_dns_server: false })
+/// Opens the listeners for redirected connections at an address, unless they are open. Returns their port.
+async fn take_connections(inner: &MeshState, place: ServedAddress) -> Result<u16, String> {
+    let listening = inner.listeners.open_pair(ListenerId::Redirected(place), SocketAddr::new(place.0, 0));
+    listening.await.map_err(|error| format!("{NOT_CONNECTED}: cannot listen on {}: {error}", place.0))
 }
 
 /// Starts the DNS server for the tasks at this address. Without it, the tasks cannot resolve service names, but can
 /// still connect to IP addresses on their networks.
-async fn start_dns_server(
-    inner: &Arc<MeshState>,
-    attached: &LocalTasks,
-    (at, task): ServedAddress,
-    tasks: &BackgroundTasks,
-) -> Result<(), String> {
-    let (who, port) = match task {
+async fn start_dns_server(inner: &MeshState, place: ServedAddress) -> Result<(), String> {
+    let (who, port) = match place.1 {
         Some(_) => ("processes", PROCESS_PORT),
         None => ("containers", RESOLVER_PORT),
     };
-    let address = SocketAddr::new(at, port);
-    let settings = DnsSettings {
-        address,
-        askers: askers(inner, attached, task),
-        zone: inner.zone.clone(),
-        resolv_conf: RESOLV_CONF.into(),
-        resolver_port: RESOLVER_PORT,
-        rate: QueryRate::default(),
-        random: Box::new(SystemRandom),
-        clock: attached.clock.clone(),
-    };
-    let started = Dns::start(settings, tasks).await;
-    started.map(drop).map_err(|error| dns_problem_text(who, address, &error))
+    let address = SocketAddr::new(place.0, port);
+    let listening = inner.listeners.open_pair(ListenerId::Dns(place), address);
+    listening.await.map(drop).map_err(|error| dns_problem_text(who, address, &error))
 }
 
 /// Returns the problem to report if the DNS server at `address` could not start. `who` is `containers` or `processes`:
@@ -302,23 +262,6 @@ fn dns_problem_text(who: &str, address: SocketAddr, error: &io::Error) -> String
         _ => "Stop the program that uses this address",
     };
     format!("{who} on this node cannot resolve service names: cannot listen on {address}: {error}. {next}")
-}
-
-fn askers(inner: &Arc<MeshState>, attached: &LocalTasks, task: Option<TaskId>) -> DnsClients {
-    let agent = inner.agent.clone();
-    let asker = move |task| agent.dns_client(task).map(|(_, asker)| asker);
-    match task {
-        Some(task) => {
-            // This server has a loopback address that belongs to a single process task. All queries therefore come from
-            // this task, and their source address does not matter.
-            DnsClients { find: Arc::new(move |_| asker(task)), changed: watch::channel(0).1 }
-        }
-        None => {
-            let known = attached.containers.clone();
-            let changed = known.changed();
-            DnsClients { find: Arc::new(move |from| asker(known.task_at(from)?)), changed }
-        }
-    }
 }
 
 /// The tasks of this node, with everything that their rules depend on.

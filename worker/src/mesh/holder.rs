@@ -1,6 +1,6 @@
 //! Finds the process that has a socket of this machine open, as far as the daemon may read `/proc`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -16,6 +16,7 @@ pub const ANOTHER_PROGRAM: &str = "another program";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SocketHolder {
     pub pid: i32,
+    pub inode: u64,
     /// The descriptor in `/proc`, a link to `socket:[inode]`.
     descriptor: PathBuf,
     target: String,
@@ -37,7 +38,8 @@ impl SocketHolder {
 /// Finds a process for each socket. If several processes have the same socket open, returns the first one in the order
 /// of `pids`.
 pub fn find_holders(sockets: &[u64], pids: impl IntoIterator<Item = i32>) -> Vec<SocketHolder> {
-    let mut wanted: BTreeSet<String> = sockets.iter().map(|inode| format!("socket:[{inode}]")).collect();
+    let mut wanted: BTreeMap<String, u64> =
+        sockets.iter().map(|inode| (format!("socket:[{inode}]"), *inode)).collect();
     let mut found = Vec::new();
     for pid in pids {
         for entry in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten() {
@@ -45,8 +47,8 @@ pub fn find_holders(sockets: &[u64], pids: impl IntoIterator<Item = i32>) -> Vec
                 return found;
             }
             let Ok(target) = fs::read_link(entry.path()) else { continue };
-            if let Some(target) = target.to_str().and_then(|target| wanted.take(target)) {
-                found.push(SocketHolder { pid, descriptor: entry.path(), target });
+            if let Some((target, inode)) = target.to_str().and_then(|target| wanted.remove_entry(target)) {
+                found.push(SocketHolder { pid, inode, descriptor: entry.path(), target });
             }
         }
     }
@@ -64,14 +66,19 @@ pub fn port_holder(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -
     Some(holder.map_or(ANOTHER_PROGRAM.into(), |holder| format!("{} (pid {})", holder.program(), holder.pid)))
 }
 
-/// Returns `true` if the port is used by one of `nodes`, which are identified by the UDP addresses that they listen on.
+/// Returns `true` if the port is used by one of `nodes`, which are identified by the addresses that they listen on.
 pub fn is_used_by_node(
     protocol: PortProtocol,
     address: Option<IpAddr>,
     port: u16,
     nodes: &[SocketAddr],
 ) -> bool {
-    let sockets_of = |node: &SocketAddr| conflicting(PortProtocol::Udp, Some(node.ip()), node.port());
+    // The daemon has the UDP socket of a node. Its traffic process only has the TCP listener with the same address.
+    let sockets_of = |node: &SocketAddr| {
+        [PortProtocol::Udp, PortProtocol::Tcp]
+            .map(|protocol| conflicting(protocol, Some(node.ip()), node.port()))
+            .concat()
+    };
     let of_nodes: Vec<u64> = nodes.iter().flat_map(sockets_of).collect();
     if of_nodes.is_empty() {
         return false;

@@ -1,17 +1,22 @@
-//! Tests of the mesh of one node with real sockets. The other nodes are simulated.
+//! Tests of the mesh of one node with real sockets. Its traffic process runs as a part of the test. The other
+//! nodes are simulated, and only respond through the daemon.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use super::table::MeshRoute;
+use super::port_owner::tests::TaskServer;
 use super::table::tests::{endpoint, service};
 use super::*;
+use crate::runtime::TaskAddresses;
+use crate::traffic::TrafficSettings;
 use crate::world_test::AgentFixture;
-use common::limits::MESH_ENDPOINT_WAIT;
-use common::object::ServiceId;
-use common::object::ports::PortProtocol;
+use common::identity::{NodeIdentity, NodeKey, RootAuthority};
+use common::object::ports::{PROXY_PROTOCOL_LABEL, PortConfig, PortProtocol};
+use common::object::{ClusterId, NodeRole, ServiceId, TaskState};
 use common::random::SeededRandom;
+use common::time::{Clock, SystemClock};
 use common::transport::TransportError;
 use common::wire::frame::{expect_message, write_message};
 use common::wire::mesh::{
@@ -30,6 +35,7 @@ enum PeerBehaviour {
     Refuses,
     IsSilent,
     IsAway,
+    /// Sends all bytes back, which also returns the frames of datagrams.
     Echoes,
     /// Accepts the connection, sends this number of bytes, and resets the stream.
     Breaks(usize),
@@ -90,15 +96,41 @@ struct MeshFixture {
     suspected: Arc<Mutex<Vec<NodeId>>>,
 }
 
+fn identity() -> TrafficIdentity {
+    let (now, key) = (SystemClock.now(), NodeKey::generate().unwrap());
+    let (root, request) = (RootAuthority::generate(now).unwrap(), key.signing_request().unwrap());
+    let pem = root.sign(&request, NodeId(9), ClusterId(1), NodeRole::Worker, Duration::from_secs(3600), now);
+    TrafficIdentity::issue(&NodeIdentity::new(&pem.unwrap(), key, root.certificate_pem()).unwrap()).unwrap()
+}
+
+fn launch_in_test(socket: OwnedFd) -> io::Result<Option<Child>> {
+    let settings = TrafficSettings {
+        node: NodeId(9),
+        program: String::new(),
+        daemon_user: nix::unistd::geteuid().as_raw(),
+        threads: 1,
+        sockets_max: SOCKETS_MAX,
+        tracked_connections: None,
+        redirect_log: drop,
+        random: Box::new(SeededRandom::new(1, "mesh")),
+    };
+    let socket = tokio::net::UnixStream::from_std(socket.into())?;
+    BackgroundTasks::new().spawn(crate::traffic::run(settings, socket, BackgroundTasks::new()));
+    Ok(None)
+}
+
 impl MeshFixture {
     /// Starts a mesh with one simulated node per entry of `answers`. Node 1 behaves like the first entry.
     fn new(answers: &[PeerBehaviour]) -> Self {
         let world = AgentFixture::new(&[]);
         let (asked, suspected) = (Arc::<Mutex<Vec<_>>>::default(), Arc::<Mutex<Vec<_>>>::default());
-        let (players, answers): (BackgroundTasks, Vec<PeerBehaviour>) =
-            (BackgroundTasks::new(), answers.to_vec());
+        let peer = |(node, answer)| {
+            (Peer { node: NodeId(node), addr: (HERE, 1).into() }, answer != PeerBehaviour::IsAway)
+        };
+        let nodes: Vec<_> = (1..).zip(answers.iter().copied()).map(peer).collect();
+        let (players, answers) = (BackgroundTasks::new(), answers.to_vec());
         let answer = move |node: NodeId| answers.get((node.0 as usize).wrapping_sub(1)).copied();
-        let (finding, requests, silent) = (answer.clone(), asked.clone(), suspected.clone());
+        let (requests, silent) = (asked.clone(), suspected.clone());
         let open: StreamOpener = Arc::new(move |peer: Peer, kind| {
             assert_eq!(kind, common::transport::StreamKind::Mesh);
             let (near, far) = tokio::io::duplex(1 << 16);
@@ -117,17 +149,21 @@ impl MeshFixture {
             node: NodeId(9),
             agent: world.agent.clone(),
             open,
-            find: Arc::new(move |node| {
-                let peer = Peer { node, addr: ([10, 0, 0, 1], 2377).into() };
-                finding(node).map(|answer| (peer, answer != PeerBehaviour::IsAway))
-            }),
+            identity: identity(),
+            state_dir: world.folder.path().into(),
+            launch: Box::new(launch_in_test),
+            local_tasks: LocalTasks {
+                bridge: watch::Sender::default().subscribe(),
+                containers: Arc::default(),
+                processes: Arc::default(),
+                group: Arc::new(|_| None),
+            },
             suspect: Arc::new(move |node| silent.lock().unwrap().push(node)),
-            neighbours: Arc::new(Vec::new),
+            node_address: (HERE, 0).into(),
             listen: Some(HERE.into()),
-            sockets_max: SOCKETS_MAX,
-            random: Box::new(SeededRandom::new(1, "mesh")),
             tasks: BackgroundTasks::new(),
         });
+        mesh.set_nodes(nodes);
         Self { world, mesh, asked, suspected }
     }
 
@@ -139,6 +175,55 @@ impl MeshFixture {
         update.digest = shares.fold(update.digest, u64::wrapping_add);
         update.mesh = MeshUpdate { services, endpoints, ..MeshUpdate::default() };
         self.world.agent.update(update).unwrap();
+    }
+
+    /// Runs task 1 of service 1 on this node. `ports` are the ports that its spec publishes.
+    async fn run_task(&mut self, host_process: Option<i32>, ports: Vec<PortConfig>, labels: &[(&str, &str)]) {
+        self.world.engine.set_addresses(TaskAddresses { addresses: vec![HERE.into()], host_process });
+        self.world.set_desired(1, TaskState::Running);
+        let mut update =
+            self.world.update(0, self.world.assigned_tasks.values().cloned().collect(), Vec::new());
+        update.specs[0].ports = ports;
+        update.specs[0]
+            .service_labels
+            .extend(labels.iter().map(|(name, value)| (name.to_string(), value.to_string())));
+        self.world.agent.update(update).unwrap();
+        self.world.wait_until(1, "ready", |status| status.state == TaskState::Running && status.ready).await;
+    }
+
+    /// Requests a connection to the task of `run_task` as another node, and closes the connection.
+    async fn request(
+        &self,
+        is_manager: bool,
+        access: MeshAccess,
+        (protocol, target): (PortProtocol, u16),
+    ) -> MeshResponse {
+        let (service, task, client) = (ServiceId(1), TaskId(1), ([10, 0, 0, 9], 40_000).into());
+        let request = MeshRequest { service, task, target, protocol, client, access };
+        let answered = async {
+            loop {
+                let (mut near, far) = tokio::io::duplex(1 << 16);
+                let (recv, send) = tokio::io::split(far);
+                let stream = TransportStream { send: Box::new(send), recv: Box::new(recv) };
+                write_message(&mut near, &request).await.unwrap();
+                let response = tokio::select! {
+                    biased;
+                    response = expect_message(&mut near, 1024) => response,
+                    () = self.mesh.serve(MeshSender { node: NodeId(2), is_manager }, stream) => {
+                        expect_message(&mut near, 1024).await
+                    }
+                };
+                // The traffic process learns about the task shortly after the agent.
+                let is_early = |reason: &str| {
+                    ["the task does not run on its node", "the task is not ready"].contains(&reason)
+                };
+                match response.unwrap() {
+                    MeshResponse::Refused { reason } if is_early(&reason) => tokio::task::yield_now().await,
+                    response => return response,
+                }
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), answered).await.unwrap()
     }
 
     fn asked(&self) -> Vec<u128> {
@@ -196,7 +281,7 @@ async fn refused_connection_is_retried_with_the_next_task() {
     let request = scene.asked.lock().unwrap()[0].clone();
     assert_eq!((request.service, request.target), (ServiceId(1), 80));
     assert!(request.client.ip().is_loopback());
-    let seen = scene.mesh.view().services.remove(0);
+    let seen = scene.mesh.view().await.services.remove(0);
     let connections = &seen.connections;
     assert_eq!((connections.total, seen.failures), (8, 0));
     assert_eq!((connections.bytes_to_task, connections.bytes_from_task), (40, 40));
@@ -231,25 +316,80 @@ async fn connection_waits_for_a_ready_task_and_removed_service_closes_its_port()
 }
 
 #[tokio::test]
-async fn a_connection_to_the_address_of_one_task_succeeds_or_fails_immediately() {
-    let mut scene = MeshFixture::new(&[PeerBehaviour::Refuses, PeerBehaviour::Echoes]);
-    scene.assign(vec![service(1, 0)], vec![endpoint(1, 1, 1, true), endpoint(2, 1, 2, true)]);
-    let client = SocketAddr::from((HERE, 40_000));
-    let connect = async |task| {
-        let (task, protocol) = (Some(TaskId(task)), PortProtocol::Tcp);
-        let way =
-            MeshRoute { service: ServiceId(1), task, through: MeshAccess::Published, target: 80, protocol };
-        let share = scene.mesh.0.admit(way, client).unwrap();
-        let started = Instant::now();
-        let is_connected = scene.mesh.0.connect(way, client, started, &share).await.is_some();
-        assert!(started.elapsed() < MESH_ENDPOINT_WAIT / 2, "{way:?}");
-        is_connected
+async fn a_port_of_another_program_looks_closed_to_the_caller() {
+    let of_host = std::net::TcpListener::bind((HERE, 0)).unwrap();
+    let target = of_host.local_addr().unwrap().port();
+    let _datagrams = std::net::UdpSocket::bind((HERE, target)).unwrap();
+    let server = TaskServer::new(std::fs::File::open("/dev/null").unwrap());
+    let mut scene = MeshFixture::new(&[]);
+    let protocols = [PortProtocol::Tcp, PortProtocol::Udp];
+    let ports = protocols.map(|protocol| PortConfig { target, protocol, ..PortConfig::default() });
+    scene.run_task(Some(server.pid()), ports.into(), &[]).await;
+    for protocol in protocols {
+        let reason = format!("the task does not listen on port {target}");
+        assert_eq!(
+            scene.request(false, MeshAccess::Published, (protocol, target)).await,
+            MeshResponse::Refused { reason }
+        );
+    }
+    of_host.set_nonblocking(true).unwrap();
+    let nobody = of_host.accept().unwrap_err();
+    assert_eq!(nobody.kind(), io::ErrorKind::WouldBlock, "the other program is not contacted");
+}
+
+#[tokio::test]
+async fn only_managers_reach_ports_that_are_not_published() {
+    let server = std::net::TcpListener::bind((HERE, 0)).unwrap();
+    let port = (PortProtocol::Tcp, server.local_addr().unwrap().port());
+    let mut scene = MeshFixture::new(&[]);
+    scene.run_task(None, Vec::new(), &[]).await;
+    let reason = "only managers can connect to ports that are not published".into();
+    assert_eq!(scene.request(false, MeshAccess::Manager, port).await, MeshResponse::Refused { reason });
+    assert_eq!(scene.request(true, MeshAccess::Manager, port).await, MeshResponse::Open);
+}
+
+#[tokio::test]
+async fn only_published_ports_receive_the_proxy_header() {
+    for is_published in [false, true] {
+        let server = TcpListener::bind((HERE, 0)).await.unwrap();
+        let target = server.local_addr().unwrap().port();
+        let mut scene = MeshFixture::new(&[]);
+        let ports = Vec::from_iter(is_published.then(|| PortConfig { target, ..PortConfig::default() }));
+        scene.run_task(None, ports, &[(PROXY_PROTOCOL_LABEL, "v1")]).await;
+        assert_eq!(
+            scene.request(true, MeshAccess::Manager, (PortProtocol::Tcp, target)).await,
+            MeshResponse::Open
+        );
+        let mut received = Vec::new();
+        let _ = server.accept().await.unwrap().0.read_to_end(&mut received).await; // ends with a reset
+        assert_eq!(received.starts_with(b"PROXY TCP4 10.0.0.9 "), is_published, "{received:?}");
+        assert_eq!(received.is_empty(), !is_published, "{received:?}");
+    }
+}
+
+#[tokio::test]
+async fn traffic_process_cannot_use_the_access_of_a_manager() {
+    use common::transport::mux::{Mux, MuxLane, MuxRole};
+    let scene = MeshFixture::new(&[PeerBehaviour::Echoes]);
+    let (traffic, daemon, (near, far)) =
+        (Mux::new(MuxRole::Client), Mux::new(MuxRole::Server), tokio::io::duplex(1 << 16));
+    let asking = async {
+        for (access, expected) in
+            [(MeshAccess::Manager, None), (MeshAccess::Published, Some(MeshResponse::Open))]
+        {
+            let (service, task, protocol, client) =
+                (ServiceId(1), TaskId(1), PortProtocol::Tcp, (HERE, 1).into());
+            let request = MeshRequest { service, task, target: 22, protocol, client, access };
+            let request = crate::traffic::orders::DaemonRequest::Open(NodeId(1), request);
+            let asked = crate::traffic::orders::ask(&traffic, &request, Duration::from_secs(60));
+            let answering =
+                async { relay::answer(scene.mesh.0.clone(), daemon.accept().await.unwrap()).await };
+            assert_eq!(tokio::join!(asked, answering).0, expected);
+        }
+        traffic.close();
     };
-    assert!(connect(2).await, "a leaving task accepts connections to its own address");
-    assert!(!connect(1).await, "its node has refused the connection");
-    assert!(!connect(3).await, "the task has ended");
-    assert_eq!(scene.asked(), [2, 1]);
-    scene.mesh.stop().await;
+    let _ = tokio::join!(asking, traffic.run(MuxLane::Main, near), daemon.run(MuxLane::Main, far));
+    assert_eq!(scene.asked(), [1]);
 }
 
 #[tokio::test]
@@ -272,7 +412,7 @@ async fn idle_connections_to_one_service_do_not_block_another_one() {
         "{rejected}"
     );
     assert_eq!(echoed(&mut client(other).await, b"hello").await.unwrap(), b"hello");
-    assert_eq!(scene.mesh.view().services[0].failures, 1, "a rejected connection is counted");
+    assert_eq!(scene.mesh.view().await.services[0].failures, 1, "a rejected connection is counted");
     drop(idle);
     let free_again = async { while echoed(&mut client(busy).await, b"hello").await.is_err() {} };
     tokio::time::timeout(Duration::from_secs(60), free_again).await.unwrap();
@@ -343,37 +483,7 @@ async fn proxy_header_of_a_load_balancer_sets_the_client_address() {
 
 #[tokio::test]
 async fn datagrams_of_a_client_go_to_one_task_and_back() {
-    /// Simulates a node with a task that sends each datagram back.
-    async fn echo(mut stream: tokio::io::DuplexStream) {
-        let _: MeshRequest = expect_message(&mut stream, 1024).await.unwrap();
-        write_message(&mut stream, &MeshResponse::Open).await.unwrap();
-        while let Ok(Some(datagram)) = common::wire::frame::read_frame(&mut stream, 1 << 16).await {
-            common::wire::frame::write_frame(&mut stream, &datagram).await.unwrap();
-        }
-    }
-    let mut scene = MeshFixture::new(&[]);
-    scene.mesh.stop().await;
-    let (players, opened) = (BackgroundTasks::new(), Arc::new(Mutex::new(0)));
-    let count = opened.clone();
-    let mesh = Mesh::start(MeshSettings {
-        node: NodeId(9),
-        agent: scene.world.agent.clone(),
-        open: Arc::new(move |_, _| {
-            *count.lock().unwrap() += 1;
-            let (near, far) = tokio::io::duplex(1 << 16);
-            players.spawn(echo(far));
-            let (recv, send) = tokio::io::split(near);
-            let stream = TransportStream { send: Box::new(send), recv: Box::new(recv) };
-            Box::pin(std::future::ready(Ok::<_, TransportError>(stream)))
-        }),
-        find: Arc::new(|node| Some((Peer { node, addr: ([10, 0, 0, 1], 2377).into() }, true))),
-        suspect: Arc::new(|_| {}),
-        neighbours: Arc::new(Vec::new),
-        listen: Some(HERE.into()),
-        sockets_max: SOCKETS_MAX,
-        random: Box::new(SeededRandom::new(1, "mesh")),
-        tasks: BackgroundTasks::new(),
-    });
+    let mut scene = MeshFixture::new(&[PeerBehaviour::Echoes; 2]);
     let port = std::net::UdpSocket::bind((HERE, 0)).unwrap().local_addr().unwrap().port();
     let mut names = service(1, port);
     names.ports[0].protocol = PortProtocol::Udp;
@@ -393,6 +503,6 @@ async fn datagrams_of_a_client_go_to_one_task_and_back() {
         }
     };
     tokio::time::timeout(Duration::from_secs(60), exchange).await.unwrap();
-    assert_eq!(*opened.lock().unwrap(), 1, "all datagrams of a client use one stream");
-    mesh.stop().await;
+    assert_eq!(scene.asked().len(), 1, "all datagrams of a client use one stream");
+    scene.mesh.stop().await;
 }

@@ -6,9 +6,9 @@
 use common::metrics::{MetricsPage, escape_label_value};
 use common::wire::mesh::EndpointState;
 
-use super::stats::{CONNECT_TIME_BUCKETS_US, ServiceStats, StatsByService, TaskStats};
 use super::table::{KnownService, MeshTable};
 use super::view;
+use crate::traffic::stats::{CONNECT_TIME_BUCKETS_US, ServiceStats, StatsByService, TaskStats};
 
 /// A metric that exists for each task: its name, its type, its help text, and the function that reads its value.
 type TaskMetric = (&'static str, &'static str, &'static str, fn(&TaskStats) -> u64);
@@ -120,9 +120,9 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use super::super::stats::ConnectionStats;
     use super::super::table::tests::{endpoint, service, table};
     use super::*;
+    use crate::traffic::stats::ConnectionStats;
     use common::object::{ServiceId, TaskId};
 
     #[test]

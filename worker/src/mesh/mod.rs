@@ -1,87 +1,73 @@
-//! The routing mesh: forwards connections to services from any node to a ready task, on this node or another one. Also
-//! resolves service names.
-//!
-//! ```text
-//! client ── port of any node ── listen ── connect ──┬── serve::dial ──▶ task on this node
-//!                                                   └── stream ──▶ serve on the task's node ── dial ──▶ task
-//! ```
+//! The routing mesh: connects clients on any node to a ready task of a service, and resolves service names. This module
+//! is the daemon's part: it decides, and does everything that requires privileges. `traffic` forwards the connections.
 //!
 //! - `table`: the services and endpoints that this node knows; selects the task for a connection.
-//! - `listen`: listeners for published ports. `inlet`: determines the service that an incoming connection is for.
-//!   `connect`: finds a task that accepts the connection.
-//! - `attach`: serves tasks of this node: starts their DNS servers and listeners. `redirect`: kernel rules that
-//!   redirect connections of tasks to these listeners.
-//! - `serve`: runs on the task's node: decides whether a connection to the task is allowed, and responds before the
-//!   first byte.
-//! - `shares`: divides the node's sockets among services and clients, so that none of them blocks the others.
-//! - `task_port`: connects to a port of a task. `port_owner`: checks that the port belongs to the task. `holder`: finds
-//!   the process that has a port open. `socket_table`: reads the kernel's list of sockets.
-//! - `proxy`: PROXY protocol: passes the client's address to the task, and accepts it from a load balancer, if the
-//!   service enables this.
-//! - `forward`, `udp`: forward bytes and datagrams in both directions; `splice`: lets the kernel move the bytes without
-//!   copies. `gate`: lets a task that is about to stop finish its connections, and rejects new ones.
-//! - `stats`: counts connections and bytes. `view`, `metrics`: present these numbers to users and to Prometheus.
-//!   `traffic`: the numbers per task, for the load reports.
+//! - `supervisor`: keeps the traffic process running. `feed`: its orders. `relay`: requests between both processes.
+//! - `listeners`: the open listeners. `ports`: opens published ports.
+//! - `attach`: serves tasks of this node: opens their DNS servers and listeners. `redirect`: kernel rules that redirect
+//!   connections of tasks to these listeners.
+//! - `task_port`: connects to a port of a task. `port_owner`: checks that the port belongs to the task. `survey`: finds
+//!   the ports in advance. `holder`: finds the process that has a port open. `socket_table`: lists sockets.
+//! - `view`, `metrics`: present the statistics to users and to Prometheus. `traffic`: the numbers for the load reports.
 //! - `names`: resolves service names. `dns`: the DNS server for tasks.
 //!
-//! The task's node accepts or refuses a connection before any data is sent. A node with outdated information therefore
-//! only has to try another task. The mesh never queries a manager: it uses the last known services and endpoints, and
-//! gossip reports which nodes are dead.
+//! The mesh never queries a manager: it uses the last known services and endpoints, and gossip reports which nodes are
+//! dead.
 
 mod attach;
-mod connect;
 pub mod dns;
-mod forward;
-pub mod gate;
+mod feed;
 pub mod holder;
-mod inlet;
-mod listen;
+mod listeners;
 mod metrics;
 pub mod names;
 pub mod port_owner;
+mod ports;
 mod problems;
-mod proxy;
 pub(crate) mod redirect;
-mod serve;
-mod shares;
-mod socket_table;
-mod splice;
-mod stats;
+pub(crate) mod relay;
+pub(crate) mod socket_table;
+mod supervisor;
+mod survey;
 pub mod table;
 pub mod task_port;
 pub mod traffic;
-mod udp;
 mod view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, RwLock};
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use common::engine_api::mesh::MeshView;
+use common::identity::TrafficIdentity;
 use common::metrics::MetricsPage;
 use common::object::{NodeId, TaskId};
-use common::random::Random;
 use common::shutdown::BackgroundTasks;
 use common::transport::{Peer, TransportStream};
+use serde::{Deserialize, Serialize};
+use tokio::process::Child;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 pub use self::attach::{Bridge, LocalTasks, remove_process_rules};
-use self::names::Zone;
+use self::dns::TaskDirectory;
+use self::listeners::Listeners;
 use self::problems::{MeshProblems, ProblemTracker};
-use self::shares::SocketBudget;
-use self::stats::{MeshStats, StatsByService};
 use self::table::MeshTable;
 use self::traffic::MeshTraffic;
 use crate::agent::AgentHandle;
 use crate::session::StreamOpener;
+use crate::traffic::orders::{NodeAddress, TaskLocation, TrafficRequest};
+use crate::traffic::stats::StatsByService;
 
 /// Returns the address of another node, and `true` if gossip considers the node alive. Returns `None` for an unknown
 /// node.
 pub type PeerLookup = Arc<dyn Fn(NodeId) -> Option<(Peer, bool)> + Send + Sync>;
 
 /// The node that requests a connection to a task.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct MeshSender {
     pub node: NodeId,
     /// `true` if the node is currently a manager. A manager certificate is not sufficient, because a demoted node keeps
@@ -89,23 +75,29 @@ pub struct MeshSender {
     pub is_manager: bool,
 }
 
+/// Starts a traffic process that receives its orders from the given socket. Returns `None` in tests that run it in their
+/// own process.
+pub type TrafficLauncher = Box<dyn Fn(OwnedFd) -> io::Result<Option<Child>> + Send + Sync>;
+
 /// Parameters of [`Mesh::start`].
 pub struct MeshSettings {
     pub node: NodeId,
+    pub identity: TrafficIdentity,
+    /// Directory for the control socket of the traffic process.
+    pub state_dir: PathBuf,
+    pub launch: TrafficLauncher,
     pub agent: AgentHandle,
+    pub local_tasks: LocalTasks,
+    /// Opens QUIC streams to nodes that the traffic process cannot reach.
     pub open: StreamOpener,
-    pub find: PeerLookup,
     /// Called with the ID of a node that did not respond in time, so that the transport checks its connections to the
     /// unresponsive node.
     pub suspect: Arc<dyn Fn(NodeId) + Send + Sync>,
-    /// Returns the UDP addresses of the other nodes on this machine, as in a lab.
-    pub neighbours: Arc<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
+    /// TCP address for the traffic processes of other nodes.
+    pub node_address: SocketAddr,
     /// Address on which this node listens for published ports, unless a label of the service contains another address.
     /// `None` means all addresses.
     pub listen: Option<IpAddr>,
-    /// Maximum number of sockets for connections to services.
-    pub sockets_max: usize,
-    pub random: Box<dyn Random>,
     pub tasks: BackgroundTasks,
 }
 
@@ -115,69 +107,92 @@ pub struct Mesh(Arc<MeshState>);
 
 struct MeshState {
     node: NodeId,
+    state_dir: PathBuf,
+    launch: TrafficLauncher,
     agent: AgentHandle,
     open: StreamOpener,
-    find: PeerLookup,
     suspect: Arc<dyn Fn(NodeId) + Send + Sync>,
-    neighbours: Arc<dyn Fn() -> Vec<SocketAddr> + Send + Sync>,
     listen: Option<IpAddr>,
-    random: Mutex<Box<dyn Random>>,
     tasks: BackgroundTasks,
     table: watch::Receiver<Arc<MeshTable>>,
-    /// The services and endpoints in `table`, indexed by name and address.
-    zone: Arc<RwLock<Zone>>,
-    /// Number of open connections from this node to each task. New connections prefer tasks with fewer open
-    /// connections.
-    open_connections: Mutex<BTreeMap<TaskId, usize>>,
-    /// Nodes that recently did not respond. Until the given time, tasks on other nodes are preferred.
-    unresponsive_nodes: Mutex<BTreeMap<NodeId, Instant>>,
-    shares: SocketBudget,
+    nodes: watch::Sender<KnownNodes>,
+    containers: Arc<TaskDirectory>,
+    /// The tasks that can receive connections. `feed` adds and removes them, and `survey` finds their locations.
+    locations: watch::Sender<BTreeMap<TaskId, TaskLocation>>,
+    listeners: Listeners,
     problems: ProblemTracker,
-    stats: MeshStats,
+}
+
+/// What the traffic process needs for its connections with other nodes.
+#[derive(Clone, Default, PartialEq)]
+struct KnownNodes {
+    identity: Option<TrafficIdentity>,
+    addresses: BTreeMap<NodeId, NodeAddress>,
+    denied: BTreeSet<NodeId>,
+    is_cut: bool,
 }
 
 impl Mesh {
     pub fn start(settings: MeshSettings) -> Self {
-        let MeshSettings { node, agent, open, find, suspect, neighbours, listen, sockets_max, random, tasks } =
-            settings;
-        let table = agent.mesh();
+        let MeshSettings { node, identity, state_dir, launch, agent, open, suspect, listen, .. } = settings;
+        let MeshSettings { local_tasks, node_address, tasks, .. } = settings;
         let inner = Arc::new(MeshState {
             node,
+            state_dir,
+            launch,
+            table: agent.mesh(),
             agent,
             open,
-            find,
             suspect,
-            neighbours,
             listen,
-            random: Mutex::new(random),
             tasks: tasks.child(),
-            table,
-            zone: Arc::default(),
-            open_connections: Mutex::default(),
-            unresponsive_nodes: Mutex::default(),
-            shares: SocketBudget::new(sockets_max),
+            nodes: watch::Sender::new(KnownNodes { identity: Some(identity), ..KnownNodes::default() }),
+            containers: local_tasks.containers.clone(),
+            locations: watch::Sender::default(),
+            listeners: Listeners::default(),
             problems: ProblemTracker::default(),
-            stats: MeshStats::default(),
         });
-        inner.tasks.spawn_until_stopped(listen::follow_published_ports(inner.clone()));
-        inner.tasks.spawn_until_stopped(follow(inner.clone()));
-        Self(inner)
+        inner.agent.shared.traffic().set(Some(Vec::new()));
+        let mesh = Self(inner.clone());
+        mesh.0.tasks.spawn_until_stopped(async move {
+            // The running traffic process occupies the ports, so its listeners must be known before any are opened.
+            let process = supervisor::adopt(&inner).await;
+            let adopted = inner.listeners.subscribe().borrow().clone();
+            inner.tasks.spawn_until_stopped(ports::open_node_port(inner.clone(), node_address));
+            inner.tasks.spawn_until_stopped(ports::follow_published_ports(inner.clone()));
+            inner.tasks.spawn_until_stopped(attach::serve_tasks(inner.clone(), local_tasks));
+            inner.tasks.spawn_until_stopped(survey::follow(inner.clone()));
+            inner.tasks.spawn_until_stopped(supervisor::check(inner.clone()));
+            supervisor::supervise(inner, process, adopted).await;
+        });
+        mesh
     }
 
-    /// Serves a connection that the node `from` forwards to a task on this node. Returns when the connection ends.
+    /// Serves a connection that the node `from` forwards over QUIC to a task on this node. Returns when the connection
+    /// ends.
     pub async fn serve(&self, from: MeshSender, stream: TransportStream) {
-        serve::serve(&self.0, from, stream).await;
+        self.0.agent.shared.traffic().serve(from, stream).await;
     }
 
-    /// Returns the index of service names and addresses. It is updated whenever services or endpoints change.
-    pub fn zone(&self) -> Arc<RwLock<Zone>> {
-        self.0.zone.clone()
+    /// Replaces the identity of the traffic process, after the node has received a certificate or new roots.
+    pub fn set_identity(&self, identity: TrafficIdentity) {
+        self.0.nodes.send_modify(|nodes| nodes.identity = Some(identity));
     }
 
-    /// Starts to serve the tasks of this node: answers their DNS queries, and forwards their connections to services on
-    /// their networks.
-    pub fn serve_local_tasks(&self, attached: LocalTasks) {
-        self.0.tasks.spawn_until_stopped(attach::serve_tasks(self.0.clone(), attached));
+    /// Replaces the other nodes. Each of them comes with `true` if gossip considers it alive.
+    pub fn set_nodes(&self, nodes: impl IntoIterator<Item = (Peer, bool)>) {
+        let address = |(peer, is_alive): (Peer, bool)| (peer.node, NodeAddress { addr: peer.addr, is_alive });
+        self.0.nodes.send_modify(|known| known.addresses = nodes.into_iter().map(address).collect());
+    }
+
+    /// Replaces the removed nodes, and closes their connections.
+    pub fn deny(&self, denied: BTreeSet<NodeId>) {
+        self.0.nodes.send_modify(|nodes| nodes.denied = denied);
+    }
+
+    /// Disconnects the traffic process from all other nodes, or connects it again.
+    pub fn cut(&self, is_cut: bool) {
+        self.0.nodes.send_modify(|nodes| nodes.is_cut = is_cut);
     }
 
     /// Subscribes to the problems of this node that users should know: published ports that do not work, and functions
@@ -186,58 +201,49 @@ impl Mesh {
         self.0.problems.follow()
     }
 
-    /// Returns the known services and endpoints with their connection statistics since the daemon was started, and the
-    /// problems of the mesh on this node.
-    pub fn view(&self) -> MeshView {
-        let (table, taken, served) = self.0.numbers();
+    /// Returns the known services and endpoints with their connection statistics since the traffic process was started,
+    /// and the problems of the mesh on this node.
+    pub async fn view(&self) -> MeshView {
+        let (table, taken, served) = self.0.numbers().await;
         let services = view::services(&table, &taken, &served);
         MeshView { node_id: self.0.node.to_string(), problems: self.problems().borrow().list(), services }
     }
 
-    /// Returns the connections and bytes of each task since the daemon was started: the sum of the connections that
-    /// arrived on this node and those that other nodes forwarded to it. For tasks on this node, these are all
-    /// connections. For tasks on other nodes, they are only a part.
-    pub fn traffic(&self) -> MeshTraffic {
-        let mut traffic = MeshTraffic::default();
-        self.0.stats.arrived.add_to(&mut traffic);
-        self.0.stats.served.add_to(&mut traffic);
-        traffic
+    /// Returns the connections and bytes of each task since the traffic process was started: the sum of the connections
+    /// that arrived on this node and those that other nodes forwarded to it. For tasks on this node, these are all
+    /// connections. For tasks on other nodes, they are only a part. Returns `None` if the process does not respond.
+    pub async fn traffic(&self) -> Option<MeshTraffic> {
+        self.0.agent.shared.traffic().ask(TrafficRequest::Traffic).await
     }
 
     /// Writes the known services and their connection statistics as Prometheus metrics.
-    pub fn metrics(&self, page: &mut MetricsPage) {
-        let (table, taken, served) = self.0.numbers();
+    pub async fn metrics(&self, page: &mut MetricsPage) {
+        let (table, taken, served) = self.0.numbers().await;
         metrics::write(page, &table, &taken, &served, self.problems().borrow().list().len())
     }
 
-    /// Closes all listeners and all connections. The packet filter rules stay in place, because the tasks continue to
-    /// run. From now on, they reject connections to cluster networks.
+    /// Stops the daemon's part of the mesh. The traffic process, its listeners and the kernel rules remain, because the
+    /// tasks continue to run. `traffic::process::end` also ends them.
     pub async fn stop(&self) {
         self.0.tasks.stop().await;
-    }
-}
-
-/// Updates the name index, the statistics and the socket shares whenever the known services or endpoints change.
-async fn follow(inner: Arc<MeshState>) {
-    let mut table = inner.table.clone();
-    loop {
-        let known = table.borrow_and_update().clone();
-        inner.zone.write().expect("no holder panics").replace_services(known.shared_services());
-        inner.stats.forget(&known);
-        inner.shares.divide(known.shared_services().count());
-        if table.changed().await.is_err() {
-            return;
-        }
+        self.0.listeners.replace(BTreeMap::new());
+        self.0.agent.shared.traffic().set(None);
     }
 }
 
 impl MeshState {
     /// Returns the known services with two sets of statistics: of connections that arrived on this node, and of
     /// connections that other nodes forwarded to tasks on this node.
-    fn numbers(&self) -> (Arc<MeshTable>, StatsByService, StatsByService) {
-        let table = self.table.borrow().clone();
-        self.stats.forget(&table);
-        (table, self.stats.arrived.read(), self.stats.served.read())
+    async fn numbers(&self) -> (Arc<MeshTable>, StatsByService, StatsByService) {
+        let (arrived, served) =
+            self.agent.shared.traffic().ask(TrafficRequest::Statistics).await.unwrap_or_default();
+        (self.table.borrow().clone(), arrived, served)
+    }
+
+    /// Returns the addresses of the other nodes on this machine, as in a lab.
+    fn neighbours(&self) -> Vec<SocketAddr> {
+        let nodes = self.nodes.borrow();
+        nodes.addresses.values().map(|node| node.addr).filter(|address| address.ip().is_loopback()).collect()
     }
 }
 

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use common::object::ports::{EndpointMode, PortConfig};
 use common::object::{NetworkId, ServiceId, TaskId, TaskSlot};
 use common::wire::mesh::{RoutedEndpoint, RoutedService, RoutedServiceNetwork};
+use serde::{Deserialize, Serialize};
 
 use super::table::KnownService;
 
@@ -45,7 +46,7 @@ const DNS_ANSWER_RECORDS_MAX: usize = 1_000;
 pub const RECORD_TTL_SECONDS: u32 = 2;
 
 /// The task that resolves a name or connects to an address, with the properties that the result depends on.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DnsClient {
     /// Networks of the task. If a service is on several of these networks, its name resolves to its address on the
     /// first one in this list.

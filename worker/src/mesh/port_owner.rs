@@ -21,14 +21,14 @@ use tracing::warn;
 
 use super::holder::{self, SocketHolder};
 use super::socket_table;
-use super::task_port::{TaskPort, TaskPortError};
+use super::task_port::{PortCheck, TaskPort, TaskPortError};
 use crate::keyed_locks::KeyedLocks;
 use crate::runtime::process::procfs;
 use std::time::Duration;
 
 /// Some tasks share the IP address of their node with other programs. Before a node connects to a port of such a task,
 /// it checks that the port belongs to the task. The result of this check is valid for this time.
-const PORT_OWNER_TRUST_TIME: Duration = Duration::from_secs(1);
+pub(crate) const PORT_OWNER_TRUST_TIME: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent searches for the process that uses a port. Further searches wait.
 const PORT_SEARCHES_MAX: usize = 4;
 
@@ -73,11 +73,8 @@ impl PortOwner {
     }
 }
 
-impl PortOwners {
-    /// Returns the sockets that receive what is sent to the port. Returns an error if the port is closed or belongs to
-    /// another program. If the task does not share its address with the node, no check is necessary and the list is
-    /// empty.
-    pub async fn check(&self, port: TaskPort) -> Result<Vec<u64>, TaskPortError> {
+impl PortCheck for PortOwners {
+    async fn check(&self, port: TaskPort) -> Result<Vec<u64>, TaskPortError> {
         let Some(host_process) = port.host_process else { return Ok(Vec::new()) };
         let requested_at = Instant::now();
         let owner = match self.trusted(port, requested_at) {
@@ -92,11 +89,12 @@ impl PortOwners {
         }
     }
 
-    /// Returns `true` if the port belonged to the task when it was last checked.
-    pub fn is_confirmed(&self, port: &TaskPort) -> bool {
+    fn is_confirmed(&self, port: &TaskPort) -> bool {
         self.lock().get(port).is_some_and(|owner| owner.other_program.is_none())
     }
+}
 
+impl PortOwners {
     /// Removes the cached results of the port checks for a task that no longer exists.
     pub fn forget(&self, task: TaskId) {
         self.lock().retain(|port, _| port.task != task);

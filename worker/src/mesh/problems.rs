@@ -20,6 +20,17 @@ pub struct MeshProblems {
     /// Published ports on which this node cannot listen, each with the reason.
     ports: BTreeMap<PublishedPort, String>,
     tasks: Vec<String>,
+    /// Problems with the traffic process and its connections to other nodes.
+    traffic: BTreeMap<TrafficProblem, String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum TrafficProblem {
+    NotRunning,
+    /// Other nodes cannot open links to this node.
+    NotListening,
+    /// This node cannot open links to some nodes.
+    Blocked,
 }
 
 impl MeshProblems {
@@ -31,7 +42,14 @@ impl MeshProblems {
         });
         let tasks =
             self.tasks.iter().map(|text| NodeProblem { kind: NodeProblemKind::Mesh, text: text.clone() });
-        ports.chain(tasks).take(MESH_PROBLEMS_MAX).collect()
+        let traffic = self.traffic.iter().map(|(problem, text)| {
+            let kind = match problem {
+                TrafficProblem::NotRunning => NodeProblemKind::Traffic,
+                TrafficProblem::NotListening | TrafficProblem::Blocked => NodeProblemKind::MeshFallback,
+            };
+            NodeProblem { kind, text: text.clone() }
+        });
+        traffic.chain(ports).chain(tasks).take(MESH_PROBLEMS_MAX).collect()
     }
 
     /// Returns the texts of the problems, at most `MESH_PROBLEMS_MAX`.
@@ -58,6 +76,18 @@ impl ProblemTracker {
                 None => info!(port, %protocol, "resolved a problem with a published port"),
             }
             true
+        });
+    }
+
+    pub fn set_traffic(&self, kind: TrafficProblem, problem: Option<String>) {
+        self.0.send_if_modified(|known| match problem {
+            None => known.traffic.remove(&kind).is_some(),
+            Some(problem) if known.traffic.get(&kind) == Some(&problem) => false,
+            Some(problem) => {
+                warn!(problem, "traffic of this node is impaired");
+                known.traffic.insert(kind, problem);
+                true
+            }
         });
     }
 

@@ -5,7 +5,7 @@
 
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
 
 use common::object::ports::PortProtocol;
@@ -26,7 +26,7 @@ pub struct BoundSocket {
     pub inode: u64,
 }
 
-/// Returns the sockets that are bound to a port. A TCP socket counts only while it listens.
+/// Returns the sockets that are bound to a port, or to any port if `port` is 0. A TCP socket counts only while it listens.
 pub fn bound(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
     query(protocol, port).unwrap_or_else(|_| read_tables(protocol, port))
 }
@@ -48,21 +48,53 @@ pub fn receivers(sockets: &[BoundSocket], address: IpAddr) -> Vec<u64> {
     sockets.iter().filter(receives).map(|socket| socket.inode).collect()
 }
 
+/// Returns the inode of a socket that receives what is sent to `address`. This is much faster than `bound`, because the
+/// kernel looks the socket up as it does for a packet.
+pub fn receiver(protocol: PortProtocol, address: SocketAddr) -> Option<u64> {
+    thread_local! {
+        static KERNEL: Option<OwnedFd> = connect_kernel().ok();
+    }
+    let (family, ip) = match address.ip() {
+        IpAddr::V4(ip) => (AddressFamily::Inet, [ip.octets(), [0; 4], [0; 4], [0; 4]].concat()),
+        IpAddr::V6(ip) => (AddressFamily::Inet6, ip.octets().to_vec()),
+    };
+    let mut message = request(family, protocol, address.port()).ok()?;
+    message[6..8].copy_from_slice(&SINGLE_REQUEST.to_ne_bytes());
+    // The address is both source and destination, because TCP and UDP expect them in opposite order. The last bytes
+    // select any interface and any cookie.
+    message.truncate(HEADER_BYTES + 10);
+    message.extend([&address.port().to_be_bytes()[..], &ip, &ip, &[0; 4], &[0xff; 8]].concat());
+    KERNEL.with(|kernel| {
+        let (kernel, mut response, mut sockets) = (kernel.as_ref()?.as_raw_fd(), [0; 1024], Vec::new());
+        send(kernel, &message, MsgFlags::empty()).ok()?;
+        let length = recv(kernel, &mut response, MsgFlags::empty()).ok()?;
+        read_response(&response[..length], &mut sockets).ok()?;
+        Some(sockets.first()?.inode)
+    })
+}
+
 const HEADER_BYTES: usize = 16;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 const NLMSG_ERROR: u16 = 2;
 const NLMSG_DONE: u16 = 3;
 /// Netlink flags of a request that returns a list: `NLM_F_REQUEST | NLM_F_DUMP`.
 const DUMP_REQUEST: u16 = 0x301;
+/// Netlink flags of a request for one socket: `NLM_F_REQUEST`.
+const SINGLE_REQUEST: u16 = 1;
 /// Bit mask that selects listening TCP sockets: `1 << TCP_LISTEN`.
 const LISTENING: u32 = 1 << 10;
 
-fn query(protocol: PortProtocol, port: u16) -> io::Result<Vec<BoundSocket>> {
+fn connect_kernel() -> io::Result<OwnedFd> {
     let kernel: OwnedFd =
         socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkSockDiag)?;
     // The timeout is a precaution. The kernel normally responds immediately, but a missing response must not block the
     // thread.
     setsockopt(&kernel, sockopt::ReceiveTimeout, &TimeVal::new(1, 0))?;
+    Ok(kernel)
+}
+
+fn query(protocol: PortProtocol, port: u16) -> io::Result<Vec<BoundSocket>> {
+    let kernel = connect_kernel()?;
     let mut message = vec![0; SOCKET_TABLE_MESSAGE_BYTES_MAX];
     let mut sockets = Vec::new();
     for family in [AddressFamily::Inet, AddressFamily::Inet6] {
@@ -152,7 +184,7 @@ fn listed(table: &str, protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
         let (local, _remote, state) = (fields.next()?, fields.next()?, fields.next()?);
         let (address, local_port) = local.rsplit_once(':')?;
         let is_bound = protocol != PortProtocol::Tcp || state == "0A";
-        let is_port = u16::from_str_radix(local_port, 16).ok()? == port;
+        let is_port = u16::from_str_radix(local_port, 16).ok()? == port || port == 0;
         // The fields between the state and the inode are: queues, timer, retransmissions, user and timeout.
         let inode = fields.nth(5).filter(|_| is_bound && is_port)?.parse().ok()?;
         Some(BoundSocket { address: ip(address)?, inode })
@@ -174,6 +206,19 @@ fn ip(text: &str) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lookup_finds_the_same_socket_as_the_list() {
+        let listener = std::net::TcpListener::bind("0.0.0.0:0").unwrap();
+        let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+        let ports = [(PortProtocol::Tcp, listener.local_addr()), (PortProtocol::Udp, socket.local_addr())];
+        for (protocol, address) in ports {
+            let address = SocketAddr::from(([127, 0, 0, 1], address.unwrap().port()));
+            let listed = receivers(&bound(protocol, address.port()), address.ip());
+            assert_eq!(receiver(protocol, address), Some(listed[0]), "{protocol}");
+            assert!(bound(protocol, 0).iter().any(|socket| socket.inode == listed[0]), "{protocol}");
+        }
+    }
     use proptest::prelude::*;
     use std::net::{TcpListener, TcpStream, UdpSocket};
 

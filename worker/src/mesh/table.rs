@@ -13,6 +13,7 @@ use common::wire::assignment::hash_words;
 use common::wire::mesh::{
     MeshAccess, MeshUpdate, RoutedEndpoint, RoutedService, endpoint_digest, service_digest,
 };
+use serde::{Deserialize, Serialize};
 
 /// The known services and their endpoints. Clones are cheap, and are not affected by later changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,7 +77,7 @@ pub struct MeshRoute {
 }
 
 /// A published port on which this node listens. `address` is set if the port is only published at one address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PublishedPort {
     pub protocol: PortProtocol,
     pub port: u16,

@@ -8,7 +8,6 @@ use common::object::ports::PortProtocol;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::port_owner::PortOwners;
 use crate::runtime::TaskAddresses;
 use std::time::Duration;
 
@@ -39,9 +38,20 @@ pub enum TaskPortError {
     Connect { port: u16, source: io::Error },
 }
 
+/// Checks that a port belongs to its task.
+pub trait PortCheck {
+    /// Returns the sockets that receive what is sent to the port. Returns an error if the port is closed or belongs to
+    /// another program. If the task does not share its address with the node, no check is necessary and the list is
+    /// empty.
+    fn check(&self, port: TaskPort) -> impl Future<Output = Result<Vec<u64>, TaskPortError>> + Send;
+
+    /// Returns `true` if the port belonged to the task when it was last checked.
+    fn is_confirmed(&self, port: &TaskPort) -> bool;
+}
+
 /// Establishes a TCP connection at the first address where the task accepts it.
 pub async fn connect(
-    owners: &PortOwners,
+    owners: &impl PortCheck,
     task: TaskId,
     addresses: &TaskAddresses,
     port: u16,
@@ -59,7 +69,7 @@ pub async fn connect(
 /// Returns the port at the first address where the task receives datagrams. If the task does not share its addresses
 /// with the node, this is not checked, and the result is its first address.
 pub async fn find_udp(
-    owners: &PortOwners,
+    owners: &impl PortCheck,
     task: TaskId,
     addresses: &TaskAddresses,
     port: u16,
@@ -78,7 +88,7 @@ pub async fn find_udp(
 /// listen comes first. Otherwise, each connection to a task that listens only on 127.0.0.1 could begin with a slow
 /// check of another address.
 fn ports(
-    owners: &PortOwners,
+    owners: &impl PortCheck,
     task: TaskId,
     addresses: &TaskAddresses,
     (protocol, port): (PortProtocol, u16),
@@ -97,7 +107,7 @@ fn ports(
     ports
 }
 
-async fn connect_to(owners: &PortOwners, port: TaskPort) -> Result<TcpStream, TaskPortError> {
+async fn connect_to(owners: &impl PortCheck, port: TaskPort) -> Result<TcpStream, TaskPortError> {
     let sockets = owners.check(port).await?;
     let failed = |source| TaskPortError::Connect { port: port.address.port(), source };
     let socket =
@@ -119,6 +129,7 @@ async fn connect_to(owners: &PortOwners, port: TaskPort) -> Result<TcpStream, Ta
 mod tests {
     use std::net::TcpListener;
 
+    use super::super::port_owner::PortOwners;
     use super::super::port_owner::tests::TaskServer;
     use super::*;
 

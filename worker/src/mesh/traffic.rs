@@ -1,12 +1,13 @@
 //! Connections and bytes of each task, as the load reports need them.
 //!
-//! Pure. `stats` counts them.
+//! Pure. `traffic::stats` counts them.
 
 use std::collections::BTreeMap;
 
 use common::object::TaskId;
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshTraffic {
     pub tasks: BTreeMap<TaskId, TaskTraffic>,
     /// Connections that arrived on this node and that no task accepted.
@@ -14,7 +15,7 @@ pub struct MeshTraffic {
 }
 
 /// Connections and bytes of a task, in total or in an interval.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskTraffic {
     /// Connections that were open when the counters were read.
     pub open: u64,

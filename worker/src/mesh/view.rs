@@ -10,8 +10,8 @@ use common::engine_api::mesh::{MeshConnections, MeshEndpoint, MeshLatency, MeshN
 use common::object::TaskId;
 use common::wire::mesh::{self as wire, EndpointState, RoutedServiceNetwork};
 
-use super::stats::{StatsByService, TaskStats};
 use super::table::{KnownService, MeshTable};
+use crate::traffic::stats::{StatsByService, TaskStats};
 
 pub fn services(table: &MeshTable, taken: &StatsByService, served: &StatsByService) -> Vec<MeshService> {
     table.services().map(|known| service(known, taken, served)).collect()
@@ -21,7 +21,7 @@ fn service(known: &KnownService, taken: &StatsByService, served: &StatsByService
     let wire::RoutedService { id, name, mode: _, ports, networks, labels: _ } = &known.service;
     let (taken, served) = (taken.get(id), served.get(id));
     let of_task = |task: TaskId| {
-        let counts = |of: Option<&super::stats::ServiceStats>| of?.tasks.get(&task).map(connections);
+        let counts = |of: Option<&crate::traffic::stats::ServiceStats>| of?.tasks.get(&task).map(connections);
         (counts(taken).unwrap_or_default(), counts(served).unwrap_or_default())
     };
     let mut endpoints: Vec<&wire::RoutedEndpoint> = known.endpoints.iter().collect();
@@ -105,9 +105,9 @@ fn milliseconds(time: Duration) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::stats::ConnectionStats;
     use super::super::table::tests::{endpoint, service, table};
     use super::*;
+    use crate::traffic::stats::ConnectionStats;
     use common::object::{NetworkId, ServiceId};
 
     #[test]

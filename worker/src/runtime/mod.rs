@@ -30,6 +30,7 @@ use common::object::{NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec}
 use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use serde::{Deserialize, Serialize};
 
 /// A task as a runtime receives it, with expanded templates and its final name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,7 +111,7 @@ pub enum TaskHealth {
 }
 
 /// Where the ports of a task can be reached from its node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAddresses {
     /// Addresses in the order in which to try them. Empty if the task cannot be reached.
     pub addresses: Vec<IpAddr>,

@@ -154,9 +154,6 @@ impl TaskRunner {
                     continue;
                 }
                 TaskStep::BeginStop(why) => {
-                    // Reject new connections before reporting the stop, so that the routing mesh forwards them to
-                    // another task.
-                    self.shared.gates().close(self.task, self.grace());
                     self.stopping = Some(why.clone());
                     self.status.ready = false;
                     self.publish();
@@ -474,7 +471,7 @@ impl TaskRunner {
     async fn drain(&mut self) {
         self.drained = true;
         self.observed = None;
-        let open = self.shared.gates().drain(self.task, self.grace()).await;
+        let open = self.shared.traffic().drain(self.task, self.grace()).await;
         if open > 0 {
             info!(task.id = %self.task, open, "stopping task with open connections");
         }

@@ -28,6 +28,8 @@ pub struct TaskTable {
     pub is_leaving: bool,
     /// Tasks and specs that have changed and are not in the journal yet.
     unwritten: UnwrittenRecords,
+    /// Tasks whose changes the traffic process has not received yet. `None` on a node without a mesh.
+    pub changed_for_mesh: Option<BTreeSet<TaskId>>,
     /// Number of task changes so far. The journal is up to date when it has reached this number.
     changes: u64,
 }
@@ -38,8 +40,7 @@ pub struct TaskEntry {
     pub desired: watch::Sender<DesiredTask>,
     pub status: watch::Sender<TaskStatus>,
     pub stopping: Option<TaskStopReason>,
-    /// Addresses at which the ports of the task can be reached, cached for the routing mesh. Empty until the first
-    /// connection to the task, and again after a connection has failed.
+    /// Addresses at which the ports of the task can be reached, as the routing mesh has last found them.
     pub addresses: TaskAddresses,
 }
 
@@ -223,6 +224,9 @@ impl TaskTable {
 
     fn mark_unwritten(&mut self, task: TaskId) {
         self.unwritten.tasks.insert(task);
+        if let Some(changed) = &mut self.changed_for_mesh {
+            changed.insert(task);
+        }
         self.changes += 1;
     }
 }

@@ -14,17 +14,20 @@ use std::sync::Arc;
 use common::error_chain::Report;
 use common::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT, MESH_ENDPOINT_WAIT};
 use common::object::{NodeId, TaskId};
-use common::transport::{StreamKind, TransportStream};
+use common::transport::TransportStream;
 use common::wire::frame::{MessageError, expect_message, write_message};
 use common::wire::mesh::{MeshRequest, MeshResponse, RoutedEndpoint};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 
+use super::TrafficState;
+use super::links::OpenLink;
+use super::orders::{self, DaemonRequest};
 use super::serve::{self, DialedTask};
 use super::shares::SocketShare;
 use super::stats::CountedConnection;
-use super::table::{MeshRoute, Reachability};
-use super::{MeshSender, MeshState};
+use crate::mesh::MeshSender;
+use crate::mesh::table::{MeshRoute, Reachability};
 use std::time::Duration;
 
 /// Pause after the first round in which no task has accepted a connection. The pause doubles after each further
@@ -61,12 +64,12 @@ enum ConnectFailure {
 
 /// Counts one open connection towards the load of a task while it exists. New connections prefer tasks with less load.
 pub struct TaskLoad {
-    inner: Arc<MeshState>,
+    inner: Arc<TrafficState>,
     task: TaskId,
 }
 
 impl TaskLoad {
-    fn new(inner: &Arc<MeshState>, task: TaskId) -> Self {
+    fn new(inner: &Arc<TrafficState>, task: TaskId) -> Self {
         *inner.open_connections.lock().expect("no holder panics").entry(task).or_default() += 1;
         Self { inner: inner.clone(), task }
     }
@@ -84,7 +87,7 @@ impl Drop for TaskLoad {
     }
 }
 
-impl MeshState {
+impl TrafficState {
     /// Reserves a socket for a client's connection to a service. Returns `None` if the service or the client already
     /// has too many open connections.
     pub(super) fn admit(&self, way: MeshRoute, client: SocketAddr) -> Option<SocketShare> {
@@ -119,7 +122,7 @@ impl MeshState {
         share: &SocketShare,
     ) -> Option<TaskConnection> {
         let deadline = Instant::now() + MESH_ENDPOINT_WAIT;
-        let mut table = self.table.clone();
+        let mut table = self.table.subscribe();
         let mut pause = MESH_ROUND_PAUSE_MIN;
         loop {
             let mut tried = BTreeSet::new();
@@ -155,9 +158,7 @@ impl MeshState {
             }
             let next_round = (Instant::now() + pause).min(deadline);
             pause = (pause * 2).min(MESH_ROUND_PAUSE_MAX);
-            if let Ok(Err(_)) = timeout_at(next_round, table.changed()).await {
-                return None; // the agent has stopped
-            }
+            let _ = timeout_at(next_round, table.changed()).await;
             if Instant::now() >= deadline {
                 return None;
             }
@@ -174,8 +175,7 @@ impl MeshState {
     }
 
     fn reachability(&self, node: NodeId) -> Reachability {
-        let is_good =
-            || !self.is_unresponsive(node) && (self.find)(node).is_some_and(|(_, is_alive)| is_alive);
+        let is_good = || !self.is_unresponsive(node) && self.links.is_alive(node);
         match () {
             () if node == self.node => Reachability::Local,
             () if is_good() => Reachability::Available,
@@ -189,7 +189,7 @@ impl MeshState {
     }
 
     async fn request_connection(
-        &self,
+        self: &Arc<Self>,
         endpoint: &RoutedEndpoint,
         way: MeshRoute,
         client: SocketAddr,
@@ -198,45 +198,70 @@ impl MeshState {
         let request = MeshRequest { service, task: endpoint.task, target, protocol, client, access: through };
         if endpoint.node == self.node {
             let sender = MeshSender { node: self.node, is_manager: false };
-            let dialled = serve::dial(&self.agent, sender, &request).await;
+            let dialled = serve::dial(self, sender, &request).await;
             return dialled
                 .map(ConnectedTask::Local)
                 .map_err(|refusal| ConnectFailure::Refused(refusal.reason));
         }
-        let no_response = |reason: &str| ConnectFailure::NoResponse(reason.into());
-        let (peer, _) = (self.find)(endpoint.node)
-            .ok_or_else(|| no_response("the address of the task's node is unknown"))?;
-        let exchange = async {
-            let stream = (self.open)(peer, StreamKind::Mesh).await.map_err(|error| error.to_string())?;
-            exchange(stream, &request).await.map_err(|error| Report(&error).to_string())
-        };
-        let response = timeout(MESH_ANSWER_WAIT, exchange).await;
+        let response = timeout(MESH_ANSWER_WAIT, self.ask_node(endpoint.node, request)).await;
         let mut doubts = self.unresponsive_nodes.lock().expect("no holder panics");
-        match response {
-            Ok(answer) => {
-                doubts.remove(&endpoint.node);
-                let answer = answer.map_err(ConnectFailure::NoResponse)?;
-                answer.map(ConnectedTask::Remote).map_err(ConnectFailure::Refused)
-            }
-            Err(_) => {
-                doubts.insert(endpoint.node, Instant::now() + MESH_UNRESPONSIVE_TIME);
-                drop(doubts);
-                (self.suspect)(endpoint.node);
-                Err(no_response("the task's node did not respond in time"))
+        let Ok(response) = response else {
+            doubts.insert(endpoint.node, Instant::now() + MESH_UNRESPONSIVE_TIME);
+            return Err(ConnectFailure::NoResponse("the task's node did not respond in time".into()));
+        };
+        doubts.remove(&endpoint.node);
+        response.map(ConnectedTask::Remote)
+    }
+
+    /// Sends a connection request to another node over a link or, without one, through the daemon.
+    async fn ask_node(
+        self: &Arc<Self>,
+        node: NodeId,
+        request: MeshRequest,
+    ) -> Result<TransportStream, ConnectFailure> {
+        if let Some((mut stream, link)) = self.open_stream(node).await {
+            let _watch = SilenceWatch { received_frames: link.mux.received_frames(), link };
+            write_message(&mut stream.send, &request).await?;
+            return read_response(stream).await;
+        }
+        let unreachable = || ConnectFailure::NoResponse("the task's node cannot be reached".into());
+        let relay = self.daemon.relay().ok_or_else(unreachable)?;
+        let stream =
+            orders::begin(&relay, &DaemonRequest::Open(node, request)).await.ok_or_else(unreachable)?;
+        match read_response(stream).await {
+            Err(ConnectFailure::NoResponse(_)) => Err(unreachable()),
+            response => {
+                self.links.record_quic_response(node);
+                response
             }
         }
     }
 }
 
-/// Sends a connection request to the node of a task, and waits for the response. If the node refuses the connection,
-/// the inner error contains the reason.
-async fn exchange(
-    mut stream: TransportStream,
-    request: &MeshRequest,
-) -> Result<Result<TransportStream, String>, MessageError> {
-    write_message(&mut stream.send, request).await?;
-    Ok(match expect_message(&mut stream.recv, MESH_ANSWER_BYTES_MAX).await? {
+/// Retires a link if nothing has arrived on it until this value is dropped. The peer's machine may have restarted, which
+/// a new link shows sooner. Open connections stay on the link, because the peer may only be busy.
+struct SilenceWatch {
+    link: OpenLink,
+    received_frames: u64,
+}
+
+impl Drop for SilenceWatch {
+    fn drop(&mut self) {
+        if self.link.mux.received_frames() == self.received_frames {
+            self.link.outdated.cancel();
+        }
+    }
+}
+
+impl From<MessageError> for ConnectFailure {
+    fn from(error: MessageError) -> Self {
+        Self::NoResponse(Report(&error).to_string())
+    }
+}
+
+async fn read_response(mut stream: TransportStream) -> Result<TransportStream, ConnectFailure> {
+    match expect_message(&mut stream.recv, MESH_ANSWER_BYTES_MAX).await? {
         MeshResponse::Open => Ok(stream),
-        MeshResponse::Refused { reason } => Err(reason),
-    })
+        MeshResponse::Refused { reason } => Err(ConnectFailure::Refused(reason)),
+    }
 }

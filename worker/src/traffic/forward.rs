@@ -21,11 +21,13 @@ use super::gate::{GatePass, quiet_time};
 use super::splice::{SplicePipe, StreamHalf};
 use super::stats::CountedConnection;
 
-/// Number of times in a row that one direction of a connection must fill the buffer before the kernel takes over the
+/// Number of consecutive large reads in one direction of a connection after which the kernel takes over the
 /// transfer of its data, with `splice` and a pipe.
 const MESH_PIPE_AFTER: u32 = 8;
-/// Size of the buffer with which the daemon copies data in each direction of a mesh connection.
-const MESH_BUFFER_BYTES: usize = 16 << 10;
+/// Size of the buffer through which the data of connections is copied.
+const MESH_BUFFER_BYTES: usize = 64 << 10;
+/// A read of at least this size counts towards `MESH_PIPE_AFTER`.
+const MESH_LARGE_READ_BYTES: usize = 16 << 10;
 /// How long a mesh connection can be idle before it is closed.
 const MESH_IDLE_TIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// How long a mesh connection can be idle after one side has finished sending. Then it is closed.
@@ -170,7 +172,7 @@ async fn pump(
             let stalled = |_| io::Error::from(io::ErrorKind::TimedOut);
             tokio::time::timeout(MESH_STALL_MAX, to.write_all(&rest)).await.map_err(stalled)??;
         }
-        full_in_a_row = if count == MESH_BUFFER_BYTES { full_in_a_row + 1 } else { 0 };
+        full_in_a_row = if count >= MESH_LARGE_READ_BYTES { full_in_a_row + 1 } else { 0 };
         if full_in_a_row == MESH_PIPE_AFTER
             && let (Some(from), Some(socket)) = (from.socket(), to.socket())
             && let Ok(pipe) = SplicePipe::new()
@@ -220,7 +222,7 @@ fn copy_available(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::gate::TaskGates;
+    use crate::traffic::gate::TaskGates;
     use common::object::TaskId;
     use tokio::io::{AsyncReadExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 

@@ -57,7 +57,7 @@ impl TaskGates {
 
     /// Rejects new connections to the task from now on. Open connections have `time` to finish. If the gate is already
     /// closed, its deadline does not change.
-    pub fn close(&self, task: TaskId, time: Duration) {
+    pub(super) fn close(&self, task: TaskId, time: Duration) {
         let ends = Instant::now() + time;
         self.lock()
             .entry(task)
@@ -78,9 +78,13 @@ impl TaskGates {
         }
     }
 
-    /// Deletes the gate of a task that no longer exists. Task IDs are never reused.
+    /// Deletes the closed gate of a task that has ended. An open gate is deleted with its last connection, which can
+    /// still have a response to deliver.
     pub fn forget(&self, task: TaskId) {
-        self.lock().remove(&task);
+        let mut gates = self.lock();
+        if gates.get(&task).is_some_and(|gate| gate.borrow().ends.is_some()) {
+            gates.remove(&task);
+        }
     }
 
     /// Returns the number of open connections to a task.

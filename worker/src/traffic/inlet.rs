@@ -4,7 +4,6 @@
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
-use std::sync::Arc;
 use std::time::Duration;
 
 use common::limits::MESH_UDP_IDLE_MAX;
@@ -15,31 +14,26 @@ use nix::sys::socket::{getsockopt, sockopt};
 use tokio::net::{TcpStream, UdpSocket};
 use tracing::debug;
 
-use super::MeshState;
-use super::dns::TaskDirectory;
-use super::redirect::conntrack;
-use super::table::MeshRoute;
+use super::TrafficState;
+use super::orders::DaemonRequest;
+use crate::mesh::redirect::conntrack;
+use crate::mesh::table::MeshRoute;
 
 /// Like `MESH_UDP_IDLE_MAX`, but for UDP clients that are tasks on this node. The kernel redirects their datagrams to
-/// the daemon, and remembers the original destination for 30 seconds. The time must be shorter than that.
+/// the traffic process, and remembers the original destination for 30 seconds. The time must be shorter than that.
 const MESH_REDIRECTED_UDP_IDLE_MAX: Duration = Duration::from_secs(25);
+/// How long a new UDP client waits until the daemon has found its original destination.
+const DESTINATION_WAIT: Duration = Duration::from_millis(500);
 
 /// The connections that a listener of the mesh accepts.
-#[derive(Clone)]
+#[derive(Clone, Copy)]
 pub(super) enum ListenerKind {
     /// The listener accepts connections to this published port.
     Published(u16),
     /// The listener accepts connections of this node's tasks to addresses of their cluster networks. The kernel
-    /// redirects them.
-    Redirected(RedirectedCallers),
-}
-
-/// Determines which task opened a redirected connection.
-#[derive(Clone)]
-pub(super) enum RedirectedCallers {
-    SingleTask(TaskId),
-    /// The listener serves several tasks. The source address of a connection identifies its task.
-    ByAddress(Arc<TaskDirectory>),
+    /// redirects them. Contains the task if the listener serves only one. Otherwise, the source address of a connection
+    /// identifies its task.
+    Redirected(Option<TaskId>),
 }
 
 impl ListenerKind {
@@ -47,34 +41,33 @@ impl ListenerKind {
     /// cannot reach any service at the destination.
     pub async fn route_of_stream(
         &self,
-        inner: &MeshState,
+        inner: &TrafficState,
         stream: &TcpStream,
         client: SocketAddr,
     ) -> Option<(MeshRoute, SocketAddr)> {
         match self {
             ListenerKind::Published(port) => published(inner, PortProtocol::Tcp, *port, client),
-            ListenerKind::Redirected(callers) => {
+            ListenerKind::Redirected(caller) => {
                 let wanted = log_unknown_destination(first_destination(stream), client)?;
-                callers.route(inner, PortProtocol::Tcp, wanted, client).await
+                redirected(inner, *caller, PortProtocol::Tcp, wanted, client).await
             }
         }
     }
 
     pub async fn route_of_datagram(
         &self,
-        inner: &MeshState,
+        inner: &TrafficState,
         socket: &UdpSocket,
         client: SocketAddr,
     ) -> Option<(MeshRoute, SocketAddr)> {
         match self {
             ListenerKind::Published(port) => published(inner, PortProtocol::Udp, *port, client),
-            ListenerKind::Redirected(callers) => {
+            ListenerKind::Redirected(caller) => {
                 let (SocketAddr::V4(from), SocketAddr::V4(at)) = (client, socket.local_addr().ok()?) else {
                     return None;
                 };
-                let wanted =
-                    log_unknown_destination(conntrack::query_original_destination(from, at), client)?;
-                callers.route(inner, PortProtocol::Udp, wanted, client).await
+                let wanted = log_unknown_destination(datagram_destination(inner, from, at).await, client)?;
+                redirected(inner, *caller, PortProtocol::Udp, wanted, client).await
             }
         }
     }
@@ -90,7 +83,7 @@ impl ListenerKind {
 }
 
 fn published(
-    inner: &MeshState,
+    inner: &TrafficState,
     protocol: PortProtocol,
     port: u16,
     client: SocketAddr,
@@ -98,51 +91,66 @@ fn published(
     Some((inner.table.borrow().route(protocol, port)?, client))
 }
 
-impl RedirectedCallers {
-    async fn route(
-        &self,
-        inner: &MeshState,
-        protocol: PortProtocol,
-        wanted: SocketAddrV4,
-        client: SocketAddr,
-    ) -> Option<(MeshRoute, SocketAddr)> {
-        let caller = match self {
-            RedirectedCallers::SingleTask(task) => *task,
-            RedirectedCallers::ByAddress(door) => door.wait_for_task(client.ip()).await?,
-        };
-        let (callers, asker) = inner.agent.dns_client(caller)?;
-        let neighbour = match self {
-            RedirectedCallers::SingleTask(_) => None,
-            RedirectedCallers::ByAddress(door) => door.task_at(IpAddr::V4(*wanted.ip())),
-        };
-        let address = match neighbour {
-            Some(task) => {
-                let (service, _) = inner.agent.dns_client(task)?;
-                address_of(inner, service, task, |network| asker.networks.contains(&network))?
-            }
-            None => IpAddr::V4(*wanted.ip()),
-        };
-        let place = inner.zone.read().expect("no holder panics").target_at(&asker, address);
-        let Some(place) = place else {
-            debug!(task.id = %caller, %wanted, "a task connected to an address without a reachable service");
-            return None;
-        };
-        let own = address_of(inner, callers, caller, |network| network == place.network);
-        let through = MeshAccess::Network {
-            network: place.network,
-            service: callers,
-            caller,
-            is_task_address: place.task.is_some(),
-        };
-        let way =
-            MeshRoute { service: place.service, task: place.task, through, target: wanted.port(), protocol };
-        Some((way, SocketAddr::new(own.unwrap_or(client.ip()), client.port())))
-    }
+async fn redirected(
+    inner: &TrafficState,
+    only_caller: Option<TaskId>,
+    protocol: PortProtocol,
+    wanted: SocketAddrV4,
+    client: SocketAddr,
+) -> Option<(MeshRoute, SocketAddr)> {
+    let (caller, neighbour) = match only_caller {
+        Some(task) => (task, None),
+        None => {
+            let caller = inner.containers.wait_for_task(client.ip()).await?;
+            (caller, inner.containers.task_at(IpAddr::V4(*wanted.ip())))
+        }
+    };
+    let calling = inner.local_task(caller)?;
+    let address = match neighbour {
+        Some(task) => {
+            let service = inner.local_task(task)?.service;
+            address_of(inner, service, task, |network| calling.client.networks.contains(&network))?
+        }
+        None => IpAddr::V4(*wanted.ip()),
+    };
+    let place = inner.zone.read().expect("no holder panics").target_at(&calling.client, address);
+    let Some(place) = place else {
+        debug!(task.id = %caller, %wanted, "a task connected to an address without a reachable service");
+        return None;
+    };
+    let own = address_of(inner, calling.service, caller, |network| network == place.network);
+    let through = MeshAccess::Network {
+        network: place.network,
+        service: calling.service,
+        caller,
+        is_task_address: place.task.is_some(),
+    };
+    let way =
+        MeshRoute { service: place.service, task: place.task, through, target: wanted.port(), protocol };
+    Some((way, SocketAddr::new(own.unwrap_or(client.ip()), client.port())))
+}
+
+/// Returns the original destination of redirected datagrams. The query for one connection requires privileges, so the
+/// daemon sends it. Without a daemon, this function searches the table of all connections, which is much slower.
+async fn datagram_destination(
+    inner: &TrafficState,
+    from: SocketAddrV4,
+    at: SocketAddrV4,
+) -> io::Result<SocketAddrV4> {
+    let found = match inner.daemon.ask(DaemonRequest::Destination { from, at }, DESTINATION_WAIT).await {
+        Some(found) => found,
+        None => {
+            let table = inner.tracked_connections.clone().ok_or(io::ErrorKind::Unsupported)?;
+            let search = move || conntrack::search_table(&table.lock().expect("no holder panics"), from, at);
+            tokio::task::spawn_blocking(search).await?
+        }
+    };
+    found.ok_or_else(|| io::ErrorKind::NotFound.into())
 }
 
 /// Returns the address of a task on the first of its networks that `is_wanted` accepts.
 fn address_of(
-    inner: &MeshState,
+    inner: &TrafficState,
     service: ServiceId,
     task: TaskId,
     is_wanted: impl Fn(NetworkId) -> bool,
@@ -168,8 +176,8 @@ impl fmt::Display for ListenerKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             ListenerKind::Published(port) => write!(f, "port {port}"),
-            ListenerKind::Redirected(RedirectedCallers::SingleTask(task)) => write!(f, "task {task}"),
-            ListenerKind::Redirected(RedirectedCallers::ByAddress(_)) => f.write_str("containers"),
+            ListenerKind::Redirected(Some(task)) => write!(f, "task {task}"),
+            ListenerKind::Redirected(None) => f.write_str("containers"),
         }
     }
 }

@@ -1,20 +1,22 @@
-//! Listeners for the published ports of this node: one for each port, as long as a service publishes it.
+//! Serves the listeners that the daemon has opened: accepts connections, and forwards each of them to a task.
 //!
-//! The service behind a port is looked up for each connection. If this node cannot listen on a port, it reports the
-//! problem and retries. The other ports are not affected. Established connections continue after their listener is
+//! The service behind a port is looked up for each connection. Established connections continue after their listener is
 //! closed.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use common::limits::MESH_ACCEPT_PAUSE;
-use common::object::ports::{HOST_IP_LABEL, PortProtocol};
+use common::object::TaskId;
+use common::object::ports::PortProtocol;
+use common::random::SystemRandom;
 use common::shutdown::BackgroundTasks;
+use common::time::SystemClock;
 use common::wire::mesh::MeshAccess;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket, TcpStream, UdpSocket};
+use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -22,161 +24,99 @@ use super::connect::ConnectedTask;
 use super::forward::{ConnectionSide, forward_connection};
 use super::gate::GatePass;
 use super::inlet::ListenerKind;
-use super::redirect::socket::mark;
+use super::orders::ListenerId;
 use super::serve::DialedTask;
 use super::splice::StreamHalf;
 use super::stats::CountedConnection;
-use super::table::PublishedPort;
-use super::{MeshState, holder, proxy, udp};
-use std::time::Duration;
+use super::{OpenListener, TrafficState, control, links_in, proxy, udp};
+use crate::mesh::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
 
-/// Maximum number of connections to one published port that the kernel queues until they are accepted.
-const MESH_BACKLOG_MAX: u32 = 4096;
-/// Pause after the first failed attempt to listen on a published port. The pause doubles after each further
-/// failure.
-const MESH_LISTEN_RETRY_MIN: Duration = Duration::from_millis(200);
-/// Maximum pause between attempts to listen on a published port.
-const MESH_LISTEN_RETRY_MAX: Duration = Duration::from_secs(10);
-
-/// Opens and closes listeners so that they match the published ports of the known services.
-pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
-    let mut table = inner.table.clone();
-    let mut open: BTreeMap<PublishedPort, BackgroundTasks> = BTreeMap::new();
-    loop {
-        let wanted = table.borrow_and_update().published();
-        let unused: Vec<_> = open.keys().filter(|key| !wanted.contains(key)).copied().collect();
-        for key in unused {
-            if let Some(listener) = open.remove(&key) {
-                // Wait for the listener to stop, so that the port is free if a service publishes it again.
-                listener.stop().await;
-                inner.problems.set_port(key, None);
+/// Starts to serve a listener with the files that the daemon has sent.
+pub(super) fn start(
+    inner: &Arc<TrafficState>,
+    id: ListenerId,
+    files: Vec<OwnedFd>,
+) -> io::Result<OpenListener> {
+    let copies = files.iter().map(OwnedFd::try_clone).collect::<io::Result<_>>()?;
+    let tasks = inner.tasks.child();
+    match id {
+        ListenerId::Control => {
+            let [socket, file] = expect_files(files)?;
+            inner.socket_file.get_or_init(|| file.into());
+            tasks.spawn_until_stopped(control::accept_daemons(
+                inner.clone(),
+                UnixListener::from_std(socket.into())?,
+            ));
+        }
+        ListenerId::Nodes(_) => {
+            let [socket] = expect_files(files)?;
+            tasks.spawn_until_stopped(links_in::accept(inner.clone(), TcpListener::from_std(socket.into())?));
+        }
+        ListenerId::Published(published) => {
+            let [socket] = expect_files(files)?;
+            serve_socket(
+                inner,
+                &tasks,
+                (published.protocol, socket),
+                ListenerKind::Published(published.port),
+            )?;
+        }
+        ListenerId::Redirected((_, caller)) => {
+            for socket in [PortProtocol::Udp, PortProtocol::Tcp].into_iter().zip(files) {
+                serve_socket(inner, &tasks, socket, ListenerKind::Redirected(caller))?;
             }
         }
-        for key in wanted {
-            open.entry(key).or_insert_with(|| {
-                let listener = inner.tasks.child();
-                listener.spawn_until_stopped(listen(inner.clone(), key));
-                listener
-            });
-        }
-        if table.changed().await.is_err() {
-            return;
+        ListenerId::Dns((_, caller)) => {
+            let [socket, listener] = expect_files(files)?;
+            let (socket, listener) =
+                (UdpSocket::from_std(socket.into())?, TcpListener::from_std(listener.into())?);
+            Dns::serve(dns_settings(inner, socket.local_addr()?, caller), socket, listener, &tasks)?;
         }
     }
+    Ok(OpenListener { files: Arc::new(copies), tasks })
 }
 
-async fn listen(inner: Arc<MeshState>, opening: PublishedPort) {
-    let PublishedPort { protocol, port, address } = opening;
-    let address = address.or(inner.listen);
-    let mut pause = MESH_LISTEN_RETRY_MIN;
-    loop {
-        let bound = match protocol {
-            PortProtocol::Tcp => {
-                everywhere(address, |address| bind_tcp(address, port)).map(BoundListener::Tcp)
-            }
-            PortProtocol::Udp => {
-                everywhere(address, |address| bind_udp(address, port)).map(BoundListener::Udp)
-            }
-            PortProtocol::Sctp => {
-                Err(io::Error::new(io::ErrorKind::Unsupported, "SCTP is not supported in ingress mode"))
-            }
-        };
-        match bound {
-            Ok(bound) => {
-                inner.problems.set_port(opening, None);
-                match bound {
-                    BoundListener::Tcp(listener) => {
-                        accept(&inner, listener, ListenerKind::Published(port)).await
-                    }
-                    BoundListener::Udp(socket) => {
-                        udp::listen(&inner, socket, ListenerKind::Published(port)).await
-                    }
-                }
-            }
-            Err(error) => {
-                let problem = explain(&inner, &error, opening, address).await;
-                inner.problems.set_port(opening, problem);
-            }
-        }
-        // Retry after a pause, because there is no notification when a port becomes free.
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MESH_LISTEN_RETRY_MAX);
+pub(super) fn expect_files<const COUNT: usize>(files: Vec<OwnedFd>) -> io::Result<[OwnedFd; COUNT]> {
+    files.try_into().map_err(|_| io::Error::other("the order has the wrong number of files"))
+}
+
+fn serve_socket(
+    inner: &Arc<TrafficState>,
+    tasks: &BackgroundTasks,
+    (protocol, socket): (PortProtocol, OwnedFd),
+    inlet: ListenerKind,
+) -> io::Result<()> {
+    let inner = inner.clone();
+    if protocol == PortProtocol::Udp {
+        let socket = UdpSocket::from_std(socket.into())?;
+        tasks.spawn_until_stopped(async move { udp::listen(&inner, socket, inlet).await });
+    } else {
+        let listener = TcpListener::from_std(socket.into())?;
+        tasks.spawn_until_stopped(async move { accept(&inner, listener, inlet).await });
     }
+    Ok(())
 }
 
-enum BoundListener {
-    Tcp(TcpListener),
-    Udp(UdpSocket),
-}
-
-/// Binds to the given address. Without one, binds to all IPv6 and IPv4 addresses of the machine, or only to the IPv4
-/// addresses if IPv6 is not available. If the port is in use, returns the error.
-fn everywhere<T>(address: Option<IpAddr>, bind: impl Fn(IpAddr) -> io::Result<T>) -> io::Result<T> {
-    match address {
-        Some(address) => bind(address),
-        None => match bind(Ipv6Addr::UNSPECIFIED.into()) {
-            Err(error) if error.kind() != io::ErrorKind::AddrInUse => bind(Ipv4Addr::UNSPECIFIED.into()),
-            bound => bound,
-        },
+/// `caller` is the process task that has `address` for itself. The source address of its queries does not matter.
+fn dns_settings(inner: &Arc<TrafficState>, address: SocketAddr, caller: Option<TaskId>) -> DnsSettings {
+    let state = inner.clone();
+    let find = move |from| {
+        Some(state.local_task(caller.or_else(|| state.containers.task_at(from))?)?.client.clone())
+    };
+    DnsSettings {
+        address,
+        askers: DnsClients { find: Arc::new(find), changed: inner.callers_changed.subscribe() },
+        zone: inner.zone.clone(),
+        resolv_conf: RESOLV_CONF.into(),
+        resolver_port: RESOLVER_PORT,
+        rate: QueryRate::default(),
+        random: Box::new(SystemRandom),
+        clock: Arc::new(SystemClock),
     }
-}
-
-fn bind_tcp(address: IpAddr, port: u16) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-    // Old connections on the port must not prevent a new listener. Keepalive detects clients that no longer exist.
-    socket.set_reuseaddr(true)?;
-    socket.set_keepalive(true)?;
-    mark(&socket);
-    socket.bind(SocketAddr::new(address, port))?;
-    socket.listen(MESH_BACKLOG_MAX)
-}
-
-fn bind_udp(address: IpAddr, port: u16) -> io::Result<UdpSocket> {
-    let socket = std::net::UdpSocket::bind(SocketAddr::new(address, port))?;
-    mark(&socket);
-    socket.set_nonblocking(true)?;
-    UdpSocket::from_std(socket)
-}
-
-/// Explains why clients cannot reach a published port on this node, and what to do about it. `bound` is the address on
-/// which the node tried to listen.
-///
-/// Returns `None` if another node of the cluster already listens at this address. In a lab, all nodes share the address
-/// 127.0.0.1, and clients reach the service through any of them.
-async fn explain(
-    inner: &MeshState,
-    error: &io::Error,
-    opening: PublishedPort,
-    bound: Option<IpAddr>,
-) -> Option<String> {
-    let PublishedPort { protocol, port, address } = opening;
-    let name = holder::port_name(protocol, port);
-    let node = &inner.agent.shared.local_node().hostname;
-    Some(match (error.kind(), address) {
-        (io::ErrorKind::AddrInUse, _) => {
-            let nodes = (inner.neighbours)();
-            let searching = tokio::task::spawn_blocking(move || {
-                let is_node = holder::is_used_by_node(protocol, bound, port, &nodes);
-                (is_node, holder::port_holder(protocol, bound, port))
-            });
-            let (is_node, holder) = searching.await.unwrap_or_default();
-            if is_node {
-                return None;
-            }
-            let holder = holder.unwrap_or(holder::ANOTHER_PROGRAM.into());
-            format!(
-                "port {name} on node {node} is in use by {holder}: clients there reach that program. Stop it, or publish another port."
-            )
-        }
-        (io::ErrorKind::AddrNotAvailable, Some(address)) => format!(
-            "port {name} is not published on node {node}: the node does not have the address {address} of the label {HOST_IP_LABEL}"
-        ),
-        _ => format!("port {name} is not published on node {node}: {error}"),
-    })
 }
 
 /// Accepts connections and forwards each of them to a task, until the listener is stopped.
-pub(super) async fn accept(inner: &Arc<MeshState>, listener: TcpListener, inlet: ListenerKind) {
+async fn accept(inner: &Arc<TrafficState>, listener: TcpListener, inlet: ListenerKind) {
     loop {
         let (stream, client) = match listener.accept().await {
             Ok(accepted) => accepted,
@@ -187,7 +127,7 @@ pub(super) async fn accept(inner: &Arc<MeshState>, listener: TcpListener, inlet:
             }
         };
         let client = SocketAddr::new(client.ip().to_canonical(), client.port());
-        let (carrier, inlet) = (inner.clone(), inlet.clone());
+        let carrier = inner.clone();
         inner.tasks.spawn_until_stopped(async move {
             if let Err(error) = serve_client(&carrier, stream, client, &inlet).await {
                 debug!(%inlet, %client, %error, "connection failed");
@@ -198,13 +138,12 @@ pub(super) async fn accept(inner: &Arc<MeshState>, listener: TcpListener, inlet:
 
 /// Finds a task for a client's connection, and forwards the connection until it ends.
 async fn serve_client(
-    inner: &Arc<MeshState>,
+    inner: &Arc<TrafficState>,
     mut client: TcpStream,
     addr: SocketAddr,
     inlet: &ListenerKind,
 ) -> io::Result<()> {
     let arrived = Instant::now();
-    client.set_nodelay(true)?;
     let Some((way, mut addr)) = inlet.route_of_stream(inner, &client, addr).await else {
         return reject(&client, "no service is reachable at this address");
     };

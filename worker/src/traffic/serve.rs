@@ -8,10 +8,8 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use common::error_chain::Report;
-use common::limits::LOOK_TIME_MAX;
-use common::object::ports::{PortProtocol, ProxyProtocol, PublishMode};
-use common::object::service::RuntimeKind;
-use common::object::{ServiceId, TaskState};
+use common::object::ServiceId;
+use common::object::ports::{PortProtocol, ProxyProtocol};
 use common::transport::TransportStream;
 use common::wire::frame::{expect_message, write_message};
 use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
@@ -22,9 +20,9 @@ use tracing::debug;
 
 use super::forward::ConnectionSide;
 use super::gate::GatePass;
-use super::task_port::{self, TaskPortError};
-use super::{MeshSender, MeshState, listen, proxy, udp};
-use crate::agent::AgentHandle;
+use super::{TrafficState, listen, proxy, udp};
+use crate::mesh::MeshSender;
+use crate::mesh::task_port::{self, TaskPortError};
 use crate::runtime::TaskAddresses;
 use std::time::Duration;
 
@@ -51,11 +49,8 @@ struct DialTarget {
     /// `true` if the service publishes the port, if the caller is on the same network as the task, or if the sender is
     /// a manager that forwards the connection of an API client.
     is_allowed: bool,
-    runtime: RuntimeKind,
     /// Version of the PROXY protocol header to send to the task, if its service requests one.
     proxy: Option<ProxyProtocol>,
-    /// Known addresses of the task. If empty, the runtime must be queried.
-    addresses: TaskAddresses,
 }
 
 /// Why a connection to a task on this node was refused.
@@ -91,7 +86,7 @@ impl From<TaskPortError> for DialRefusal {
 }
 
 /// Serves a connection request from another node, and forwards the connection until it ends.
-pub(super) async fn serve(inner: &MeshState, from: MeshSender, stream: TransportStream) {
+pub(super) async fn serve(inner: &TrafficState, from: MeshSender, stream: TransportStream) {
     let TransportStream { mut send, mut recv } = stream;
     let request = expect_message::<MeshRequest>(&mut recv, MESH_REQUEST_BYTES_MAX);
     let request = match timeout(MESH_REQUEST_WAIT, request).await {
@@ -103,7 +98,7 @@ pub(super) async fn serve(inner: &MeshState, from: MeshSender, stream: Transport
             .await;
     };
     let asked = Instant::now();
-    let dialled = match dial(&inner.agent, from, &request).await {
+    let dialled = match dial(inner, from, &request).await {
         Ok(dialled) => dialled,
         Err(refusal) => {
             let table = inner.table.borrow().clone();
@@ -144,48 +139,44 @@ async fn refuse(send: &mut (impl AsyncWrite + Unpin), reason: String) {
 /// Connects to a task of this node on behalf of the node `from`. If this fails, the task has received no data of the
 /// client, so `from` can try another task.
 pub(super) async fn dial(
-    agent: &AgentHandle,
+    inner: &TrafficState,
     from: MeshSender,
     request: &MeshRequest,
 ) -> Result<DialedTask, DialRefusal> {
-    let seen = dial_target(agent, from, request);
+    let seen = dial_target(inner, from, request);
     if let Some(reason) = refusal(request, seen.as_ref()) {
         return Err(reason.into());
     }
     let seen = seen.ok_or_else(not_here)?;
     // Register the connection at the task's gate before dialing. A task that is about to stop then waits until this
     // connection has finished.
-    let pass = agent.shared.gates().enter(request.task);
+    let pass = inner.gates.enter(request.task);
     if pass.is_none() && !is_to_task_address(request) {
         return Err(leaving().into());
     }
-    let was_known = !seen.addresses.addresses.is_empty();
-    let addresses =
-        if was_known { seen.addresses } else { ask_addresses(agent, request, seen.runtime).await? };
+    let addresses = inner.locations.addresses(request.task).await?;
     let dialled = match request.protocol {
         PortProtocol::Tcp => {
-            dial_tcp(agent, request, &addresses, seen.proxy).await.map(|stream| DialedTask::Tcp(stream, pass))
+            dial_tcp(inner, request, &addresses, seen.proxy).await.map(|stream| DialedTask::Tcp(stream, pass))
         }
         PortProtocol::Udp => {
-            dial_udp(agent, request, addresses).await.map(|socket| DialedTask::Udp(socket, pass))
+            dial_udp(inner, request, addresses).await.map(|socket| DialedTask::Udp(socket, pass))
         }
         PortProtocol::Sctp => Err("SCTP is not supported".to_owned().into()),
     };
-    if was_known && dialled.is_err() {
-        // Forget the addresses, because containers can get new ones when their engine restarts. The next connection
-        // queries the runtime again.
-        agent.shared.with_entry(request.task, |entry| entry.addresses = TaskAddresses::default());
+    if dialled.is_err() {
+        inner.locations.doubt(request.task);
     }
     dialled
 }
 
 async fn dial_tcp(
-    agent: &AgentHandle,
+    inner: &TrafficState,
     request: &MeshRequest,
     addresses: &TaskAddresses,
     proxy: Option<ProxyProtocol>,
 ) -> Result<TcpStream, DialRefusal> {
-    let owners = agent.shared.port_owners();
+    let owners = &inner.locations;
     let mut stream = task_port::connect(owners, request.task, addresses, request.target).await?;
     let prepared = async {
         stream.set_nodelay(true)?;
@@ -201,11 +192,11 @@ async fn dial_tcp(
 }
 
 async fn dial_udp(
-    agent: &AgentHandle,
+    inner: &TrafficState,
     request: &MeshRequest,
     addresses: TaskAddresses,
 ) -> Result<udp::TaskSocket, DialRefusal> {
-    let owners = agent.shared.port_owners().clone();
+    let owners = inner.locations.clone();
     let port = task_port::find_udp(&owners, request.task, &addresses, request.target).await?;
     let any: IpAddr = match port.address {
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
@@ -215,39 +206,25 @@ async fn dial_udp(
     Ok(udp::TaskSocket { socket, port, owners, addresses: addresses.addresses })
 }
 
-fn dial_target(agent: &AgentHandle, from: MeshSender, request: &MeshRequest) -> Option<DialTarget> {
-    let table = agent.mesh().borrow().clone();
-    let is_published = table.publishes(request.service, request.protocol, request.target);
-    let is_allowed = table.allows(from.node, request.service, request.access);
-    agent.shared.with_entry(request.task, |entry| {
-        let (order, status) = (entry.desired.borrow(), entry.status.borrow());
-        // Also check the ports in the spec of the task. An update of the service can remove a published port, but older
-        // tasks keep the ports of their own spec.
-        let is_published = is_published
-            || order.spec.ports.iter().any(|port| {
-                port.mode == PublishMode::Ingress
-                    && (port.target, port.protocol) == (request.target, request.protocol)
-            });
-        DialTarget {
-            service: order.assigned.service,
-            has_started: matches!(status.state, TaskState::Starting | TaskState::Running),
-            is_ready: status.state == TaskState::Running && status.ready,
-            is_stopping: order.is_unassigned
-                || entry.stopping.is_some()
-                || order.assigned.desired >= TaskState::Shutdown,
-            is_allowed: match request.access {
-                MeshAccess::Published => is_published,
-                MeshAccess::Network { network, .. } => {
-                    is_allowed && order.spec.task.cluster_networks().any(|own| own == network)
-                }
-                MeshAccess::Manager => from.is_manager,
-            },
-            runtime: order.spec.task.runtime,
-            // A program that expects the header on a port expects it from all clients, so the access does not matter.
-            proxy: proxy::requested_version(&order.spec.service_labels, request.target)
-                .filter(|_| is_published),
-            addresses: entry.addresses.clone(),
-        }
+fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) -> Option<DialTarget> {
+    let (task, table) = (inner.local_task(request.task)?, inner.table.borrow());
+    let is_published = table.publishes(request.service, request.protocol, request.target)
+        || task.published.contains(&(request.protocol, request.target));
+    Some(DialTarget {
+        service: task.service,
+        has_started: task.has_started,
+        is_ready: task.is_ready,
+        is_stopping: task.is_stopping,
+        is_allowed: match request.access {
+            MeshAccess::Published => is_published,
+            MeshAccess::Network { network, .. } => {
+                table.allows(from.node, request.service, request.access)
+                    && task.client.networks.contains(&network)
+            }
+            MeshAccess::Manager => from.is_manager,
+        },
+        // A program that expects the header on a port expects it from all clients, so the access does not matter.
+        proxy: proxy::requested_version(&task.proxy_labels, request.target).filter(|_| is_published),
     })
 }
 
@@ -279,37 +256,17 @@ fn is_to_task_address(request: &MeshRequest) -> bool {
 }
 
 fn not_here() -> String {
-    "the task does not exist on its node".into()
+    "the task does not run on its node".into()
 }
 
 fn leaving() -> String {
     "the task is about to stop".into()
 }
 
-async fn ask_addresses(
-    agent: &AgentHandle,
-    request: &MeshRequest,
-    runtime: RuntimeKind,
-) -> Result<TaskAddresses, String> {
-    let runtime =
-        agent.shared.runtime(runtime).ok_or("the task's node has no runtime for this kind of task")?;
-    let addresses = timeout(LOOK_TIME_MAX, runtime.addresses(request.task)).await;
-    let addresses = addresses
-        .map_err(|_| "the runtime of the task does not respond")?
-        .map_err(|error| error.to_string())?;
-    agent.shared.with_entry(request.task, |entry| entry.addresses.clone_from(&addresses));
-    Ok(addresses)
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::port_owner::tests::TaskServer;
-    use super::super::table::tests::service;
     use super::*;
-    use crate::world_test::AgentFixture;
-    use common::object::ports::{PROXY_PROTOCOL_LABEL, PortConfig};
-    use common::object::{NetworkId, NodeId, TaskId};
-    use common::wire::mesh::service_digest;
+    use common::object::{NetworkId, TaskId};
 
     #[test]
     fn only_published_ports_of_ready_tasks_are_dialed() {
@@ -327,13 +284,11 @@ mod tests {
             is_ready: true,
             is_stopping: false,
             is_allowed: true,
-            runtime: RuntimeKind::Process,
             proxy: None,
-            addresses: TaskAddresses::default(),
         };
         #[rustfmt::skip]
         let cases = [ // properties of the task, reason for the refusal
-            (None, Some("the task does not exist on its node")),
+            (None, Some("the task does not run on its node")),
             (Some(DialTarget { service: ServiceId(2), ..good.clone() }), Some("the task belongs to another service")),
             (Some(DialTarget { is_allowed: false, ..good.clone() }), Some("the service does not publish port 80/tcp")),
             (Some(DialTarget { is_stopping: true, ..good.clone() }), Some("the task is about to stop")),
@@ -353,9 +308,7 @@ mod tests {
             is_ready,
             is_stopping,
             is_allowed: true,
-            runtime: RuntimeKind::Process,
             proxy: None,
-            addresses: TaskAddresses::default(),
         };
         #[rustfmt::skip]
         let cases = [ // task, refusal at the task's address, refusal at the service's address
@@ -383,102 +336,6 @@ mod tests {
                 };
                 assert_eq!(refusal(&request, Some(&seen)).as_deref(), expected, "{request:?} {seen:?}");
             }
-        }
-    }
-
-    #[tokio::test]
-    async fn a_port_of_another_program_looks_closed_to_the_caller() {
-        let of_host = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let target = of_host.local_addr().unwrap().port();
-        let _datagrams = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, target)).unwrap();
-        let server = TaskServer::new(std::fs::File::open("/dev/null").unwrap());
-        let mut world = AgentFixture::new(&[]);
-        let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-        world.engine.set_addresses(TaskAddresses { addresses, host_process: Some(server.pid()) });
-        world.set_desired(1, TaskState::Running);
-        let mut update = world.update(0, world.assigned_tasks.values().cloned().collect(), Vec::new());
-        let mut service = service(1, 0);
-        let port = |protocol| PortConfig { target, protocol, ..PortConfig::default() };
-        service.ports = [PortProtocol::Tcp, PortProtocol::Udp].map(port).into();
-        update.digest = update.digest.wrapping_add(service_digest(&service));
-        update.mesh.services.push(service);
-        world.agent.update(update).unwrap();
-        world.wait_until(1, "ready", |status| status.state == TaskState::Running && status.ready).await;
-        for protocol in [PortProtocol::Tcp, PortProtocol::Udp] {
-            let request = MeshRequest {
-                service: ServiceId(1),
-                task: TaskId(1),
-                target,
-                protocol,
-                client: ([10, 0, 0, 9], 40_000).into(),
-                access: MeshAccess::Published,
-            };
-            let sender = MeshSender { node: NodeId(2), is_manager: false };
-            let refusal = dial(&world.agent, sender, &request).await.err().expect("refused");
-            assert!(refusal.reason.contains(&format!("(pid {})", std::process::id())), "{refusal:?}");
-            assert_eq!(refusal.public_reason, format!("the task does not listen on port {target}"));
-        }
-        of_host.set_nonblocking(true).unwrap();
-        let nobody = of_host.accept().unwrap_err();
-        assert_eq!(nobody.kind(), std::io::ErrorKind::WouldBlock, "the other program is not contacted");
-    }
-    #[tokio::test]
-    async fn only_managers_reach_ports_that_are_not_published() {
-        let server = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let mut world = AgentFixture::new(&[]);
-        let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-        world.engine.set_addresses(TaskAddresses { addresses, host_process: None });
-        world.set_desired(1, TaskState::Running);
-        let update = world.update(0, world.assigned_tasks.values().cloned().collect(), Vec::new());
-        world.agent.update(update).unwrap();
-        world.wait_until(1, "ready", |status| status.state == TaskState::Running && status.ready).await;
-        let request = MeshRequest {
-            service: ServiceId(1),
-            task: TaskId(1),
-            target: server.local_addr().unwrap().port(),
-            protocol: PortProtocol::Tcp,
-            client: ([10, 0, 0, 9], 40_000).into(),
-            access: MeshAccess::Manager,
-        };
-        let dial = async |is_manager| {
-            let sender = MeshSender { node: NodeId(2), is_manager };
-            dial(&world.agent, sender, &request).await.map(drop)
-        };
-        let refusal = dial(false).await.expect_err("a worker claims to be a manager");
-        assert_eq!(refusal.public_reason, "only managers can connect to ports that are not published");
-        assert_eq!(dial(true).await, Ok(()));
-    }
-
-    #[tokio::test]
-    async fn only_published_ports_receive_the_proxy_header() {
-        for is_published in [false, true] {
-            let server = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-            let target = server.local_addr().unwrap().port();
-            let mut world = AgentFixture::new(&[]);
-            let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-            world.engine.set_addresses(TaskAddresses { addresses, host_process: None });
-            world.set_desired(1, TaskState::Running);
-            let mut update = world.update(0, world.assigned_tasks.values().cloned().collect(), Vec::new());
-            let spec = &mut update.specs[0];
-            spec.service_labels.insert(PROXY_PROTOCOL_LABEL.into(), "v1".into());
-            if is_published {
-                spec.ports = vec![PortConfig { target, ..PortConfig::default() }];
-            }
-            world.agent.update(update).unwrap();
-            world.wait_until(1, "ready", |status| status.state == TaskState::Running && status.ready).await;
-            let request = MeshRequest {
-                service: ServiceId(1),
-                task: TaskId(1),
-                target,
-                protocol: PortProtocol::Tcp,
-                client: ([10, 0, 0, 9], 40_000).into(),
-                access: MeshAccess::Manager,
-            };
-            let sender = MeshSender { node: NodeId(2), is_manager: true };
-            drop(dial(&world.agent, sender, &request).await.unwrap());
-            let received = std::io::read_to_string(server.accept().unwrap().0).unwrap();
-            assert_eq!(received.starts_with("PROXY TCP4 10.0.0.9 "), is_published, "{received:?}");
-            assert_eq!(received.is_empty(), !is_published, "{received:?}");
         }
     }
 }

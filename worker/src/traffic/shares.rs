@@ -103,6 +103,10 @@ impl SocketBudget {
         Some(SocketShare { shares: self.clone(), service, client, sockets: 1, dials })
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.lock().services.is_empty()
+    }
+
     fn lock(&self) -> MutexGuard<'_, Sockets> {
         self.0.lock().expect("no holder panics")
     }

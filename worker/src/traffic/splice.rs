@@ -105,7 +105,7 @@ fn moved(from: impl AsFd, to: impl AsFd, most: usize) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::forward::{ConnectionSide, forward_connection};
+    use crate::traffic::forward::{ConnectionSide, forward_connection};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 

@@ -12,10 +12,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use common::object::{ServiceId, TaskId};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::table::MeshTable;
-use super::traffic::{MeshTraffic, TaskTraffic};
+use crate::mesh::table::MeshTable;
+use crate::mesh::traffic::{MeshTraffic, TaskTraffic};
 
 /// Maximum number of tasks for which a node counts mesh connections individually. Connections of further tasks only
 /// count towards the totals of their services.
@@ -90,7 +91,7 @@ pub struct CountedConnection {
 }
 
 /// Statistics of the connections to one service.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServiceStats {
     /// Number of connections that no task accepted.
     pub failures: u64,
@@ -99,7 +100,7 @@ pub struct ServiceStats {
     pub sum: TaskStats,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TaskStats {
     pub open: u64,
     pub bytes_to_task: u64,
@@ -112,7 +113,7 @@ pub struct TaskStats {
 }
 
 /// Histogram of the time from the arrival of a connection until a task accepted it.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ConnectTimes {
     pub last: Duration,
     pub sum: Duration,
@@ -368,8 +369,8 @@ fn microseconds(time: Duration) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::tests::{endpoint, service, table};
     use super::*;
+    use crate::mesh::table::tests::{endpoint, service, table};
 
     const WEB: ServiceId = ServiceId(1);
     const TASK: TaskId = TaskId(11);

@@ -16,15 +16,15 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::MeshState;
+use super::TrafficState;
 use super::connect::ConnectedTask;
 use super::forward::ConnectionActivity;
 use super::gate::GatePass;
 use super::inlet::ListenerKind;
-use super::port_owner::PortOwners;
+use super::locations::TaskLocations;
 use super::serve::DialedTask;
 use super::stats::CountedConnection;
-use super::task_port::TaskPort;
+use crate::mesh::task_port::{PortCheck, TaskPort};
 
 /// Maximum number of clients that one published UDP port serves at the same time. Datagrams of further clients are
 /// dropped.
@@ -39,13 +39,13 @@ pub struct TaskSocket {
     pub socket: UdpSocket,
     /// The port that receives the datagrams. They are only sent while the port belongs to the task.
     pub port: TaskPort,
-    pub owners: PortOwners,
+    pub owners: TaskLocations,
     /// Addresses of the task. Responses are accepted from any of them.
     pub addresses: Vec<IpAddr>,
 }
 
 /// Receives datagrams from all clients. A separate tokio task forwards the datagrams of each client.
-pub(super) async fn listen(inner: &Arc<MeshState>, socket: UdpSocket, inlet: ListenerKind) {
+pub(super) async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: ListenerKind) {
     let socket = Arc::new(socket);
     let mut clients: BTreeMap<SocketAddr, mpsc::Sender<Vec<u8>>> = BTreeMap::new();
     let mut buffer = vec![0; MESH_DATAGRAM_BYTES_MAX];
@@ -70,7 +70,7 @@ pub(super) async fn listen(inner: &Arc<MeshState>, socket: UdpSocket, inlet: Lis
             }
             let (sender, datagrams) = mpsc::channel(MESH_UDP_WAITING_MAX);
             clients.insert(client, sender);
-            let (carrier, socket, inlet) = (inner.clone(), socket.clone(), inlet.clone());
+            let (carrier, socket) = (inner.clone(), socket.clone());
             inner.tasks.spawn_until_stopped(async move {
                 if let Err(error) = serve_client(&carrier, &socket, client, &inlet, datagrams).await {
                     debug!(%inlet, %client, %error, "forwarding of datagrams failed");
@@ -85,7 +85,7 @@ pub(super) async fn listen(inner: &Arc<MeshState>, socket: UdpSocket, inlet: Lis
 
 /// Finds a task for a client, and forwards datagrams until both sides are silent.
 async fn serve_client(
-    inner: &Arc<MeshState>,
+    inner: &Arc<TrafficState>,
     socket: &UdpSocket,
     client: SocketAddr,
     inlet: &ListenerKind,
@@ -202,22 +202,29 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     use super::super::gate::TaskGates;
-    use super::super::port_owner::tests::TaskServer;
+    use super::super::orders::TaskLocation;
     use super::*;
 
     #[tokio::test]
     async fn datagrams_end_when_another_program_takes_the_port() {
-        // This process acts as the other program. It has the same socket open as the server, and keeps it after the
-        // server has exited.
-        let other = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let server = TaskServer::new(other.try_clone().unwrap());
-        other.set_nonblocking(true).unwrap();
-        let (address, other) = (other.local_addr().unwrap(), UdpSocket::from_std(other).unwrap());
-        let host_process = Some(server.pid());
+        // The task listens on all addresses. The other program later gets its datagrams with a more specific address.
+        let bind = |address: SocketAddr| {
+            use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with, sockopt};
+            let flags = SocketFlags::NONBLOCK | SocketFlags::CLOEXEC;
+            let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, flags, None).unwrap();
+            sockopt::set_socket_reuseaddr(&socket, true).unwrap();
+            bind(&socket, &address).unwrap();
+            UdpSocket::from_std(socket.into()).unwrap()
+        };
+        let server = bind((Ipv4Addr::UNSPECIFIED, 0).into());
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, server.local_addr().unwrap().port()));
+        let owners = TaskLocations::new(Default::default());
+        let sockets = [nix::sys::stat::fstat(&server).unwrap().st_ino].into();
+        owners.set(TaskId(1), TaskLocation { sockets, ..TaskLocation::default() });
         let task = TaskSocket {
             socket: UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap(),
-            port: TaskPort { task: TaskId(1), protocol: PortProtocol::Udp, address, host_process },
-            owners: PortOwners::default(),
+            port: TaskPort { task: TaskId(1), protocol: PortProtocol::Udp, address, host_process: Some(1) },
+            owners,
             addresses: vec![address.ip()],
         };
         let pass = TaskGates::default().enter(TaskId(1)).unwrap();
@@ -225,15 +232,19 @@ mod tests {
         let script = async {
             let mut buffer = [0; 16];
             write_frame(&mut client, b"for the task").await.unwrap();
-            let (length, _) = other.recv_from(&mut buffer).await.unwrap();
+            let (length, _) = server.recv_from(&mut buffer).await.unwrap();
             assert_eq!(&buffer[..length], b"for the task");
-            drop(server);
+            let other = bind(address);
             write_frame(&mut client, b"for the task").await.unwrap();
             client.shutdown().await.unwrap();
+            other
         };
-        let (carried, ()) =
+        let (carried, other) =
             tokio::join!(forward_datagrams(into_stream(far), task, Some(&pass), None), script);
         carried.unwrap();
-        assert_eq!(other.try_recv_from(&mut [0; 16]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+        assert_eq!(
+            other.into_std().unwrap().recv_from(&mut [0; 16]).unwrap_err().kind(),
+            io::ErrorKind::WouldBlock
+        );
     }
 }

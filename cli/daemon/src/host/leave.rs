@@ -99,6 +99,7 @@ impl NodeHost {
             file.delete_at_start = true;
             file.save(folder)?;
         }
+        worker::traffic::process::end(folder.path());
         remove_folder(folder.raft_folder())?;
         remove_folder(folder.tasks_folder())?;
         remove_folder(folder.processes_folder())?;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use common::error_chain::Report;
 use common::metrics::CONTENT_TYPE as PAGE_TYPE;
 use common::shutdown::BackgroundTasks;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
@@ -28,7 +29,7 @@ const METRICS_CONNECTIONS_MAX: usize = 8;
 const METRICS_CONNECTION_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Function that creates the metrics page for each request.
-pub type MakePage = Arc<dyn Fn() -> String + Send + Sync>;
+pub type MakePage = Arc<dyn Fn() -> BoxFuture<'static, String> + Send + Sync>;
 
 /// Serves the metrics page until the future is dropped.
 pub async fn serve(listener: TcpListener, page: MakePage, tasks: BackgroundTasks) {
@@ -58,18 +59,18 @@ pub async fn serve(listener: TcpListener, page: MakePage, tasks: BackgroundTasks
 
 async fn connection(stream: TcpStream, page: MakePage) -> Result<(), hyper::Error> {
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
-        let response = answer(request.method(), request.uri().path(), &*page);
-        std::future::ready(Ok::<_, Infallible>(response))
+        let page = page();
+        async move { Ok::<_, Infallible>(answer(request.method(), request.uri().path(), page).await) }
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).keep_alive(false);
     builder.serve_connection(TokioIo::new(stream), service).await
 }
 
-fn answer(method: &Method, path: &str, page: &dyn Fn() -> String) -> Response<Full<Bytes>> {
+async fn answer(method: &Method, path: &str, page: impl Future<Output = String>) -> Response<Full<Bytes>> {
     let reads = [Method::GET, Method::HEAD].contains(method);
     let (status, text) = match path {
-        "/metrics" if reads => (StatusCode::OK, page()),
+        "/metrics" if reads => (StatusCode::OK, page.await),
         "/metrics" => (StatusCode::METHOD_NOT_ALLOWED, "metrics are read-only\n".into()),
         _ => (StatusCode::NOT_FOUND, "not found, only /metrics is served here\n".into()),
     };
@@ -86,8 +87,8 @@ fn answer(method: &Method, path: &str, page: &dyn Fn() -> String) -> Response<Fu
 mod tests {
     use super::*;
 
-    #[test]
-    fn only_reading_metrics_is_allowed() {
+    #[tokio::test]
+    async fn only_reading_metrics_is_allowed() {
         #[rustfmt::skip]
         let cases = [
             (Method::GET,    "/metrics",         200),
@@ -99,7 +100,11 @@ mod tests {
             (Method::DELETE, "/services/web",    404),
         ];
         for (method, path, expected) in cases {
-            assert_eq!(answer(&method, path, &String::new).status(), expected, "{method} {path}");
+            assert_eq!(
+                answer(&method, path, async { String::new() }).await.status(),
+                expected,
+                "{method} {path}"
+            );
         }
     }
 }

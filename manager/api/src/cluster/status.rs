@@ -39,11 +39,11 @@ pub(crate) async fn gossip(context: &ApiContext, _: ApiCall) -> ApiResult {
 /// Returns the state of the routing mesh on this node. Also works on workers and without a reachable manager, like the
 /// mesh itself.
 pub(crate) async fn mesh(context: &ApiContext, _: ApiCall) -> ApiResult {
-    response::json(&context.host.mesh().ok_or_else(ApiError::not_a_member)?)
+    response::json(&context.host.mesh().await.ok_or_else(ApiError::not_a_member)?)
 }
 
 pub(crate) async fn metrics(context: &ApiContext, _: ApiCall) -> ApiResult {
-    let mut response = hyper::Response::new(full_body(context.host.metrics()));
+    let mut response = hyper::Response::new(full_body(context.host.metrics().await));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(metrics::CONTENT_TYPE));
     Ok(response)
 }

@@ -400,13 +400,13 @@ impl ApiHost for FakeHost {
         vec![GossipMember { hostname: "host-1".into(), state: "alive".into(), ..GossipMember::default() }]
     }
 
-    fn mesh(&self) -> Option<MeshView> {
+    fn mesh(&self) -> BoxFuture<'_, Option<MeshView>> {
         let problems = vec!["port 80/tcp is in use".into()];
-        self.is_member().then(|| MeshView { problems, ..MeshView::default() })
+        Box::pin(async { self.is_member().then(|| MeshView { problems, ..MeshView::default() }) })
     }
 
-    fn metrics(&self) -> String {
-        "swarm_mesh_problems 1\n".into()
+    fn metrics(&self) -> BoxFuture<'_, String> {
+        Box::pin(async { "swarm_mesh_problems 1\n".into() })
     }
 
     fn task_container(&self, name: &str) -> Option<(String, TaskState)> {

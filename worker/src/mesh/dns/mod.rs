@@ -129,6 +129,16 @@ impl Dns {
     /// Starts the server. Returns an error if the address is in use or does not exist on this node.
     pub async fn start(settings: DnsSettings, tasks: &BackgroundTasks) -> io::Result<Self> {
         let (socket, listener) = bind_udp_and_tcp(settings.address).await?;
+        Self::serve(settings, socket, listener, tasks)
+    }
+
+    /// Starts the server on sockets that are already open.
+    pub fn serve(
+        settings: DnsSettings,
+        socket: UdpSocket,
+        listener: TcpListener,
+        tasks: &BackgroundTasks,
+    ) -> io::Result<Self> {
         let address = socket.local_addr()?;
         let server = Arc::new(DnsServer::new(settings, address, tasks.clone()));
         tasks.spawn_until_stopped(serve::udp(server.clone(), Arc::new(socket)));

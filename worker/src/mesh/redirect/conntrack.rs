@@ -4,7 +4,8 @@
 //! queried from the kernel's connection tracking table, which contains the addresses of each connection before and
 //! after the redirection.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Seek};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsRawFd, OwnedFd};
 
@@ -34,6 +35,28 @@ pub fn query_original_destination(from: SocketAddrV4, at: SocketAddrV4) -> io::R
     let length = recv(kernel.as_raw_fd(), &mut answer, MsgFlags::empty())?;
     origin(answer.get(..length).unwrap_or_default())
         .ok_or_else(|| io::Error::other("the kernel does not track this connection"))
+}
+
+/// Like `query_original_destination`, but needs no privileges. `table` is the open file `/proc/net/nf_conntrack`.
+pub fn search_table(mut table: &File, from: SocketAddrV4, at: SocketAddrV4) -> Option<SocketAddrV4> {
+    table.rewind().ok()?;
+    BufReader::new(table).lines().map_while(Result::ok).find_map(|line| destination_in(&line, from, at))
+}
+
+/// Parses a line of the table. It contains the original addresses, and then those of the reply.
+fn destination_in(line: &str, from: SocketAddrV4, at: SocketAddrV4) -> Option<SocketAddrV4> {
+    let mut words = line.split_whitespace();
+    words.nth(2).filter(|protocol| *protocol == "udp")?;
+    let fields = words.filter_map(|word| word.split_once('='));
+    let mut values =
+        fields.filter(|(name, _)| ["src", "dst", "sport", "dport"].contains(name)).map(|(_, value)| value);
+    let mut direction = || {
+        let [source, target] = [values.next()?.parse().ok()?, values.next()?.parse().ok()?];
+        let [source_port, target_port] = [values.next()?.parse().ok()?, values.next()?.parse().ok()?];
+        Some((SocketAddrV4::new(source, source_port), SocketAddrV4::new(target, target_port)))
+    };
+    let (_, destination) = direction()?;
+    (direction()? == (at, from)).then_some(destination)
 }
 
 const HEADER_BYTES: usize = 16;
@@ -116,6 +139,17 @@ fn find(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn destination_is_found_in_a_line_of_the_table() {
+        let line = "ipv4 2 udp 17 29 src=172.18.0.2 dst=10.0.1.2 sport=4000 dport=53 packets=1 bytes=60 [UNREPLIED] \
+                    src=172.18.0.1 dst=172.18.0.2 sport=7000 dport=4000 mark=0 use=2";
+        let address = |text: &str| text.parse::<SocketAddrV4>().unwrap();
+        let (from, at) = (address("172.18.0.2:4000"), address("172.18.0.1:7000"));
+        assert_eq!(destination_in(line, from, at), Some(address("10.0.1.2:53")));
+        assert_eq!(destination_in(line, address("172.18.0.3:4000"), at), None);
+        assert_eq!(destination_in(&line.replace("udp", "tcp"), from, at), None);
+    }
     use proptest::prelude::*;
 
     fn entry(to: SocketAddrV4) -> Vec<u8> {

@@ -1,0 +1,101 @@
+//! Starts the routing mesh of a node, and passes the daemon's options to its traffic process.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use common::identity::TrafficIdentity;
+use common::object::NodeId;
+use common::shutdown::BackgroundTasks;
+use common::transport::Transport;
+use common::transport::quic::QuicTransport;
+use gossip::GossipHandle;
+use tokio::process::Child;
+use worker::agent::AgentHandle;
+use worker::mesh::{LocalTasks, Mesh, MeshSettings};
+use worker::traffic::process;
+
+use super::args::{Args, LogFormat};
+use super::log;
+use super::running::NodeSetup;
+use super::state::NodeFile;
+
+const JSON_LOG: &str = "--json-log";
+const NEXT_VERSION: &str = "--simulate-next-version";
+
+/// Starts the traffic process of a node, which receives its orders from the socket.
+pub type TrafficStarter = Arc<dyn Fn(NodeId, OwnedFd) -> io::Result<Child> + Send + Sync>;
+
+/// The parts of a node that its mesh uses.
+pub struct MeshParts {
+    pub identity: TrafficIdentity,
+    pub transport: Arc<QuicTransport>,
+    pub gossip: GossipHandle,
+    pub agent: AgentHandle,
+    pub attached: LocalTasks,
+}
+
+/// Starts the mesh. Published ports listen on all addresses of the machine. If the node itself uses a loopback address,
+/// they listen only there, because other nodes run on the same machine.
+pub fn start(
+    setup: &NodeSetup,
+    (node, file): (NodeId, &NodeFile),
+    parts: MeshParts,
+    tasks: &BackgroundTasks,
+) -> Mesh {
+    let MeshParts { identity, transport, gossip, agent, attached } = parts;
+    let (state_dir, start, suspecting) =
+        (setup.folder.path().to_owned(), setup.start_traffic.clone(), transport.clone());
+    let mesh = Mesh::start(MeshSettings {
+        node,
+        identity,
+        state_dir,
+        launch: Box::new(move |socket| start(node, socket).map(Some)),
+        agent,
+        local_tasks: attached,
+        open: Arc::new(move |peer, kind| {
+            let transport = transport.clone();
+            Box::pin(async move { transport.open(peer, kind).await })
+        }),
+        suspect: Arc::new(move |node| suspecting.suspect(node)),
+        node_address: file.listen,
+        listen: [file.listen.ip(), file.advertise.ip()].into_iter().find(|address| address.is_loopback()),
+        tasks: tasks.clone(),
+    });
+    tasks.spawn_until_stopped(follow_members(gossip, mesh.clone()));
+    mesh
+}
+
+async fn follow_members(gossip: GossipHandle, mesh: Mesh) {
+    let mut updates = gossip.subscribe();
+    loop {
+        mesh.set_nodes(gossip.members().iter().map(|member| (member.id.peer(), member.state.is_active())));
+        if updates.next().await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Passes the options that `traffic_main` reads.
+pub fn traffic_starter(args: &Args) -> TrafficStarter {
+    let flags = [(args.log_format == LogFormat::Json, JSON_LOG), (args.simulate_next_version, NEXT_VERSION)];
+    let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.to_owned());
+    let options: Vec<String> = [args.log_level.clone()].into_iter().chain(flags).collect();
+    let state_dir = args.state_dir();
+    Arc::new(move |node, socket| process::spawn(&state_dir, node, &options, socket))
+}
+
+pub fn traffic_main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
+    let apply_options = |options: &[String]| {
+        let has = |flag| options.iter().any(|option| option == flag);
+        if has(NEXT_VERSION) {
+            common::program::simulate_next_version();
+        }
+        let format = if has(JSON_LOG) { LogFormat::Json } else { LogFormat::Text };
+        let _ = log::start(format, options.first().map_or("info", String::as_str), None); // the daemon has checked the rules
+    };
+    // The exit code is the only report, because the process has no output until a daemon is connected.
+    if process::main(arguments, apply_options).is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}

@@ -1,0 +1,73 @@
+//! Describes the tasks of this node for the traffic process.
+
+use std::collections::BTreeSet;
+
+use common::limits::LOOK_TIME_MAX;
+use common::object::ports::{PROXY_PROTOCOL_LABEL, PublishMode};
+use common::object::{TaskId, TaskState};
+
+use super::AgentHandle;
+use crate::mesh::dns::client_config::dns_client;
+use crate::runtime::TaskAddresses;
+use crate::task::table::TaskEntry;
+use crate::traffic::orders::LocalTask;
+
+impl AgentHandle {
+    /// Returns the tasks that have changed since the last call, or all tasks if `is_whole` is set. A task is `None` if
+    /// it can neither open nor accept connections.
+    pub(crate) fn take_mesh_tasks(&self, is_whole: bool) -> Vec<(TaskId, Option<LocalTask>)> {
+        let mut table = self.shared.table();
+        let mut changed = table.changed_for_mesh.replace(BTreeSet::new()).unwrap_or_default();
+        if is_whole {
+            changed.extend(table.entries.keys());
+        }
+        changed.into_iter().map(|task| (task, table.entries.get(&task).and_then(local_task))).collect()
+    }
+
+    /// Waits until `take_mesh_tasks` may return a task. Cancel safe.
+    pub(crate) async fn mesh_tasks_changed(&self) {
+        self.shared.mesh_tasks.notified().await;
+    }
+
+    /// Returns `true` after a manager has sent the services and endpoints. The journal does not contain them.
+    pub(crate) fn knows_mesh(&self) -> bool {
+        *self.shared.whole_sets.borrow() > 0
+    }
+
+    pub(crate) async fn wait_for_mesh(&self) {
+        let _ = self.shared.whole_sets.subscribe().wait_for(|sets| *sets > 0).await; // `self` has the sender
+    }
+
+    /// Asks the runtime of a task for the task's addresses, and stores them in its entry.
+    pub(crate) async fn find_addresses(&self, task: TaskId) -> Result<TaskAddresses, String> {
+        let runtime = self.runtime_of(task).ok_or("the task's node has no runtime for this kind of task")?;
+        let addresses = tokio::time::timeout(LOOK_TIME_MAX, runtime.addresses(task)).await;
+        let addresses = addresses
+            .map_err(|_| "the runtime of the task does not respond")?
+            .map_err(|error| error.to_string())?;
+        self.shared.with_entry(task, |entry| entry.addresses.clone_from(&addresses));
+        Ok(addresses)
+    }
+}
+
+fn local_task(entry: &TaskEntry) -> Option<LocalTask> {
+    let (order, status) = (entry.desired.borrow(), entry.status.borrow());
+    let has_started = matches!(status.state, TaskState::Starting | TaskState::Running);
+    let client = dns_client(&order.spec);
+    if status.state.is_final() || (!has_started && client.networks.is_empty()) {
+        return None;
+    }
+    let published = order.spec.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+    let labels = order.spec.service_labels.iter().filter(|(name, _)| name.starts_with(PROXY_PROTOCOL_LABEL));
+    Some(LocalTask {
+        service: order.assigned.service,
+        has_started,
+        is_ready: status.state == TaskState::Running && status.ready,
+        is_stopping: order.is_unassigned
+            || entry.stopping.is_some()
+            || order.assigned.desired >= TaskState::Shutdown,
+        published: published.map(|port| (port.protocol, port.target)).collect(),
+        proxy_labels: labels.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        client,
+    })
+}

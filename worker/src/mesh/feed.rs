@@ -1,0 +1,217 @@
+//! Converts the changes of the daemon's state to orders for the traffic process.
+//!
+//! A daemon that has just started knows less than the traffic process that it adopts. The feed therefore only sends
+//! what the daemon knows, and only removes what it has seen disappear.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use common::object::TaskId;
+use common::wire::mesh::MeshUpdate;
+use tokio::sync::watch;
+
+use super::listeners::ListenerFiles;
+use super::table::MeshTable;
+use super::{KnownNodes, MeshState};
+use crate::traffic::orders::{LocalTask, TaskLocation, TrafficOrder};
+
+/// Maximum number of services, endpoints or tasks in one order.
+const ORDER_ITEMS_MAX: usize = 1_000;
+
+/// An order and its files.
+pub(super) type PreparedOrder = (TrafficOrder, Arc<Vec<OwnedFd>>);
+
+/// The sources of the orders, each with what has been sent of it.
+pub(super) struct OrderFeed {
+    nodes: (watch::Receiver<KnownNodes>, Option<KnownNodes>),
+    table: (watch::Receiver<Arc<MeshTable>>, Option<Arc<MeshTable>>),
+    containers: (watch::Receiver<u64>, BTreeMap<TaskId, Vec<IpAddr>>),
+    locations: (watch::Receiver<BTreeMap<TaskId, TaskLocation>>, BTreeMap<TaskId, TaskLocation>),
+    listeners: (watch::Receiver<ListenerFiles>, ListenerFiles),
+    has_sent_tasks: bool,
+}
+
+impl OrderFeed {
+    /// Creates a feed for a traffic process that has the listeners `open`.
+    pub fn new(inner: &MeshState, open: ListenerFiles) -> Self {
+        Self {
+            nodes: (inner.nodes.subscribe(), None),
+            table: (inner.table.clone(), None),
+            containers: (inner.containers.changed(), BTreeMap::new()),
+            locations: (inner.locations.subscribe(), BTreeMap::new()),
+            listeners: (inner.listeners.subscribe(), open),
+            has_sent_tasks: false,
+        }
+    }
+
+    /// Waits until `next_orders` may return orders. Cancel safe.
+    pub async fn changed(&mut self, inner: &MeshState) {
+        tokio::select! {
+            () = inner.agent.mesh_tasks_changed() => {}
+            () = inner.agent.wait_for_mesh(), if self.table.1.is_none() => {}
+            Ok(()) = self.nodes.0.changed() => {}
+            Ok(()) = self.table.0.changed() => {}
+            Ok(()) = self.containers.0.changed() => {}
+            Ok(()) = self.locations.0.changed() => {}
+            Ok(()) = self.listeners.0.changed() => {}
+        }
+    }
+
+    /// Returns the orders for all changes. Listeners come last, so that their first connections find everything else.
+    pub fn next_orders(&mut self, inner: &MeshState) -> Vec<PreparedOrder> {
+        let listeners = self.listeners.0.borrow_and_update().clone();
+        self.containers.0.mark_unchanged();
+        let mut containers: BTreeMap<TaskId, Vec<IpAddr>> = BTreeMap::new();
+        inner
+            .containers
+            .all()
+            .into_iter()
+            .for_each(|(address, task)| containers.entry(task).or_default().push(address));
+        containers.values_mut().for_each(|addresses| addresses.sort());
+
+        let mut orders = Vec::new();
+        self.add_nodes(&mut orders);
+        self.add_table(inner, &mut orders);
+        self.add_tasks(inner, &mut orders);
+        let mut changed = changed_entries(&self.containers.1, &containers);
+        let removed = self.containers.1.keys().filter(|task| !containers.contains_key(task));
+        changed.extend(removed.map(|task| (*task, Vec::new())));
+        orders.extend(in_parts(&changed, TrafficOrder::Containers));
+        self.containers.1 = containers;
+        let locations = self.locations.0.borrow_and_update().clone();
+        let mut changed = changed_entries(&self.locations.1, &locations);
+        changed.retain(|(_, location)| !location.addresses.addresses.is_empty());
+        orders.extend(in_parts(&changed, TrafficOrder::Locations));
+        self.locations.1 = locations;
+
+        let sent = std::mem::replace(&mut self.listeners.1, listeners.clone());
+        orders
+            .extend(sent.keys().filter(|id| !listeners.contains_key(id)).map(|id| TrafficOrder::Close(*id)));
+        let opened = listeners
+            .into_iter()
+            .filter(|(id, files)| !sent.get(id).is_some_and(|sent| Arc::ptr_eq(sent, files)));
+        let without_files = orders.into_iter().map(|order| (order, Arc::default()));
+        without_files.chain(opened.map(|(id, files)| (TrafficOrder::Listen(id), files))).collect()
+    }
+
+    fn add_nodes(&mut self, orders: &mut Vec<TrafficOrder>) {
+        let (source, sent) = &mut self.nodes;
+        let Some(now) =
+            Some(source.borrow_and_update()).filter(|now| sent.as_ref() != Some(now)).map(|now| now.clone())
+        else {
+            return;
+        };
+        let (is_first, before) = (sent.is_none(), sent.replace(now.clone()).unwrap_or_default());
+        orders.extend(
+            now.identity.filter(|now| before.identity.as_ref() != Some(now)).map(TrafficOrder::Identity),
+        );
+        orders.extend((now.denied != before.denied).then_some(TrafficOrder::Deny(now.denied)));
+        orders.extend((is_first || now.is_cut != before.is_cut).then_some(TrafficOrder::Cut(now.is_cut)));
+        orders.extend(in_parts(&changed_entries(&before.addresses, &now.addresses), TrafficOrder::Nodes));
+    }
+
+    fn add_table(&mut self, inner: &MeshState, orders: &mut Vec<TrafficOrder>) {
+        let is_known = inner.agent.knows_mesh();
+        let table = self.table.0.borrow_and_update().clone();
+        if !is_known || self.table.1.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &table)) {
+            return;
+        }
+        let before = self.table.1.replace(table.clone());
+        let MeshUpdate { services, services_removed, endpoints, endpoints_removed } =
+            difference(before.as_deref().unwrap_or(&MeshTable::default()), &table);
+        let (part, none) = (TrafficOrder::TablePart, MeshUpdate::default);
+        orders.push(part(MeshUpdate { services_removed, endpoints_removed, ..none() }));
+        orders.extend(in_parts(&services, |services| part(MeshUpdate { services, ..none() })));
+        orders.extend(in_parts(&endpoints, |endpoints| part(MeshUpdate { endpoints, ..none() })));
+        orders.push(TrafficOrder::TableEnd { is_whole: before.is_none() });
+    }
+
+    fn add_tasks(&mut self, inner: &MeshState, orders: &mut Vec<TrafficOrder>) {
+        let is_whole = !std::mem::replace(&mut self.has_sent_tasks, true);
+        let tasks = inner.agent.take_mesh_tasks(is_whole);
+        if is_whole {
+            orders
+                .push(TrafficOrder::KeepTasks(tasks.iter().map(|(task, _)| *task).collect::<BTreeSet<_>>()));
+        }
+        orders.extend(in_parts(&tasks, TrafficOrder::Tasks));
+        // `survey` finds the locations of the tasks that can receive connections.
+        let is_reachable = |task: &LocalTask| {
+            task.has_started && !(task.published.is_empty() && task.client.networks.is_empty())
+        };
+        inner.locations.send_if_modified(|locations| {
+            let mut is_changed = false;
+            for (id, task) in &tasks {
+                is_changed |= match task.as_ref().is_some_and(is_reachable) {
+                    true if locations.contains_key(id) => false,
+                    true => locations.insert(*id, TaskLocation::default()).is_none(),
+                    false => locations.remove(id).is_some(),
+                };
+            }
+            is_changed
+        });
+    }
+}
+
+/// Returns the update that converts `before` to `now`.
+fn difference(before: &MeshTable, now: &MeshTable) -> MeshUpdate {
+    let mut update = MeshUpdate::default();
+    let ids = before.services().map(|known| known.service.id);
+    update.services_removed.extend(ids.filter(|id| now.service(*id).is_none()));
+    for known in now.services() {
+        let earlier = before.service(known.service.id);
+        if earlier.is_some_and(|earlier| std::ptr::eq(earlier, known)) {
+            continue;
+        }
+        if earlier.is_none_or(|earlier| earlier.service != known.service) {
+            update.services.push(known.service.clone());
+        }
+        let changed =
+            known.endpoints.iter().filter(|one| earlier.and_then(|all| all.endpoint(one.task)) != Some(one));
+        update.endpoints.extend(changed.cloned());
+        let tasks = earlier.into_iter().flat_map(|earlier| &earlier.endpoints).map(|one| one.task);
+        update.endpoints_removed.extend(tasks.filter(|task| known.endpoint(*task).is_none()));
+    }
+    update
+}
+
+fn changed_entries<K: Ord + Copy, V: PartialEq + Clone>(
+    before: &BTreeMap<K, V>,
+    now: &BTreeMap<K, V>,
+) -> Vec<(K, V)> {
+    let changed = now.iter().filter(|(key, value)| before.get(key) != Some(value));
+    changed.map(|(key, value)| (*key, value.clone())).collect()
+}
+
+fn in_parts<T: Clone>(items: &[T], order: impl Fn(Vec<T>) -> TrafficOrder) -> Vec<TrafficOrder> {
+    items.chunks(ORDER_ITEMS_MAX).map(|part| order(part.to_vec())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::super::table::MeshChange;
+    use super::super::table::tests::{endpoint, service, table};
+    use super::*;
+
+    fn any_table() -> impl Strategy<Value = MeshTable> {
+        let services = prop::collection::btree_map(1..4u128, 80..82u16, 0..4);
+        let endpoints = prop::collection::btree_map(0..9u128, (1..3u128, any::<bool>()), 0..9);
+        (services, endpoints).prop_map(|(services, endpoints)| {
+            let services: Vec<_> = services.into_iter().map(|(id, port)| service(id, port)).collect();
+            let one = |(task, (node, is_leaving))| endpoint(task, task % 3 + 1, node, is_leaving);
+            table(&services, &endpoints.into_iter().map(one).collect::<Vec<_>>())
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn difference_converts_one_table_to_the_other(before in any_table(), now in any_table()) {
+            let mut change = MeshChange::default();
+            change.add(difference(&before, &now));
+            prop_assert_eq!(before.with(&change, false), now);
+        }
+    }
+}

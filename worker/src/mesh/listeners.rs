@@ -1,0 +1,70 @@
+//! The open listeners of the mesh. The daemon opens them, because this can require privileges, and the traffic process
+//! serves them.
+//!
+//! Both processes keep each listener open. If one of them ends, the listener remains, and its successor receives it
+//! from the other one. New connections wait in the kernel meanwhile.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+use nix::sys::socket::{setsockopt, sockopt};
+use tokio::sync::watch;
+
+use super::dns;
+use crate::traffic::orders::ListenerId;
+
+pub(super) type ListenerFiles = BTreeMap<ListenerId, Arc<Vec<OwnedFd>>>;
+
+#[derive(Default)]
+pub(super) struct Listeners(watch::Sender<ListenerFiles>);
+
+impl Listeners {
+    pub fn subscribe(&self) -> watch::Receiver<ListenerFiles> {
+        self.0.subscribe()
+    }
+
+    /// Replaces all listeners without disturbing the other process that has them open.
+    pub fn replace(&self, files: ListenerFiles) {
+        self.0.send_replace(files);
+    }
+
+    /// Calls `bind` and adds its files, unless the listener is open.
+    pub fn open(&self, id: ListenerId, bind: impl FnOnce() -> io::Result<Vec<OwnedFd>>) -> io::Result<()> {
+        if !self.0.borrow().contains_key(&id) {
+            let files = Arc::new(bind()?);
+            self.0.send_modify(|open| drop(open.insert(id, files)));
+        }
+        Ok(())
+    }
+
+    /// Opens a UDP socket and a TCP listener with the same port, unless they are open. Returns the port.
+    pub async fn open_pair(&self, id: ListenerId, address: SocketAddr) -> io::Result<u16> {
+        let known = self.0.borrow().get(&id).cloned();
+        if let Some(socket) = known.as_ref().and_then(|files| files.first()) {
+            return Ok(SocketAddr::try_from(rustix::net::getsockname(socket)?)?.port());
+        }
+        let (socket, listener) = dns::bind_udp_and_tcp(address).await?;
+        setsockopt(&listener, sockopt::TcpNoDelay, &true)?;
+        let port = socket.local_addr()?.port();
+        self.open(id, || Ok(vec![socket.into_std()?.into(), listener.into_std()?.into()]))?;
+        Ok(port)
+    }
+
+    /// Closes the listeners that `is_wanted` rejects. Established connections continue.
+    pub fn retain(&self, is_wanted: impl Fn(&ListenerId) -> bool) {
+        self.0.send_if_modified(|open| {
+            let before = open.len();
+            // The shutdown frees a TCP port at once, although the traffic process still has the listener.
+            for socket in open.iter().filter(|(id, _)| !is_wanted(id)).flat_map(|(_, files)| files.last()) {
+                if rustix::net::sockopt::socket_acceptconn(socket) == Ok(true) {
+                    let _ = rustix::net::shutdown(socket, rustix::net::Shutdown::Both);
+                }
+            }
+            open.retain(|id, _| is_wanted(id));
+            open.len() < before
+        });
+    }
+}
