@@ -99,6 +99,7 @@ fn zone() -> Zone {
         node: NodeId(1),
         addresses: vec![(NETWORK, address(SERVICES + number))],
         state: EndpointState::Serving,
+        hostname: String::new(),
     };
     let known = |number: u32| {
         let tasks = (0..TASKS_PER_SERVICE).map(|task| endpoint(task * SERVICES + number));

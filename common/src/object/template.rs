@@ -102,6 +102,13 @@ pub fn expand_templates(
     fill("hostname", &mut spec.hostname)
 }
 
+/// Returns the hostname of a task, or `None` if the result would be longer than `bytes_max` or the template is invalid.
+pub fn expand_hostname(template: &str, values: &TemplateValues<'_>, bytes_max: usize) -> Option<String> {
+    let mut hostname = String::new();
+    expand(template, &TemplateScope::plain(values), bytes_max, &mut hostname).ok()?;
+    Some(hostname)
+}
+
 /// Why a single template cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ExpandError {

@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::assignment::hash_words;
-use super::codec::encode;
+use super::codec::{encode, is_default};
 use crate::object::ports::{EndpointMode, PortConfig, PortProtocol};
 use crate::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 
@@ -65,13 +65,16 @@ pub struct RoutedEndpoint {
     /// IP address of the task on each network of its service, except the ingress network.
     pub addresses: Vec<(NetworkId, IpAddr)>,
     pub state: EndpointState,
+    /// Hostname that the spec of the task sets, in lower case and with expanded templates. Empty if there is none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hostname: String,
 }
 
 /// Determines whether a task can open and accept connections through the routing mesh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum EndpointState {
-    /// The task can open connections to other tasks on its networks, but does not accept connections yet. Only used for
-    /// tasks on networks.
+    /// The task can open connections to other tasks on its networks, but only accepts connections to its own address.
+    /// Only used for tasks on networks.
     Starting,
     /// The task accepts new connections.
     Serving,
@@ -151,7 +154,7 @@ pub fn service_digest(service: &RoutedService) -> u64 {
 
 /// Returns the hash that one endpoint contributes to the digest of a node's assignments.
 pub fn endpoint_digest(endpoint: &RoutedEndpoint) -> u64 {
-    let RoutedEndpoint { task, service, slot, node, addresses, state } = endpoint;
+    let RoutedEndpoint { task, service, slot, node, addresses, state, hostname: _ } = endpoint;
     digest_of(3, &encode(&(task, service, slot, node, addresses, state)))
 }
 
@@ -184,6 +187,7 @@ mod tests {
             node: NodeId(1),
             addresses: Vec::new(),
             state: EndpointState::Serving,
+            hostname: String::new(),
         };
         let other_port = vec![PortConfig { target: 81, published: 8080, ..PortConfig::default() }];
         let digests = [

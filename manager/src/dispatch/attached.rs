@@ -89,6 +89,7 @@ pub fn endpoint(attachment: &Attachment) -> RoutedEndpoint {
         node: attachment.node,
         addresses: attachment.addresses(),
         state: if is_serving { EndpointState::Serving } else { EndpointState::Starting },
+        hostname: String::new(),
     }
 }
 

@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use common::object::ports::{PortConfig, PublishMode, is_connection_label};
+use common::object::template::{TemplateValues, expand_hostname};
 use common::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use common::wire::assignment::AssignedNetwork;
 use common::wire::mesh::{
@@ -30,6 +31,8 @@ const ASSIGNMENT_MESH_MAX: usize = 1000;
 /// Maximum number of routing mesh changes that are tracked individually for one node session. With more changes, the
 /// leader checks all services and endpoints of the node for differences.
 const SESSION_MESH_CHANGES_MAX: usize = 4096;
+/// Maximum length of a hostname in Linux. A task with a longer hostname cannot start, and its hostname is not sent.
+const HOSTNAME_BYTES_MAX: usize = 64;
 
 /// Services and tasks that have changed. Each session compares their mesh data with the data that its node has
 /// received.
@@ -266,8 +269,9 @@ pub fn endpoint(tables: &Tables, task: &Task) -> Option<RoutedEndpoint> {
     let state = match () {
         () if is_running && !task.should_run() => EndpointState::Leaving,
         () if is_running && task.status.ready => EndpointState::Serving,
-        () if is_attached(tables, task) => EndpointState::Starting,
-        () => return None,
+        () if !is_attached(tables, task) => return None,
+        () if task.should_run() => EndpointState::Starting,
+        () => EndpointState::Leaving,
     };
     Some(RoutedEndpoint {
         task: task.id,
@@ -276,7 +280,27 @@ pub fn endpoint(tables: &Tables, task: &Task) -> Option<RoutedEndpoint> {
         node: task.node?,
         addresses: addresses(tables, task).collect(),
         state,
+        hostname: hostname(tables, task).unwrap_or_default(),
     })
+}
+
+/// Returns the hostname that the spec of a task sets, in lower case.
+fn hostname(tables: &Tables, task: &Task) -> Option<String> {
+    let service = tables.services.get(task.service)?;
+    let spec = service.spec_at(task.spec).filter(|spec| !spec.task.container.hostname.is_empty())?;
+    let node = tables.nodes.get(task.node?)?;
+    let values = TemplateValues {
+        service: service.id,
+        service_name: &spec.name,
+        service_labels: Some(&spec.labels),
+        node: node.id,
+        node_hostname: node.hostname(),
+        platform: &node.description.as_ref()?.platform,
+        task: task.id,
+        task_name: &format!("{}.{}.{}", spec.name, task.slot, task.id),
+        slot: task.slot,
+    };
+    Some(expand_hostname(&spec.task.container.hostname, &values, HOSTNAME_BYTES_MAX)?.to_ascii_lowercase())
 }
 
 /// Returns `true` if the task is on its node and attached to a cluster network, so that the node receives the services

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use common::object::attachment::AttachedNetwork;
 use common::object::network::NetworkSpec;
 use common::object::service::NetworkAttachment;
-use common::object::{Attachment, Network, ServiceSpec, TaskSlot};
+use common::object::{Attachment, Network, Node, NodeRole, ServiceSpec, TaskSlot};
 use proptest::prelude::*;
 
 const NODE: NodeId = NodeId(1);
@@ -110,6 +110,7 @@ fn endpoint_state_follows_task_state() {
         (Running,  Shutdown, false, Some(Leaving),  Some(Leaving)),
         (Running,  Remove,   true,  Some(Leaving),  Some(Leaving)),
         (Starting, Running,  true,  None,           Some(EndpointState::Starting)),
+        (Starting, Shutdown, false, None,           Some(Leaving)),
         (Shutdown, Shutdown, true,  None,           None),
         (Failed,   Running,  true,  None,           None),
         (Orphaned, Running,  true,  None,           None),
@@ -124,6 +125,30 @@ fn endpoint_state_follows_task_state() {
     }
     let unplaced = Task { node: None, ..task(1, 1, Running, Running, true) };
     assert_eq!(endpoint(&tables, &unplaced), None);
+}
+
+#[test]
+fn endpoint_has_the_expanded_hostname_of_its_task() {
+    let mut tables = tables();
+    let mut node = Node::new(NODE, NodeRole::Worker, Default::default());
+    node.description.get_or_insert_default().hostname = "alpha".into();
+    tables.set(NODE, Some(Arc::new(node)));
+    let too_long = "a".repeat(HOSTNAME_BYTES_MAX + 1);
+    for (template, expected) in [
+        ("", ""),
+        ("Kafka-{{.Task.Slot}}", "kafka-1"),
+        ("db.{{.Node.Hostname}}", "db.alpha"),
+        (&too_long, ""),
+    ] {
+        let mut spec = ServiceSpec::default();
+        spec.task.container.hostname = template.into();
+        let mut service = Service::new(ServiceId(2), spec, Default::default());
+        // The task keeps the hostname of its own spec.
+        service.replace_spec(Arc::default(), Default::default());
+        tables.set(service.id, Some(Arc::new(service)));
+        let sent = endpoint(&tables, &task(1, 2, TaskState::Starting, TaskState::Running, false));
+        assert_eq!(sent.unwrap().hostname, expected);
+    }
 }
 
 #[test]

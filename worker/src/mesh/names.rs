@@ -8,9 +8,13 @@
 //! tasks.web   tasks.web.net      the ready tasks of the service
 //! 2.web   2.web.net              the task in slot 2; <node id>.web for a global service
 //! web.2.<task id>                one task, by its full name
+//! web-2   web-2.net              the tasks with this hostname, if no service has this name
 //! _http._tcp.web                 SRV: one port, by its name or number; the query for web returns all ports
 //! 5.0.0.10.in-addr.arpa          PTR: the service or task that has this address
 //! ```
+//!
+//! Names only resolve to ready tasks, except within one service: the members of a database cluster must find each other
+//! before any of them can become ready.
 //!
 //! An alias refers to a service only on the network for which it is defined. If several services match a name, the
 //! services of the client's own stack have priority, and `web` also matches `stack_web` there. Next come services with
@@ -29,7 +33,7 @@ use std::sync::Arc;
 
 use common::object::ports::{EndpointMode, PortConfig};
 use common::object::{NetworkId, ServiceId, TaskId, TaskSlot};
-use common::wire::mesh::{RoutedEndpoint, RoutedService, RoutedServiceNetwork};
+use common::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
 use serde::{Deserialize, Serialize};
 
 use super::table::KnownService;
@@ -51,6 +55,8 @@ pub struct DnsClient {
     /// Networks of the task. If a service is on several of these networks, its name resolves to its address on the
     /// first one in this list.
     pub networks: Vec<NetworkId>,
+    /// The service of the task. Its tasks are visible to the client before they are ready.
+    pub service: Option<ServiceId>,
     /// The stack that the task's service belongs to.
     pub stack: Option<String>,
     /// DNS servers for names outside of the cluster, as set in the service. If empty, the host's DNS servers are used.
@@ -108,6 +114,8 @@ pub struct Zone {
     services: BTreeMap<ServiceId, Arc<KnownService>>,
     /// Services by their names and aliases, in lower case.
     by_name: HashMap<String, BTreeSet<ServiceId>>,
+    /// Services by the hostnames of their tasks.
+    by_hostname: HashMap<String, BTreeSet<ServiceId>>,
     by_address: HashMap<IpAddr, BTreeSet<AddressOwner>>,
 }
 
@@ -125,6 +133,8 @@ struct VisibleService<'a> {
     /// Networks that the client and the service share, in the client's order. Only includes networks on which the
     /// service has the requested name. Never empty.
     shared: Vec<&'a RoutedServiceNetwork>,
+    /// `true` if the client is a task of this service.
+    has_client: bool,
 }
 
 /// The part of a service that a name refers to.
@@ -133,7 +143,17 @@ enum NameSubject<'a> {
     Tasks,
     Slot(TaskSlot),
     Task(TaskId),
+    Hostname(&'a str),
     Ports { port: &'a str, protocol: &'a str },
+}
+
+impl DnsClient {
+    fn is_in_stack_of(&self, service: &RoutedService) -> bool {
+        self.stack.as_ref().is_some_and(|stack| {
+            let parts = service.name.split_at_checked(stack.len());
+            parts.is_some_and(|(front, rest)| front.eq_ignore_ascii_case(stack) && rest.starts_with('_'))
+        })
+    }
 }
 
 impl Zone {
@@ -153,16 +173,15 @@ impl Zone {
         if let Some(address) = reverse(name) {
             return self.answer_reverse(asker, address, wanted);
         }
-        let Some((part, base, seen)) = self.find(asker, name) else {
+        let Some((part, base, seen)) = self.find(asker, name).or_else(|| self.find_hostname(asker, name))
+        else {
             // Names without a dot are service names and do not exist on the Internet. They are not forwarded to other
             // DNS servers, because these could return a wrong address while the service is being created.
             let is_ours = !name.is_empty() && !name.contains('.') && wanted != QueryKind::Delegation;
             return if is_ours { NameAnswer::NoSuchName } else { NameAnswer::External };
         };
         let mut data = match (&part, wanted) {
-            (NameSubject::Slot(_) | NameSubject::Task(_), _)
-                if seen.iter().all(|one| one.tasks(&part, seed).next().is_none()) =>
-            {
+            _ if part.names_one_task() && seen.iter().all(|one| one.tasks(&part, seed).next().is_none()) => {
                 return NameAnswer::NoSuchName;
             }
             (_, QueryKind::Srv) => ports(&part, name, base, &seen, seed),
@@ -213,6 +232,28 @@ impl Zone {
         Some((NameSubject::Task(task.parse().ok()?), base, services(base)?))
     }
 
+    /// Like `find`, for the hostname of a task: `web-2` on any shared network, or `web-2.net` on one network.
+    fn find_hostname<'a, 'n>(
+        &'a self,
+        asker: &DnsClient,
+        name: &'n str,
+    ) -> Option<(NameSubject<'n>, &'n str, Vec<VisibleService<'a>>)> {
+        let find = |hostname: &'n str, network: Option<&str>| {
+            let known = self.by_hostname.get(hostname)?.iter().filter_map(|id| self.services.get(id));
+            let seen = known
+                .map(|known| VisibleService::new(asker, known, shared(asker, &known.service, network, None)));
+            let mut seen: Vec<_> = seen.filter(|one| !one.shared.is_empty()).collect();
+            // Two stacks on the same network can use the same hostnames. Their members must not mix.
+            let rank = |one: &VisibleService| (one.has_client, asker.is_in_stack_of(one.service));
+            let best = seen.iter().map(rank).max()?;
+            seen.retain(|one| rank(one) == best);
+            Some((NameSubject::Hostname(hostname), name, seen))
+        };
+        let on_network =
+            || name.rsplit_once('.').and_then(|(hostname, network)| find(hostname, Some(network)));
+        find(name, None).or_else(on_network)
+    }
+
     /// Returns the services that `base` refers to for this client: `web` on any shared network, or `web.net` on one
     /// network.
     fn visible_services(&self, asker: &DnsClient, base: &str) -> Vec<VisibleService<'_>> {
@@ -224,18 +265,17 @@ impl Zone {
     }
 
     fn seen_as(&self, asker: &DnsClient, label: &str, network: Option<&str>) -> Vec<VisibleService<'_>> {
-        let prefix = asker.stack.as_ref().map(|stack| format!("{}_", stack.to_ascii_lowercase()));
-        let whole = prefix.as_ref().map(|prefix| format!("{prefix}{label}"));
+        let whole = asker.stack.as_ref().map(|stack| format!("{}_{label}", stack.to_ascii_lowercase()));
         let ids = [Some(label), whole.as_deref()].into_iter().flatten();
         let ids: BTreeSet<ServiceId> =
             ids.filter_map(|name| self.by_name.get(name)).flatten().copied().collect();
         let mut best = u8::MAX;
         let mut found = Vec::new();
         for known in ids.iter().filter_map(|id| self.services.get(id)) {
-            let KnownService { service, endpoints } = known.as_ref();
+            let service = &known.service;
             let name = service.name.to_ascii_lowercase();
             let is_short = whole.as_ref() == Some(&name);
-            let is_own = prefix.as_ref().is_some_and(|prefix| name.starts_with(prefix.as_str()));
+            let is_own = asker.is_in_stack_of(service);
             let is_named = is_short || name == label;
             let shared = shared(asker, service, network, (!is_named).then_some(label));
             let rank = match (is_own, is_named) {
@@ -250,7 +290,7 @@ impl Zone {
                 found.clear();
                 best = rank;
             }
-            found.push(VisibleService { service, endpoints, shared });
+            found.push(VisibleService::new(asker, known, shared));
         }
         found
     }
@@ -267,7 +307,7 @@ impl Zone {
     }
 
     /// Returns a name with which the client can resolve this service or task. Returns `None` if it is not visible to
-    /// the client, or if the task is not ready.
+    /// the client.
     fn name_of(&self, asker: &DnsClient, owner: AddressOwner, address: IpAddr) -> Option<String> {
         let (AddressOwner::Service(id) | AddressOwner::Task(id, _)) = owner;
         let known = self.services.get(&id)?;
@@ -279,7 +319,9 @@ impl Zone {
                 Some(format!("{}.{}", service.name, there.network_name))
             }
             AddressOwner::Task(_, task) => {
-                let endpoint = known.endpoint(task).filter(|endpoint| endpoint.is_serving())?;
+                let endpoint = known
+                    .endpoint(task)
+                    .filter(|endpoint| is_visible(endpoint, asker.service == Some(id)))?;
                 let is_there = |attachment: &&RoutedServiceNetwork| {
                     endpoint.addresses.contains(&(attachment.network, address))
                 };
@@ -324,6 +366,12 @@ impl Zone {
         }
         for name in now.into_iter().flat_map(|now| names(&now.service)) {
             self.by_name.entry(name).or_default().insert(id);
+        }
+        for hostname in before.into_iter().flat_map(hostnames) {
+            take_out(&mut self.by_hostname, hostname, &id);
+        }
+        for hostname in now.into_iter().flat_map(hostnames) {
+            self.by_hostname.entry(hostname.clone()).or_default().insert(id);
         }
         for (address, owner) in before.into_iter().flat_map(|before| addresses_without(before, now)) {
             take_out(&mut self.by_address, &address, &owner);
@@ -377,7 +425,7 @@ fn ports(part: &NameSubject, name: &str, base: &str, seen: &[VisibleService], se
     for one in seen {
         let numbers = one.service.ports.iter().filter(|port| part.has(port)).map(|port| port.target);
         let targets: Vec<String> = match part {
-            NameSubject::Slot(_) | NameSubject::Task(_) => vec![name.into()],
+            _ if part.names_one_task() => vec![name.into()],
             _ if one.has_vip(part) => vec![base.into()],
             _ => one.tasks(part, seed).map(|endpoint| format!("{}.{base}", endpoint.slot)).collect(),
         };
@@ -388,18 +436,26 @@ fn ports(part: &NameSubject, name: &str, base: &str, seen: &[VisibleService], se
     found
 }
 
-impl VisibleService<'_> {
-    /// Returns the ready tasks that `part` refers to. For a service with more than `DNS_ANSWER_RECORDS_MAX` tasks,
+impl<'a> VisibleService<'a> {
+    fn new(asker: &DnsClient, known: &'a KnownService, shared: Vec<&'a RoutedServiceNetwork>) -> Self {
+        let KnownService { service, endpoints } = known;
+        Self { service, endpoints, shared, has_client: asker.service == Some(service.id) }
+    }
+
+    /// Returns the visible tasks that `part` refers to. For a service with more than `DNS_ANSWER_RECORDS_MAX` tasks,
     /// returns at most this number of them, starting with a task that depends on `seed`.
     fn tasks(&self, part: &NameSubject, seed: u64) -> impl Iterator<Item = &RoutedEndpoint> {
-        let (all, is_one) = (self.endpoints, matches!(part, NameSubject::Slot(_) | NameSubject::Task(_)));
+        let (all, is_one) = (self.endpoints, part.names_one_task());
         let (from, most) = match all.len() as u64 {
             many if many > DNS_ANSWER_RECORDS_MAX as u64 && !is_one => (seed % many, DNS_ANSWER_RECORDS_MAX),
             _ => (0, all.len()),
         };
         let (before, after) = all.split_at(usize::try_from(from).unwrap_or_default().min(all.len()));
         let all = after.iter().chain(before);
-        all.filter(move |endpoint| endpoint.is_serving() && part.is_about(endpoint)).take(most)
+        // While a new task starts next to the old task of its slot, their common name still refers to the old task.
+        let has_ready = is_one && self.endpoints.iter().any(|one| one.is_serving() && part.is_about(one));
+        let shows_starting = self.has_client && !has_ready;
+        all.filter(move |endpoint| is_visible(endpoint, shows_starting) && part.is_about(endpoint)).take(most)
     }
 
     /// Returns `true` if a name that refers to `part` resolves to the virtual IP of the service. Otherwise, the name
@@ -422,11 +478,16 @@ impl VisibleService<'_> {
 }
 
 impl NameSubject<'_> {
+    fn names_one_task(&self) -> bool {
+        matches!(self, NameSubject::Slot(_) | NameSubject::Task(_) | NameSubject::Hostname(_))
+    }
+
     fn is_about(&self, endpoint: &RoutedEndpoint) -> bool {
         match self {
             NameSubject::Service | NameSubject::Tasks | NameSubject::Ports { .. } => true,
             NameSubject::Slot(slot) => endpoint.slot == *slot,
             NameSubject::Task(task) => endpoint.task == *task,
+            NameSubject::Hostname(hostname) => endpoint.hostname == *hostname,
         }
     }
 
@@ -459,6 +520,14 @@ fn shared<'a>(
 fn names(service: &RoutedService) -> impl Iterator<Item = String> {
     let aliases = service.networks.iter().flat_map(|attachment| &attachment.aliases);
     std::iter::once(&service.name).chain(aliases).map(|name| name.to_ascii_lowercase())
+}
+
+fn hostnames(known: &KnownService) -> impl Iterator<Item = &String> {
+    known.endpoints.iter().map(|endpoint| &endpoint.hostname).filter(|hostname| !hostname.is_empty())
+}
+
+fn is_visible(endpoint: &RoutedEndpoint, shows_starting: bool) -> bool {
+    endpoint.is_serving() || (shows_starting && endpoint.state == EndpointState::Starting)
 }
 
 fn take_out<K: std::hash::Hash + Eq, V: Ord>(sets: &mut HashMap<K, BTreeSet<V>>, key: &K, value: &V) {

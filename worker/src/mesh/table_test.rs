@@ -37,6 +37,7 @@ pub fn endpoint(task: u128, service: u128, node: u128, leaving: bool) -> RoutedE
         node: NodeId(node),
         addresses: Vec::new(),
         state,
+        hostname: String::new(),
     }
 }
 

@@ -41,6 +41,7 @@ fn zone() -> Zone {
         node: NodeId(1),
         addresses: vec![(NETWORK, [10, 0, 1, 11].into())],
         state: EndpointState::Serving,
+        hostname: String::new(),
     };
     let all = [
         KnownService { service: service(1, "web", NETWORK, [10, 0, 1, 2]), endpoints: vec![endpoint] },

@@ -44,12 +44,13 @@ pub fn resolver_variable(own: IpAddr) -> (String, String) {
 }
 
 /// Returns the properties of a task that its DNS responses depend on: its cluster networks in the order of the spec,
-/// its stack, and its DNS servers for external names.
+/// its service, its stack, and its DNS servers for external names.
 pub fn dns_client(spec: &AssignedSpec) -> DnsClient {
     let networks = spec.task.networks.iter().filter_map(|network| network.target.parse().ok());
     let dns = spec.task.container.dns.iter();
     DnsClient {
         networks: networks.collect(),
+        service: Some(spec.service),
         stack: spec.service_labels.get(STACK_LABEL).filter(|stack| !stack.is_empty()).cloned(),
         resolvers: dns.flat_map(|dns| &dns.nameservers).filter_map(|address| address.parse().ok()).collect(),
     }
@@ -122,6 +123,7 @@ mod tests {
         };
         let expected = DnsClient {
             networks: vec![NetworkId(9), NetworkId(3)],
+            service: Some(ServiceId(1)),
             stack: Some("shop".into()),
             resolvers: vec!["1.1.1.1".parse().unwrap()],
         };

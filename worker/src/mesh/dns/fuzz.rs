@@ -30,7 +30,7 @@ pub fn question(bytes: &[u8]) {
         }
         DecodedMessage::Nothing => return,
     };
-    let asker = DnsClient { networks: vec![NETWORK], stack: Some("s".into()), resolvers: Vec::new() };
+    let asker = DnsClient { networks: vec![NETWORK], stack: Some("s".into()), ..DnsClient::default() };
     if let Some(name) = question.name() {
         let answer = zone().answer(&asker, &name, question.query_kind(), bytes.len() as u64);
         for bytes_max in [question.udp_bytes(), usize::MAX] {
@@ -130,6 +130,7 @@ fn zone() -> Zone {
         node: NodeId(1),
         addresses: vec![(NETWORK, IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + number)))],
         state: EndpointState::Serving,
+        hostname: format!("host-{number}"),
     };
     let web = service(1, "web", EndpointMode::Vip, Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9))));
     let db = service(2, "db", EndpointMode::Dnsrr, None);

@@ -189,7 +189,7 @@ struct DnsServer {
 /// What the DNS server of a node must do with a message that it has received.
 enum QueryAction {
     Answer(Vec<u8>),
-    Forward(DnsQuery, DnsClient),
+    Forward(Box<DnsQuery>, DnsClient),
     /// The message gets no response.
     Drop,
 }
@@ -243,7 +243,7 @@ impl DnsServer {
         let bytes_max = bytes_max.unwrap_or_else(|| question.udp_bytes());
         match question.answer(&answer, bytes_max) {
             Some(answer) => QueryAction::Answer(answer),
-            None => QueryAction::Forward(question, asker),
+            None => QueryAction::Forward(Box::new(question), asker),
         }
     }
 }
