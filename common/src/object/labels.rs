@@ -1,6 +1,6 @@
 //! Tables of all `swarm.*` labels of services, nodes and networks: their values, their purpose, and how to check them.
 //!
-//! Not here: the code that reads a label (`ports` and `dependency`).
+//! Not here: the code that reads a label (`ports`, `dependency` and `slot_order`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,6 +11,7 @@ use super::ports::{
     ACCEPT_PROXY_LABEL, AFFINITY_LABEL, Affinity, BALANCE_LABEL, Balance, HOST_IP_LABEL,
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
 };
+use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
 use super::volume::{LOST_LABEL, LostDataPolicy};
 use super::{AccessRole, closest_word};
 
@@ -58,7 +59,7 @@ pub struct ConfigLabel {
     is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 7] = [
+pub const SERVICE_LABELS: [ConfigLabel; 9] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -93,6 +94,20 @@ pub const SERVICE_LABELS: [ConfigLabel; 7] = [
         values: "an IP address of the nodes, such as 127.0.0.1",
         help: "publishes ports on a single IP address of each node",
         is_valid: parses::<IpAddr>,
+    },
+    ConfigLabel {
+        name: ORDER_LABEL,
+        has_port_suffix: false,
+        values: "any or slots",
+        help: "starts and updates the tasks one after the other",
+        is_valid: |value| matches!(value, "any" | "slots"),
+    },
+    ConfigLabel {
+        name: ORDER_WAIT_LABEL,
+        has_port_suffix: false,
+        values: "a duration, such as 30s or 5m",
+        help: "limits how long tasks with an order wait for a task that runs but is not ready",
+        is_valid: parses::<humantime::Duration>,
     },
     ConfigLabel {
         name: PROXY_PROTOCOL_LABEL,
@@ -208,6 +223,10 @@ mod tests {
             ("swarm.proxy-protocol.1", "v2",              None),
             ("swarm.after",            "db",              None),
             ("swarm.after",            "db:healthy, a_b", None),
+            ("swarm.order",            "slots",           None),
+            ("swarm.order-wait",       "1m30s",           None),
+            ("swarm.order",            "slot",            Some("invalid label swarm.order=slot: use any or slots".into())),
+            ("swarm.order-wait",       "30",              Some("invalid label swarm.order-wait=30: use a duration, such as 30s or 5m".into())),
             ("swarm.cronjob.enable",   "true",            None), // a label of another tool
             ("com.example.swarm.x",    "x",               None),
             ("swarming",               "x",               None),

@@ -23,6 +23,7 @@ pub mod registry;
 pub mod resources;
 pub mod sensitive;
 pub mod service;
+pub mod slot_order;
 pub mod stack;
 pub mod task;
 pub mod task_error;

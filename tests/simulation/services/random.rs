@@ -7,6 +7,7 @@ use common::object::container::Mount;
 use common::object::dependency::{AFTER_LABEL, ServiceDependency};
 use common::object::policy::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
 use common::object::service::NetworkAttachment;
+use common::object::slot_order::ORDER_LABEL;
 use common::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskState};
 use common::random::{Random, SeededRandom};
 
@@ -181,6 +182,9 @@ impl RandomOperations {
             };
             spec.labels.insert(AFTER_LABEL.into(), format!("{}:{condition}", other.name()));
         }
+        if at_a_time == 2 {
+            spec.labels.insert(ORDER_LABEL.into(), "slots".into());
+        }
         self.world.create_service(spec);
         self.services.push(name);
     }
@@ -338,6 +342,8 @@ pub fn run_without_faults(seed: u64) {
         delay: Duration::from_millis(chaos.pick(&[0, 700])),
         ..UpdateConfig::default()
     });
+    let is_ordered = seed.is_multiple_of(3);
+    spec.labels.extend(is_ordered.then(|| (ORDER_LABEL.into(), "slots".into())));
     chaos.world.create_service(spec);
     chaos.services.push("web".into());
     assert!(chaos.world.settle());
@@ -360,6 +366,7 @@ pub fn run_without_faults(seed: u64) {
     assert!(chaos.world.settle());
     let (fewest, most) = chaos.world.served[&chaos.world.service("web").id];
     let (least, greatest) = match order {
+        _ if is_ordered => (replicas - 1, replicas),
         UpdateOrder::StopFirst => (replicas.saturating_sub(parallelism), replicas),
         // Tasks of an earlier, interrupted update may still be stopping.
         UpdateOrder::StartFirst => (replicas, replicas + 2 * parallelism),

@@ -8,6 +8,7 @@ use common::object::dependency::AFTER_LABEL;
 use common::object::policy::{Ratio, RestartPolicy, UpdateConfig};
 use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
+use common::object::slot_order::ORDER_LABEL;
 use common::object::volume::LOST_LABEL;
 use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
 
@@ -202,6 +203,7 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "endpoint" => spec.endpoint.get_or_insert_default().mode = value.parse()?,
         "secret" => spec.task.container.secrets.push(secrets::reference(value)),
         "label" => drop(spec.labels.insert(value.into(), String::new())),
+        "tasks-order" => drop(spec.labels.insert(ORDER_LABEL.into(), value.into())),
         "after" => drop(spec.labels.insert(AFTER_LABEL.into(), value.into())),
         // `volume=data` or `volume=data:empty`, with the value of the label `swarm.volume.lost`.
         "volume" => {

@@ -68,6 +68,7 @@ impl DirtyObjects {
         match item {
             WakeTarget::Slot(service, slot) => drop(self.slots.insert((service, slot))),
             WakeTarget::Progress(service) => drop(self.progress.insert(service)),
+            WakeTarget::Service(service) => drop(self.services.insert(service)),
             WakeTarget::Node(node) => drop(self.nodes.insert(node)),
         }
     }

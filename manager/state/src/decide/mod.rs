@@ -15,6 +15,7 @@
 //! - `start_order`: which services wait for others before their first start.
 //! - `mode`: which slots and tasks a service should have, with one file per service mode. `slot`: the next steps for
 //!   one slot of a service.
+//! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
 //!   of each slot.
@@ -47,6 +48,7 @@ pub mod roles;
 mod roll;
 pub mod rotate_root;
 mod slot;
+mod slot_order;
 mod start_order;
 mod up_to_date;
 mod update;

@@ -54,6 +54,7 @@ pub(super) enum WakeTarget {
     Slot(ServiceId, TaskSlot),
     /// Check whether the update, rebalance or job of this service can continue. Does not check each slot.
     Progress(ServiceId),
+    Service(ServiceId),
     Node(NodeId),
 }
 
@@ -208,8 +209,11 @@ impl<'a> PlanningPass<'a> {
     pub fn create(&mut self, context: &ServiceContext, slot: TaskSlot, beginning: NewTask) {
         let goal = context.mode().desired_state();
         let (desired, start_at) = match beginning.start {
-            StartCondition::Immediately => (goal, None),
-            StartCondition::AfterPredecessor => (TaskState::Ready, Some(self.now)),
+            // In a service with an order, `slot::release` starts each task when it is its turn.
+            StartCondition::Immediately if context.slot_order().is_none() => (goal, None),
+            StartCondition::Immediately | StartCondition::AfterPredecessor => {
+                (TaskState::Ready, Some(self.now))
+            }
             StartCondition::NotBefore(at) => (TaskState::Ready, Some(at)),
         };
         let id = TaskId::generate(self.random);

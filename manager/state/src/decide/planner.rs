@@ -57,6 +57,8 @@ pub struct Planner {
     rebalance_soon: BTreeSet<ServiceId>,
     /// Global services and global jobs. Each changed node can affect all of them.
     globals: BTreeSet<ServiceId>,
+    /// Services with the label `swarm.order=slots`. Each changed task can affect all slots of its service.
+    ordered: BTreeSet<ServiceId>,
     /// Services that wait for a free port, or for another service (the value, if it exists) before their first start.
     waiting: BTreeMap<ServiceId, Option<ServiceId>>,
 }
@@ -76,6 +78,7 @@ impl Planner {
             rebalancing: BTreeMap::new(),
             rebalance_soon: BTreeSet::new(),
             globals: BTreeSet::new(),
+            ordered: BTreeSet::new(),
             waiting: BTreeMap::new(),
         };
         planner.check_all();
@@ -227,6 +230,7 @@ impl Planner {
         let services =
             self.replacements.keys().chain(self.mode_progress.keys()).chain(self.rebalancing.keys());
         let services = services.chain(&self.rebalance_soon).chain(&self.globals).chain(self.waiting.keys());
+        let services = services.chain(&self.ordered);
         (self.reports.tasks().chain(marked).collect(), services.copied().collect())
     }
 
@@ -276,6 +280,8 @@ impl Planner {
         let followed =
             pass.tables().tasks_on_node(node).filter(|task| self.replacements.contains_key(&task.service));
         self.dirty.slots.extend(followed.map(|task| (task.service, task.slot)));
+        let services = pass.tables().tasks_on_node(node).map(|task| task.service);
+        self.dirty.services.extend(services.filter(|service| self.ordered.contains(service)));
     }
 
     fn look_at_slot(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
@@ -306,6 +312,7 @@ impl Planner {
         self.replacements.remove(&id);
         self.mode_progress.remove(&id);
         self.waiting.remove(&id);
+        self.ordered.remove(&id);
         let Some(service) = pass.tables().services.get(id).cloned() else {
             self.globals.remove(&id);
             return;
@@ -318,6 +325,7 @@ impl Planner {
         if context.service.removed {
             return remove(pass, &mut context);
         }
+        self.ordered.extend(context.slot_order().map(|_| id));
         if context.service.waiting.is_some()
             && let Some(unmet) = start_order::check(pass, &mut context)
         {
@@ -517,6 +525,7 @@ impl Planner {
         let Some(task) = after.or(before) else { return };
         let waiting = self.waiting.iter().filter(|(_, other)| **other == Some(task.service));
         self.dirty.services.extend(waiting.map(|(service, _)| *service));
+        self.dirty.services.extend(self.ordered.get(&task.service));
         if after.is_none_or(|task| !task.should_run()) {
             self.pending_moves.forget(task.id);
         }

@@ -90,6 +90,10 @@ impl ReplacementProgress {
         self.classes.len()
     }
 
+    pub fn slots(&self) -> impl Iterator<Item = TaskSlot> {
+        self.classes.keys().copied()
+    }
+
     /// Returns `true` if no task of the service is being replaced or still has to be replaced.
     pub fn is_idle(&self) -> bool {
         self.outdated.is_empty()
@@ -239,7 +243,7 @@ fn is_ignored_restart(context: &ServiceContext, task: &Task) -> bool {
     is_restart(task) && !is_retry
 }
 
-fn is_restart(task: &Task) -> bool {
+pub(super) fn is_restart(task: &Task) -> bool {
     task.restarts.as_ref().is_some_and(|restarts| restarts.count > 0)
 }
 

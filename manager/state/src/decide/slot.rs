@@ -13,7 +13,7 @@ use common::object::{Task, TaskSlot, TaskState};
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
 use super::restart::{self, RestartCause};
 use super::up_to_date::ServiceContext;
-use super::{place, reap, update};
+use super::{place, reap, slot_order, update};
 use std::time::Duration;
 
 /// How long a new task waits until the task that it replaces has stopped. After that, the new task starts anyway.
@@ -146,7 +146,7 @@ fn hand_over(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) 
 }
 
 /// Starts tasks whose start time has come, as soon as the earlier tasks of the slot have stopped. Waits for the earlier
-/// tasks for at most `PREDECESSOR_WAIT`.
+/// tasks for at most `PREDECESSOR_WAIT`. In a service with an order, a task also waits for the previous slot.
 fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
     let tasks = pass.tasks_of_slot(context.service.id, slot);
     let goal = context.mode().desired_state();
@@ -159,7 +159,7 @@ fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
             pass.wake(start_at, WakeTarget::Slot(context.service.id, slot));
         } else if blocked && pass.now < waited_until {
             pass.wake(waited_until, WakeTarget::Slot(context.service.id, slot));
-        } else {
+        } else if !slot_order::must_wait(pass, context, task) {
             pass.draft.edit_task(task.id, |task| {
                 task.desired = goal;
                 task.start_at = None;

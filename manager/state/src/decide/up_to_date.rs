@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::object::container::ContainerSpec;
+use common::object::slot_order::SlotOrder;
 use common::object::{Node, Service, ServiceSpec, Task};
 
 use super::draft::Draft;
@@ -56,6 +57,10 @@ impl ServiceContext {
 
     pub fn mode(&self) -> &'static dyn ModeRules {
         mode::rules(self.service.spec().mode)
+    }
+
+    pub fn slot_order(&self) -> Option<SlotOrder> {
+        SlotOrder::of(self.service.spec())
     }
 
     pub fn is_paused(&self) -> bool {

@@ -18,8 +18,8 @@ use common::object::{Service, Task, TaskSlot, TaskState};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
-use super::slot;
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
+use super::{slot, slot_order};
 use crate::store::Tables;
 use crate::store::network_sharing::check_spec;
 
@@ -122,12 +122,13 @@ fn replace_next(
     let width = width(context, roll);
     let cooling = recently_replaced(pass, context, roll);
     let mut tried = BTreeSet::new();
-    while let Some((phase, slot)) = next_slot(context, roll).filter(|(_, slot)| tried.insert(*slot)) {
-        // A slot with a replacement in progress already counts towards the parallelism, so it can always be replaced
-        // again.
-        if phase != Disruption::AlreadyReplacing && roll.in_progress() + cooling >= width {
-            break;
-        }
+    loop {
+        let busy = roll.in_progress() + cooling;
+        let next = match context.slot_order() {
+            Some(order) => slot_order::next_replacement(pass, context, order, roll, busy > 0),
+            None => next_slot(context, roll, busy >= width),
+        };
+        let Some(slot) = next.filter(|slot| tried.insert(*slot)) else { break };
         if pass.is_full() {
             pass.wake(pass.now, WakeTarget::Progress(context.service.id));
             break;
@@ -144,10 +145,12 @@ fn replace_next(
 }
 
 /// Returns the slot whose replacement disrupts the service least. While an update is paused, outdated slots are left
-/// out.
-fn next_slot(context: &ServiceContext, roll: &ReplacementProgress) -> Option<(Disruption, TaskSlot)> {
+/// out. `is_full` is `true` if the maximum number of slots is in progress.
+fn next_slot(context: &ServiceContext, roll: &ReplacementProgress, is_full: bool) -> Option<TaskSlot> {
     let outdated = roll.outdated.first().filter(|_| !context.is_paused());
-    outdated.into_iter().chain(roll.misplaced.first()).min_by_key(|(phase, _)| *phase).copied()
+    let (phase, slot) = outdated.into_iter().chain(roll.misplaced.first()).min_by_key(|(phase, _)| *phase)?;
+    // A slot with a replacement in progress already counts towards the parallelism, so it can always be replaced again.
+    (*phase == Disruption::AlreadyReplacing || !is_full).then_some(*slot)
 }
 
 /// Returns the maximum number of slots that may be in progress at a time.
@@ -219,7 +222,7 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
 }
 
 /// Returns `true` if the new task starts before the old task stops. The old task always stops first if two tasks cannot
-/// use the same fixed port of a node, or must not write to the same data.
+/// use the same fixed port of a node, must not write to the same data, or would be the same member of a cluster.
 pub(super) fn starts_first(context: &ServiceContext) -> bool {
     let fixed = |spec: &common::object::ServiceSpec| {
         let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
@@ -228,6 +231,7 @@ pub(super) fn starts_first(context: &ServiceContext) -> bool {
     config(context).order() == UpdateOrder::StartFirst
         && !fixed(context.service.spec())
         && !has_single_writer(context.service.spec())
+        && context.slot_order().is_none()
 }
 
 /// Counts an ended task with the new spec as a failure of the update in progress, unless the task had run longer than

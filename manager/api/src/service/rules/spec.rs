@@ -9,6 +9,7 @@ use common::object::labels::check_labels;
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::service::RuntimeKind;
+use common::object::slot_order::SlotOrder;
 use common::object::template::check_templates;
 use common::object::{ServiceMode, ServiceSpec, TaskSpec};
 use common::wire::codec::encoded_bytes;
@@ -60,6 +61,9 @@ pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
         warnings.push(format!(
             "placement preference spread={over} has no effect: use node.labels.<name> or engine.labels.<name>"
         ));
+    }
+    if SlotOrder::is_requested(spec) && SlotOrder::of(spec).is_none() {
+        warnings.push("label swarm.order=slots has no effect: it only applies to replicated services".into());
     }
     warnings
 }

@@ -75,7 +75,9 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
             let runs = tasks.iter().any(|task| task.should_run() && task.status.state == TaskState::Running);
             let mut wanted = tasks.iter().filter(|task| task.should_run());
             let node = wanted.next().and_then(|task| task.node).filter(|_| wanted.next().is_none());
-            filled.push(Filled { slot, runs, node });
+            // Members of a cluster know each other by their slots, so only the number decides which slots are removed.
+            let is_ordered = context.slot_order().is_some();
+            filled.push(Filled { slot, runs: runs || is_ordered, node: node.filter(|_| !is_ordered) });
         } else {
             dead.insert(slot);
         }

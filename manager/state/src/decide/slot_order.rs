@@ -1,0 +1,143 @@
+//! Order of the tasks of a service with the label `swarm.order=slots`: they start from the lowest slot to the highest,
+//! and are replaced from the highest to the lowest.
+//!
+//! Pure. Such tasks are usually the members of a quorum, which leads to these rules:
+//! - A task waits for the previous slot only for a limited time, because a single member cannot become ready.
+//! - A task that waits already has its node and its addresses, so the other members can resolve its name.
+//! - A ready task is only replaced while all other slots are ready.
+//! - Tasks that are not ready are replaced even if other slots are not ready, so that an update can repair the service.
+//!
+//! Not here: restarts, which never wait for other slots (`restart`), and the order of services (`start_order`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use common::object::slot_order::SlotOrder;
+use common::object::{NodeState, Task, TaskSlot, TaskState};
+use common::time::Timestamp;
+
+use super::pass::{PlanningPass, WakeTarget};
+use super::roll::{ReplacementProgress, is_restart};
+use super::up_to_date::ServiceContext;
+
+/// State of the task in one slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MemberState {
+    Ready,
+    /// The task is running, but its readiness check fails.
+    NotReady,
+    /// The task has never been healthy, or has ended.
+    NotRunning,
+    /// The node of the task is unreachable or has just returned. The task may or may not be part of the quorum.
+    Unknown,
+}
+
+/// Returns `true` if a task must not start yet, because the task in the previous slot is still starting.
+pub(super) fn must_wait(pass: &mut PlanningPass, context: &ServiceContext, task: &Task) -> bool {
+    let (Some(order), TaskSlot::Number(number)) = (context.slot_order(), task.slot) else { return false };
+    let previous = (1..number).rev().find_map(|slot| wanted_task(pass, context, TaskSlot::Number(slot)));
+    let Some(previous) = previous.filter(|previous| !is_restart(task) && !is_restart(previous)) else {
+        return false;
+    };
+    if previous.desired < TaskState::Running || context.service.waiting.is_some() {
+        return true;
+    }
+    if previous.is_serving() || !previous.status.error.is_empty() || pass.node_state(&previous).is_lost() {
+        return false;
+    }
+    // The time only counts from the start of the program, so that a slow image pull does not change the order.
+    previous.status.state < TaskState::Starting
+        || waits_until(pass, context, previous.status.applied_at.plus(order.wait))
+}
+
+/// Returns the outdated or misplaced slot to replace next, or `None` if all of them must wait. `is_busy` is `true` if
+/// an earlier replacement or its delay has not ended.
+pub(super) fn next_replacement(
+    pass: &mut PlanningPass,
+    context: &ServiceContext,
+    order: SlotOrder,
+    roll: &ReplacementProgress,
+    is_busy: bool,
+) -> Option<TaskSlot> {
+    let outdated = roll.outdated.iter().filter(|_| !context.is_paused());
+    let candidates: BTreeSet<TaskSlot> = outdated.chain(&roll.misplaced).map(|(_, slot)| *slot).collect();
+    let members = roll.slots().map(|slot| (slot, member_state(pass, context, order, slot)));
+    let not_ready: Vec<_> = members.filter(|(_, state)| *state != MemberState::Ready).collect();
+    let mut repairable = not_ready.iter().rev().filter(|(slot, _)| candidates.contains(slot));
+    let repair = repairable.find(|(_, state)| match state {
+        MemberState::NotRunning => true,
+        // Members of a quorum are briefly not ready while they elect a leader. Replacing them would end the quorum.
+        MemberState::NotReady => {
+            not_ready.len() == 1 || !waits_until(pass, context, last_change(pass, context).plus(order.wait))
+        }
+        MemberState::Ready | MemberState::Unknown => false,
+    });
+    let next = match not_ready.is_empty() {
+        true => candidates.last().copied().filter(|_| !is_busy),
+        false => repair.map(|(slot, _)| *slot),
+    };
+    let awaited =
+        not_ready.first().map(|(slot, _)| *slot).filter(|_| next.is_none() && !candidates.is_empty());
+    show_awaited_slot(pass, context, awaited);
+    next
+}
+
+/// Writes the reason why an update does not continue into its status.
+fn show_awaited_slot(pass: &mut PlanningPass, context: &ServiceContext, slot: Option<TaskSlot>) {
+    let Some(update) = context.service.update.as_ref().filter(|_| context.is_updating()) else { return };
+    // The message of an automatic rollback contains its cause, which is more important.
+    if update.state.is_rollback() {
+        return;
+    }
+    let message = match slot {
+        Some(slot) => format!("update in progress: waiting for slot {slot} to be ready"),
+        None => "update in progress".into(),
+    };
+    pass.draft.edit_service(context.service.id, |service| {
+        service.update.iter_mut().for_each(|update| update.message.clone_from(&message));
+    });
+}
+
+/// Returns the time at which the last update began or a task last made progress. Restarts do not count, because they
+/// can repeat forever.
+fn last_change(pass: &PlanningPass, context: &ServiceContext) -> Timestamp {
+    let tasks = pass.tables().tasks_of_service(context.service.id);
+    let times =
+        tasks.filter(|task| task.should_run() && !is_restart(task)).map(|task| task.status.applied_at);
+    times.chain(context.service.update.as_ref().map(|update| update.started_at)).max().unwrap_or_default()
+}
+
+/// Returns `true` if `end` is in the future, and checks the service again at this time.
+fn waits_until(pass: &mut PlanningPass, context: &ServiceContext, end: Timestamp) -> bool {
+    if pass.now < end {
+        pass.wake(end, WakeTarget::Service(context.service.id));
+    }
+    pass.now < end
+}
+
+fn member_state(
+    pass: &mut PlanningPass,
+    context: &ServiceContext,
+    order: SlotOrder,
+    slot: TaskSlot,
+) -> MemberState {
+    let task = wanted_task(pass, context, slot).filter(|task| task.status.state == TaskState::Running);
+    let Some(task) = task else { return MemberState::NotRunning };
+    let node = task.node.and_then(|node| pass.tables().nodes.get(node));
+    let ready_since = node.filter(|node| node.status.state == NodeState::Ready).map(|node| node.status.since);
+    match ready_since {
+        None => MemberState::Unknown,
+        // A node is ready again before it reports the tasks that have ended in its absence.
+        Some(since)
+            if task.status.applied_at < since && waits_until(pass, context, since.plus(order.wait)) =>
+        {
+            MemberState::Unknown
+        }
+        Some(_) if task.status.ready => MemberState::Ready,
+        Some(_) => MemberState::NotReady,
+    }
+}
+
+fn wanted_task(pass: &PlanningPass, context: &ServiceContext, slot: TaskSlot) -> Option<Arc<Task>> {
+    pass.tasks_of_slot(context.service.id, slot).into_iter().find(|task| task.should_run())
+}
