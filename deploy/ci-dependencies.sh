@@ -9,6 +9,7 @@
 # busybox    image for container tests
 # docker-registry  local registry for tests that pull images
 # nginx, postgresql, redis  servers that tests run as services, with their clients; curl and wrk are clients of nginx
+# etcd       database cluster that tests deploy from a Compose file
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
 # gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
@@ -36,6 +37,7 @@ need busybox busybox-static
 need chromium chromium
 need docker-registry docker-registry
 need nginx nginx-light
+need etcd etcd-server
 need curl curl
 need wrk wrk
 need redis-server redis-server
@@ -62,6 +64,6 @@ if ! command -v cargo-deny >/dev/null 2>&1; then
 fi
 
 for tool in ip ps mount faketime gcc g++ git cargo-deny busybox chromium docker dockerd docker-registry nginx wrk \
-  psql redis-server promtool; do
+  psql redis-server etcd promtool; do
   printf '%-11s %s\n' "$tool" "$(command -v "$tool" || echo 'absent')"
 done

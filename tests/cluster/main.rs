@@ -22,6 +22,7 @@ mod docker_networks;
 mod docker_services;
 mod doctor;
 mod engine_lost;
+mod etcd;
 mod guide;
 mod images;
 mod lab;
