@@ -61,9 +61,12 @@ check() {
       print "db-path = \"" clones "\""
       print "git-fetch-with-cli = true"
     }' deny.toml >"$folder/deny.toml"
+  # Version 0.20 of cargo-deny has moved the option `--config` in front of the subcommand.
+  local command=(--config "$folder/deny.toml" check)
+  [[ $(cargo deny --help) == *--config* ]] || command=(check --config "$folder/deny.toml")
   GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$database.insteadOf" \
     GIT_CONFIG_VALUE_0=https://github.com/RustSec/advisory-db \
-    cargo deny --locked --config "$folder/deny.toml" check --hide-inclusion-graph advisories
+    cargo deny --locked "${command[@]}" --hide-inclusion-graph advisories
 }
 
 case ${1:-} in

@@ -19,7 +19,8 @@
 # they are missing.
 set -euo pipefail
 
-# Newest version that was tested with deny.toml.
+# Oldest and newest version that were tested with deny.toml.
+cargo_deny_version_min=0.19.0
 cargo_deny_version=0.20.2
 
 missing=()
@@ -54,6 +55,16 @@ if [ ${#missing[@]} -gt 0 ]; then
   "${as_root[@]}" apt-get -qq update
   # RUNLEVEL=1 prevents installed services from starting. Tests start the servers that they need on their own ports.
   "${as_root[@]}" env RUNLEVEL=1 apt-get -qq install --yes --no-install-recommends "${missing[@]}" >/dev/null
+fi
+
+# A prebuilt cargo-deny from conda-forge saves minutes. If it is not available, the next step builds the program.
+if ! command -v cargo-deny >/dev/null 2>&1 && command -v micromamba >/dev/null 2>&1; then
+  cargo_home=${CARGO_HOME:-$HOME/.cargo}
+  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/cargo-deny" --channel conda-forge \
+    "cargo-deny>=$cargo_deny_version_min,<=$cargo_deny_version"; then
+    mkdir -p "$cargo_home/bin"
+    ln -sf "$cargo_home/cargo-deny/bin/cargo-deny" "$cargo_home/bin/"
+  fi
 fi
 
 if ! command -v cargo-deny >/dev/null 2>&1; then
