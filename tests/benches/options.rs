@@ -124,9 +124,9 @@ impl BenchmarkOptions {
         self.short
     }
 
-    /// Returns the number of repetitions: the value of `--times`, 2 with `--short`, or else `usual`.
+    /// Returns the number of repetitions: the value of `--times`, 1 with `--short`, or else `usual`.
     pub fn times(&self, usual: usize) -> usize {
-        self.times.unwrap_or(if self.short { 2 } else { usual }).max(1)
+        self.times.unwrap_or(if self.short { 1 } else { usual }).max(1)
     }
 
     pub fn seconds(&self, usual: f64) -> Duration {

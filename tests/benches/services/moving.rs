@@ -101,7 +101,7 @@ async fn lost(runtime: TestRuntime, options: &BenchmarkOptions) -> anyhow::Resul
     let mut rows = Vec::new();
     for (fault, what) in [(WorkerFault::Killed, "killed"), (WorkerFault::CutOff, "cut off")] {
         let (mut elsewhere, mut in_all) = (Vec::new(), Vec::new());
-        for _ in 0..if options.is_short() { 1 } else { options.times(TIMES) } {
+        for _ in 0..options.times(TIMES) {
             let (down, ran) = measure_node_loss(&mut scene, fault).await?;
             let (down_ms, ran_ms) = (milliseconds(down), milliseconds(ran));
             eprintln!(
@@ -175,10 +175,10 @@ async fn drained(
     engine: Option<&BareEngine>,
     options: &BenchmarkOptions,
 ) -> anyhow::Result<MeasurementRow> {
-    let each = if options.is_short() && engine.is_some() { TASKS_PER_NODE / 4 } else { TASKS_PER_NODE };
+    let each = if options.is_short() && engine.is_some() { TASKS_PER_NODE / 6 } else { TASKS_PER_NODE };
     let mut scene = BenchmarkCluster::new(runtime, 1, WORKERS).await?;
     let (mut times, mut replacements) = (Vec::new(), Vec::new());
-    for _ in 0..if options.is_short() { 1 } else { options.times(TIMES / 2) } {
+    for _ in 0..options.times(TIMES / 2) {
         if let Some(engine) = engine {
             let (ids, _) = engine.run(each, PARALLEL).await?;
             let (ids, took) = engine.replace(ids, PARALLEL).await?;

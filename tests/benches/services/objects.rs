@@ -28,7 +28,7 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
     let mut rows = Vec::new();
     for managers in [1, 3] {
         let (mut created, mut listed, mut memory, mut after_lists) = (vec![], vec![], vec![], vec![]);
-        for _ in 0..if options.is_short() { 1 } else { options.times(3) } {
+        for _ in 0..options.times(3) {
             let mut scene = BenchmarkCluster::new(TestRuntime::Fake, managers, 0).await?;
             let leader = leader_process(&scene).await?;
             let before = ProcessUsage::of(leader)?.memory;

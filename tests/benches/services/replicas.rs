@@ -47,13 +47,13 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
             },
         };
         let (counts, many): (&[usize], usize) = match options.is_short() {
-            true => (&[1, 4], 6),
+            true => (&[1, 2], 3),
             false => (&[1, 10, HUNDRED], 150),
         };
         let mut scene = BenchmarkCluster::new(runtime, 1, 0).await?;
         let mut created: Vec<DurationPair> = counts.iter().map(|_| DurationPair::default()).collect();
         let (mut up, mut down) = (DurationPair::default(), DurationPair::default());
-        let rounds = if options.is_short() { 1 } else { options.times(3) };
+        let rounds = options.times(3);
         for round in 1..=rounds {
             eprintln!("replicas, {}: round {round} of {rounds}", runtime_name(runtime));
             for (count, pair) in counts.iter().zip(&mut created) {

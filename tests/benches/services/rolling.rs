@@ -15,7 +15,7 @@ use crate::machine::milliseconds;
 use crate::options::BenchmarkOptions;
 
 const TASKS: usize = 50;
-const TASKS_SHORT: usize = 4;
+const TASKS_SHORT: usize = 2;
 /// Monitoring period for each new task. It is very short, so that the measurement only contains the replacement.
 const MONITOR_NANOSECONDS: u64 = 1_000_000;
 const SHARE_OF_ENGINE: f64 = 1.1;
@@ -37,7 +37,7 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
         let mut version = 0;
         for parallel in [1, 10] {
             let (mut ours, mut bare) = (Vec::new(), Vec::new());
-            for _ in 0..if options.is_short() { 1 } else { options.times(3) } {
+            for _ in 0..options.times(3) {
                 if let Some(engine) = &engine {
                     let (ids, _) = engine.run(count, PARALLEL).await?;
                     let (ids, took) = engine.replace(ids, parallel).await?;
