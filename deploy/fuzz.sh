@@ -3,11 +3,15 @@
 #
 #   deploy/fuzz.sh [SECONDS_PER_TARGET] [TARGET...]      default: 60 seconds for each of all targets
 #   deploy/fuzz.sh reproduce TARGET FILE                 runs a single input
+#   deploy/fuzz.sh build                                 only builds the programs
 #
 # Interesting inputs are stored in common/fuzz/corpus/, and later runs continue with them. Inputs that cause a failure
 # are stored in common/fuzz/artifacts/. The stable compiler supports the necessary instrumentation, so no other
 # toolchain is needed. libFuzzer is written in C++ and requires g++. FUZZ_JOBS sets the number of targets that run at
 # the same time (default: number of processors).
+#
+# FUZZ_QUICK=1 reuses the libraries that were built for the tests, which saves minutes. They are not instrumented, so
+# libFuzzer only mutates the seeds at random.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 top=$PWD
@@ -18,11 +22,19 @@ target_folder=${CARGO_TARGET_DIR:-$top/target}
 # Time limit for a single input, and memory limit for a target.
 input_seconds=10 memory_mb=2048
 
-(
-  cd "$fuzz"
-  RUSTC_WRAPPER="$top/deploy/fuzz-rustc.sh" CARGO_TARGET_DIR="$target_folder" CARGO_INCREMENTAL=0 \
-    cargo build --quiet --workspace --bins
-)
+# Packages that are instrumented.
+packages=("${programs[@]}")
+options=()
+if [ "${FUZZ_QUICK:-}" != 1 ]; then
+  packages+=(common gossip cluster-state cluster-api manager worker)
+  export CARGO_INCREMENTAL=0
+  # Cargo does not notice the instrumentation. The other optimization level keeps this build apart from that of the tests.
+  for package in "${packages[@]}"; do options+=(--config "profile.dev.package.$package.opt-level=1"); done
+fi
+for program in "${programs[@]}"; do options+=(--bin "$program"); done
+FUZZ_PACKAGES=${packages[*]} RUSTC_WRAPPER="$top/deploy/fuzz-rustc.sh" \
+  cargo build --workspace --features libfuzzer "${options[@]}"
+if [ "${1:-}" = build ]; then exit; fi
 
 # Collect lines with a target and its program. Each program prints its targets to stdout. Messages of libFuzzer go to
 # stderr.
@@ -55,7 +67,7 @@ fuzz_one() {
   export SWARM_FUZZ_TARGET=$target
   SWARM_FUZZ_SEEDS=$corpus "$program" 2>/dev/null
   if "$program" -max_total_time="$seconds" -timeout="$input_seconds" -rss_limit_mb="$memory_mb" -max_len=8192 \
-    -use_value_profile=1 -print_final_stats=1 -artifact_prefix="$artifacts/" "$corpus" >"$log" 2>&1; then
+    -use_value_profile=1 -keep_seed=1 -print_final_stats=1 -artifact_prefix="$artifacts/" "$corpus" >"$log" 2>&1; then
     covered=$(grep -aoE 'cov: [0-9]+' "$log" | tail -1 | grep -oE '[0-9]+')
     first=$(grep -aoE 'INITED cov: [0-9]+' "$log" | grep -oE '[0-9]+')
     runs=$(grep -aoE 'average_exec_per_sec: +[0-9]+' "$log" | grep -oE '[0-9]+$')

@@ -395,7 +395,6 @@ enum AskError {
 }
 
 /// Decodes a request or response between managers, for `manager/fuzz`.
-#[cfg(fuzzing)]
 pub fn fuzz(bytes: &[u8]) {
     use common::wire::codec::{decode, encode};
 
@@ -409,7 +408,6 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-#[cfg(fuzzing)]
 pub fn fuzz_seed(proposal: Proposal) -> Vec<u8> {
     [vec![0xff], common::wire::codec::encode(&ManagerRequest::Propose(proposal))].concat()
 }

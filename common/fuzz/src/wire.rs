@@ -11,8 +11,8 @@ use common::object::cluster::EncryptionAtRest;
 use common::object::ports::PortProtocol;
 use common::object::sensitive::SensitiveBytes;
 use common::object::{
-    AccessRole, Cluster, ClusterId, LivenessPreset, NetworkId, Node, NodeAvailability, NodeDescription, NodeId, NodeRole,
-    PayloadId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus,
+    AccessRole, Cluster, ClusterId, LivenessPreset, NetworkId, Node, NodeAvailability, NodeDescription,
+    NodeId, NodeRole, PayloadId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus,
 };
 use common::random::SeededRandom;
 use common::time::Timestamp;
@@ -105,7 +105,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         at_rest: Some(EncryptionAtRest::default()),
     };
     let request = CertificateRequest {
-level_max: Default::default(),
+        level_max: Default::default(),
         csr: vec![1, 2],
         token: "SWMTKN-1-a-b".into(),
         availability: NodeAvailability::Active,

@@ -31,7 +31,6 @@ mod container_id;
 mod context;
 mod engine;
 mod events;
-#[cfg(fuzzing)]
 pub mod fuzz;
 pub mod host;
 mod http;

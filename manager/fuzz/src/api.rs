@@ -15,9 +15,9 @@ use common::object::{
     NodeId, NodeRole, NodeState, Payload, PayloadId, PayloadKind, Service, ServiceId, ServiceSpec, Task,
     TaskId, TaskSlot, TaskState,
 };
-use manager::api; // `fake.rs` refers to it
 use fake::{FakeCluster, FakeHost, NOW, id_of};
 use hyper::Request;
+use manager::api; // `fake.rs` refers to it
 use manager::api::ApiHost;
 use manager::store::{ObjectWrite, ProposedChange};
 use tokio::runtime::{Builder, Runtime};

@@ -14,7 +14,10 @@ use crate::api::fake::FakeCluster;
 
 pub fn tables(data: &[u8]) {
     let Ok(tables) = read_tables(&mut &data[..], LEVEL_MAX) else { return };
-    assert_eq!(read_tables(&mut &written(&tables)[..], LEVEL_MAX).expect("written tables can be read"), tables);
+    assert_eq!(
+        read_tables(&mut &written(&tables)[..], LEVEL_MAX).expect("written tables can be read"),
+        tables
+    );
 }
 
 fn written(tables: &Tables) -> Vec<u8> {
@@ -46,7 +49,8 @@ pub fn proposals(mut data: &[u8]) {
         data = rest;
         let Ok(proposal) = decode_proposal(entry, LEVEL_MAX) else { continue };
         let outcome = store.apply(index, proposal.clone());
-        let again = decode_proposal(&encode_proposal(&proposal), LEVEL_MAX).expect("an encoded proposal can be decoded");
+        let again = decode_proposal(&encode_proposal(&proposal), LEVEL_MAX)
+            .expect("an encoded proposal can be decoded");
         assert_eq!(
             twin.apply(index, again),
             outcome,
@@ -55,7 +59,10 @@ pub fn proposals(mut data: &[u8]) {
     }
     let tables = store.snapshot();
     assert_eq!(twin.snapshot(), tables);
-    assert_eq!(read_tables(&mut &written(&tables)[..], LEVEL_MAX).expect("written tables can be read"), tables);
+    assert_eq!(
+        read_tables(&mut &written(&tables)[..], LEVEL_MAX).expect("written tables can be read"),
+        tables
+    );
 }
 
 pub fn proposal_seeds() -> Vec<Vec<u8>> {

@@ -101,16 +101,15 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         EntryPayload::Membership(membership),
         EntryPayload::Blank,
     ];
-    let entries: Vec<LogEntry> =
-        payloads.into_iter().map(|payload| LogEntry { log_id: log_id.clone(), payload }).collect();
+    let entries: Vec<LogEntry> = payloads.into_iter().map(|payload| LogEntry { log_id, payload }).collect();
     let append = AppendEntriesRequest {
-        vote: vote.clone(),
-        prev_log_id: Some(log_id.clone()),
+        vote,
+        prev_log_id: Some(log_id),
         entries: entries.clone(),
-        leader_commit: Some(log_id.clone()),
+        leader_commit: Some(log_id),
     };
-    let ballot = VoteRequest::new(vote.clone(), Some(log_id.clone()));
-    let offer = SnapshotOffer { hello, vote: vote.clone(), meta: SnapshotMeta::default() };
+    let ballot = VoteRequest::new(vote, Some(log_id));
+    let offer = SnapshotOffer { hello, vote, meta: SnapshotMeta::default() };
     vec![
         seed(0, &RaftRequest { hello, body: RaftRequestBody::Append(append.clone()) }),
         seed(0, &RaftRequest { hello, body: RaftRequestBody::Vote(ballot) }),

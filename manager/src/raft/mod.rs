@@ -20,7 +20,6 @@ mod compact;
 mod failure;
 mod folder;
 mod force;
-#[cfg(fuzzing)]
 pub mod fuzz;
 mod handle;
 mod instance;

@@ -285,7 +285,6 @@ impl Read for BackupBodyReader {
     }
 }
 
-#[cfg(fuzzing)]
 pub(crate) mod fuzzing {
     use common::random::SeededRandom;
 

@@ -15,7 +15,6 @@
 
 pub mod client_config;
 mod forward;
-#[cfg(fuzzing)]
 pub mod fuzz;
 pub mod message;
 mod resolv;
