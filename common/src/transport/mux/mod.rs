@@ -214,7 +214,6 @@ impl AsyncWrite for MuxHalf {
 }
 
 /// Applies bytes from an untrusted peer to a server that echoes each stream. For fuzzing and property tests.
-#[cfg(any(test, fuzzing))]
 pub fn echo_untrusted(mut bytes: &[u8]) {
     let (mut state, mut parser) = (MuxState::new(MuxRole::Server), FrameParser::default());
     let (waker, mut streams) = (std::task::Waker::noop(), Vec::new());
