@@ -225,6 +225,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         match entry.path() {
             path if path.is_dir() => found.extend(contents(&path)),
             path if name_of(&path) == "raft.reserve" => {} // the manager never reads it
+            path if name_of(&path) == "traffic.sock" => {}
             path => drop(found.insert(path.clone(), fs::read(&path).unwrap())),
         }
     }
