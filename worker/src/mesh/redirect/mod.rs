@@ -8,6 +8,7 @@
 
 pub mod conntrack;
 pub mod nft;
+pub mod program;
 pub mod rules;
 pub mod socket;
 
