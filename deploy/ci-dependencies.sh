@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the tools that checks and tests need in addition to the Rust toolchain. Installed tools are skipped.
 #
-# iproute2   network namespaces for partition tests
+# iproute2   network namespaces for partition tests, and cluster addresses of containers
 # faketime   wall clocks that can be changed
 # mount      small disks that can be full
 # nftables   connections from tasks to their networks

@@ -44,8 +44,8 @@ use crate::load::TaskProcess;
 use crate::mesh::port_owner::PortOwners;
 use crate::mesh::relay::TrafficRelays;
 use crate::mesh::table::MeshTable;
-use crate::runtime::TaskRuntime;
-use crate::setup::LocalNode;
+use crate::runtime::{ClusterAddress, TaskRuntime};
+use crate::setup::{LocalNode, cluster_addresses};
 use crate::task::assigned::AssignmentError;
 use crate::task::next_step::TaskStopReason;
 use crate::task::order::DesiredTask;
@@ -379,6 +379,14 @@ impl AgentState {
     /// Calls `look` with the table entry of a task. Returns `None` if this node does not know the task.
     pub(crate) fn with_entry<T>(&self, task: TaskId, look: impl FnOnce(&mut TaskEntry) -> T) -> Option<T> {
         self.table().entries.get_mut(&task).map(look)
+    }
+
+    /// Returns the addresses of a task on its cluster networks. Returns `None` if the task is only known from the
+    /// journal, which does not contain them.
+    pub(crate) fn cluster_addresses(&self, task: TaskId) -> Option<Vec<ClusterAddress>> {
+        let table = self.table();
+        let (_, spec) = table.assigned.task(task)?;
+        Some(cluster_addresses(task, spec, table.assigned.mesh()))
     }
 
     pub(crate) fn slots(&self, kind: RuntimeKind) -> Arc<StepPermits> {

@@ -1,6 +1,7 @@
 //! Converts an assigned task into the input of a runtime: sets its name and host ports, adds its secrets and configs,
 //! and expands its templates.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use common::object::node::Platform;
@@ -9,8 +10,9 @@ use common::object::template::{SpecTemplateError, TemplateValues, expand_templat
 use common::object::{NodeId, TaskId, TaskSlot, TaskState};
 use common::wire::assignment::{AssignedSpec, AssignedTask};
 
+use crate::mesh::table::MeshTable;
 use crate::payloads::{PayloadProblem, TaskPayloads};
-use crate::runtime::{Predecessor, TaskSetup};
+use crate::runtime::{ClusterAddress, Predecessor, TaskSetup};
 
 /// The properties of this node that templates in a task spec can refer to.
 #[derive(Clone, Debug)]
@@ -75,8 +77,23 @@ pub fn task_setup(
         ports: spec.ports.iter().filter(|port| port.mode == PublishMode::Host).cloned().collect(),
         granted: task.granted.as_deref().unwrap_or_default().to_vec(),
         files,
+        addresses: Vec::new(),
     };
     Ok((setup, problem))
+}
+
+/// Returns the IPv4 address of a task on each of its cluster networks, in the order of its spec.
+pub fn cluster_addresses(task: TaskId, spec: &AssignedSpec, mesh: &MeshTable) -> Vec<ClusterAddress> {
+    let on_network = |network| {
+        let address =
+            mesh.service(spec.service)?.endpoint(task)?.addresses.iter().find_map(|own| match *own {
+                (there, IpAddr::V4(address)) if there == network => Some(address),
+                _ => None,
+            })?;
+        let subnets = spec.networks.iter().find(|assigned| assigned.network == network)?.subnets.clone();
+        Some(ClusterAddress { address, subnets })
+    };
+    spec.task.cluster_networks().filter_map(on_network).collect()
 }
 
 #[cfg(test)]

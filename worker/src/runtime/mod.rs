@@ -16,7 +16,7 @@ pub mod process;
 mod steps;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use common::object::sensitive::SensitiveBytes;
 use common::object::service::RuntimeKind;
 use common::object::task::ContainerStatus;
 use common::object::task_error::TaskError;
-use common::object::{NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec};
+use common::object::{Cidr, NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec};
 use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -52,6 +52,16 @@ pub struct TaskSetup {
     /// Secrets and configs of the task. Empty after the task has ended, and as long as this node has not received all
     /// of them.
     pub files: Vec<TaskFile>,
+    /// Addresses of the task, in the order of its networks. Only set for `prepare`.
+    pub addresses: Vec<ClusterAddress>,
+}
+
+/// The address of a task on a cluster network. Labels of containers store this type as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterAddress {
+    pub address: Ipv4Addr,
+    /// All subnets of the network.
+    pub subnets: Vec<Cidr>,
 }
 
 /// Relation of a task to the earlier task in its slot, which can have data on the same node.

@@ -13,6 +13,7 @@ use common::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STOP_GRACE_DEFAULT};
 use common::metrics::Counter;
 use common::object::container::ReadyCheck;
 use common::object::ports::PublishMode;
+use common::object::service::RuntimeKind;
 use common::object::task_error::TaskError;
 use common::object::{TaskId, TaskState, TaskStatus};
 use common::traces::TRACED;
@@ -307,7 +308,7 @@ impl TaskRunner {
         }
         match (step, self.setup.clone()) {
             (TaskStep::Look, _) => self.look(&*runtime).await,
-            (TaskStep::Prepare, Ok(setup)) => self.prepare(&*runtime, &setup).await,
+            (TaskStep::Prepare, Ok(setup)) => self.prepare(&*runtime, &self.with_addresses(&setup)?).await,
             (TaskStep::Start, Ok(_)) if self.waited_for_writer().await => Ok(StepOutcome::Dropped),
             (TaskStep::Start, Ok(setup)) => {
                 // Wait until the journal contains the task's state `Starting`. Otherwise, the daemon could start the task
@@ -381,6 +382,16 @@ impl TaskRunner {
             }
             () = intent_changed(&mut self.desired_updates, intent) => Ok(StepOutcome::Dropped),
         }
+    }
+
+    /// Adds the task's cluster addresses to its setup. A container waits for them, because it cannot get them later.
+    fn with_addresses(&self, setup: &TaskSetup) -> Result<TaskSetup, RunError> {
+        let addresses = self.shared.cluster_addresses(self.task);
+        let is_container = setup.spec.runtime == RuntimeKind::Container;
+        if addresses.is_none() && is_container && setup.spec.cluster_networks().next().is_some() {
+            return Err(RunError::Temporary("waiting for a manager to send the task's addresses".into()));
+        }
+        Ok(TaskSetup { addresses: addresses.unwrap_or_default(), ..setup.clone() })
     }
 
     /// Prepares the task and reports the progress. Stops immediately if the task must end. A change of the desired

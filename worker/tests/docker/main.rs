@@ -3,6 +3,7 @@
 //! Each test simulates its own node on the engine of this machine. The tests can therefore run in parallel, and next to
 //! other users of the engine.
 
+mod addresses;
 mod bridge;
 mod faults;
 mod images;

@@ -114,6 +114,7 @@ impl DockerTestNode {
             ports: Vec::new(),
             granted: Vec::new(),
             files: Vec::new(),
+            addresses: Vec::new(),
         }
     }
 

@@ -6,6 +6,7 @@
 //!
 //! Not here: when the rules are needed (`attach`), and which service a redirected connection is for (`inlet`).
 
+pub mod caller;
 pub mod conntrack;
 pub mod nft;
 pub mod program;

@@ -27,7 +27,7 @@ use tokio::time::{Instant, timeout};
 use super::bridge::{NetworkHold, NodeNetwork};
 use super::container_state::{self, ContainerStage, stage};
 use super::containers::TaskContainers;
-use super::names;
+use super::{address, names};
 use crate::mesh::dns::TaskDirectory;
 use crate::runtime::{
     CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskAddresses, TaskExit, TaskHealth,
@@ -84,13 +84,16 @@ impl Attachments {
         self.containers.known.wake(task);
     }
 
-    async fn hold(&self, task: TaskId) -> Result<(AttachmentSettings, NetworkHold), RunError> {
+    async fn hold(&self, setup: &TaskSetup) -> Result<(AttachmentSettings, NetworkHold), RunError> {
         let held = self.network.hold().await?;
         let node = self.containers.known.node;
         let place = AttachmentSettings {
             network: names::network_name(node),
             resolver: self.names.resolver(held.address).await,
-            labels: names::attachment_labels(node, task),
+            labels: names::attachment_labels(node, setup.task)
+                .into_iter()
+                .chain([names::address_label(setup)])
+                .collect(),
         };
         Ok((place, held))
     }
@@ -147,7 +150,7 @@ impl TaskRuntime for Attachments {
         _: ProgressCallback<'a>,
     ) -> BoxFuture<'a, Result<(), RunError>> {
         Box::pin(async move {
-            let held = self.hold(setup.task).await;
+            let held = self.hold(setup).await;
             let (place, held, outcome) = match held {
                 Ok((place, held)) => (Ok(place), Some(held), Ok(())),
                 Err(error) => (Err(error.to_string()), None, Err(error)),
@@ -187,9 +190,10 @@ impl TaskRuntime for Attachments {
                 self.leave();
                 return Ok(ObservedTask::Absent);
             };
-            let address =
-                container_state::address_in(&found, &names::network_name(self.containers.known.node))?;
-            self.names.set_addresses(task, address);
+            let network = names::network_name(self.containers.known.node);
+            // DNS queries of the container wait for its registration, so most programs connect after this step.
+            address::add_missing(&found, &network).await;
+            self.names.set_addresses(task, container_state::address_in(&found, &network)?);
             self.no_more_awaited(task);
             seen_as_task(&found)
         })

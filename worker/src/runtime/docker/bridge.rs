@@ -19,12 +19,13 @@ use common::object::NodeId;
 use common::object::id::SHORT_ID_LENGTH;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::isolation;
 use super::names;
 use crate::mesh::Bridge;
+use crate::mesh::redirect::caller;
 use crate::runtime::RunError;
 
 const INTERFACE: &str = "com.docker.network.bridge.name";
@@ -149,6 +150,9 @@ impl NodeNetwork {
 
     async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) {
         let problem = isolation::apply(&self.name(), &bridge.interface).await.err();
+        if let Err(error) = caller::add_route(&bridge.interface).await {
+            debug!(interface = bridge.interface, error, "could not add route for the addresses of callers");
+        }
         if let Some(error) = problem.as_ref().filter(|_| problem != *last_problem) {
             warn!(
                 interface = bridge.interface,

@@ -36,6 +36,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         ports: Vec::new(),
         granted: Vec::new(),
         files: Vec::new(),
+        addresses: Vec::new(),
     }
 }
 

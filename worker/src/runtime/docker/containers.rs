@@ -4,6 +4,7 @@
 //! daemon or by a restart of the engine.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use bollard::query_parameters::{
 use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use common::object::TaskId;
 
+use super::address::ContainerAddresses;
 use super::container::whole_seconds;
 use super::container_state::{ContainerStage, stage};
 use super::engine::{CONFLICT, EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
@@ -150,7 +152,8 @@ impl TaskContainers {
         }
     }
 
-    pub async fn start(&self, task: TaskId) -> Result<(), RunError> {
+    /// Starts the container of a task. `gateway` is the node's address on its bridge, if the task is on cluster networks.
+    pub async fn start(&self, task: TaskId, gateway: Option<IpAddr>) -> Result<(), RunError> {
         let Some(found) = self.find(task).await? else {
             return Err(RunError::Fatal("the container was removed before it was started".into()));
         };
@@ -160,15 +163,18 @@ impl TaskContainers {
             return Ok(());
         }
         volumes::check_unused(self, &found).await?;
+        let addresses = gateway.and_then(|gateway| ContainerAddresses::of(&found, gateway));
         let failed_before = found.state.and_then(|state| state.error).is_some_and(|error| !error.is_empty());
         let id = found.id.unwrap_or_default();
-        let started = self
-            .engine
-            .call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, async |client: bollard::Docker| {
-                client.start_container(&id, None).await
-            })
-            .await;
-        started.map_err(|error| start_error(error, failed_before))
+        let start = async {
+            let call = async |client: bollard::Docker| client.start_container(&id, None).await;
+            let started = self.engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, call).await;
+            started.map_err(|error| start_error(error, failed_before))
+        };
+        match addresses {
+            Some(addresses) => addresses.add_during(&self.engine, start).await,
+            None => start.await,
+        }
     }
 
     pub async fn stop(&self, task: TaskId, grace: Option<Duration>) -> Result<(), RunError> {

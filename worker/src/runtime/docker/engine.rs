@@ -4,7 +4,7 @@
 //! been updated.
 
 use std::future::Future;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use bollard::errors::Error as ClientError;
 use common::error_chain::Report;
 use common::limits::ENGINE_CALL_TIME_MAX;
 use common::object::task_error::{TaskCause, TaskError};
-use tokio::sync::Semaphore;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::timeout;
 
 use crate::runtime::RunError;
@@ -40,6 +40,8 @@ const ENGINE_TURN_WAIT: Duration = Duration::from_secs(600);
 pub struct EngineClient {
     socket: String,
     client: Mutex<Option<bollard::Docker>>,
+    /// Folder in which the engine stores its data, once it was queried.
+    pub folder: OnceCell<PathBuf>,
     queries: Semaphore,
     creates: Semaphore,
     changes: Semaphore,
@@ -85,6 +87,7 @@ impl EngineClient {
         Self {
             socket: socket.to_string_lossy().into_owned(),
             client: Mutex::default(),
+            folder: OnceCell::new(),
             queries: Semaphore::new(ENGINE_CALLS_MAX),
             creates: Semaphore::new(ENGINE_CREATES_MAX),
             changes: Semaphore::new(ENGINE_STEPS_MAX),

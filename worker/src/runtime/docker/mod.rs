@@ -6,7 +6,7 @@
 //!   containers. `volumes`: anonymous volumes that a container inherits from its predecessor.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs.
-//! - `attachment`: containers that users start on cluster networks.
+//! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
 //! - `leftovers`: removes the containers of a node whose daemon will not start again.
 //! - `bridge`: the network for containers on cluster networks. `isolation`: isolates these containers from each other.
 //!   `engine`: calls to the engine, with their limits and errors. `watch`: receives the engine's events and notifies
@@ -53,6 +53,7 @@ use super::{
 use crate::mesh::Bridge;
 use crate::mesh::dns::TaskDirectory;
 
+mod address;
 mod attachment;
 mod bridge;
 mod command;
@@ -230,15 +231,18 @@ impl TaskRuntime for DockerRuntime {
             let (network, names) = (self.network.clone(), self.names.clone());
             let ports = setup.ports.clone();
             let started = self.steps.run(setup.task, async move {
+                let mut gateway = None;
                 if setup.spec.cluster_networks().next().is_some() {
+                    let address = network.hold().await?.address;
+                    gateway = Some(address);
                     // After a restart of the machine, the container still exists, but not the packet filter rules that
                     // isolate it. The mesh creates them before it serves the containers.
-                    names.resolver(network.hold().await?.address).await;
+                    names.resolver(address).await;
                 }
                 // Create the secrets and configs again, because they are stored in memory. After a restart of the
                 // machine, the container still exists, but these files do not.
                 files.write_files(&setup, FileConsumer::Engine).await?;
-                containers.start(setup.task).await
+                containers.start(setup.task, gateway).await
             });
             match started.await {
                 Err(RunError::Fatal(error)) => {
@@ -265,6 +269,9 @@ impl TaskRuntime for DockerRuntime {
             let network = names::network_name(self.containers.known.node);
             let address =
                 found.as_ref().map_or(Ok(None), |found| container_state::address_in(found, &network))?;
+            if let Some(found) = &found {
+                address::add_missing(found, &network).await;
+            }
             self.names.set_addresses(task, address);
             found.as_ref().map_or(Ok(ObservedTask::Absent), container_state::observed_task)
         })

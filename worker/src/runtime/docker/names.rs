@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use common::object::{NodeId, TaskId};
 
-use crate::runtime::TaskSetup;
+use crate::runtime::{ClusterAddress, TaskSetup};
 
 const TASK: &str = "com.docker.swarm.task";
 const TASK_ID: &str = "com.docker.swarm.task.id";
@@ -18,6 +18,8 @@ const SERVICE_NAME: &str = "com.docker.swarm.service.name";
 /// Label of containers that users have started on cluster networks: the ID of the task that represents the container.
 /// These containers do not have the label `TASK_ID`, because the daemon would remove them like its own containers.
 const ATTACHMENT: &str = "swarm.attachment";
+/// Label of containers on cluster networks: their addresses on these networks.
+const ADDRESSES: &str = "swarm.addresses";
 
 /// Returns the labels of a task's container: the labels of the spec, overridden by the labels that identify the task.
 pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
@@ -31,7 +33,18 @@ pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
         (SERVICE_ID.into(), setup.service.to_string()),
         (SERVICE_NAME.into(), setup.service_name.clone()),
     ]);
+    labels.extend(setup.spec.cluster_networks().next().map(|_| address_label(setup)));
     labels
+}
+
+/// Returns the label that lists the cluster addresses of a task.
+pub fn address_label(setup: &TaskSetup) -> (String, String) {
+    (ADDRESSES.into(), serde_json::to_string(&setup.addresses).expect("addresses are valid JSON"))
+}
+
+/// Returns the cluster addresses of a container with these labels.
+pub fn cluster_addresses(labels: &HashMap<String, String>) -> Vec<ClusterAddress> {
+    labels.get(ADDRESSES).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 /// Returns the name of the engine's network that all containers of this node join if they are on cluster networks.

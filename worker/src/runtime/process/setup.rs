@@ -284,6 +284,7 @@ pub mod tests {
             ports: Vec::new(),
             granted: Vec::new(),
             files: Vec::new(),
+            addresses: Vec::new(),
         }
     }
 

@@ -1,0 +1,134 @@
+//! Gives a container its addresses on cluster networks, so that its programs can send them to other tasks.
+//!
+//! The engine only assigns an address on the node's bridge, which is useless on other nodes. The daemon adds the cluster
+//! addresses in the container's network namespace, where they end: rules in the namespace translate them, so the node
+//! only sees the bridge address. Nothing of this needs a running daemon.
+//!
+//! A label of the container lists its addresses. A task's container is suspended during its start, so that its first
+//! command already sees them. Containers that users start get them as soon as the engine reports the start. If this
+//! fails, the container continues with its bridge address only.
+//!
+//! - `scripts`: creates the commands and rules for the namespace. `process`: finds and suspends the container's process.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use bollard::models::ContainerInspectResponse;
+use common::limits::ENGINE_CALL_TIME_MAX;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tracing::warn;
+
+use self::process::ContainerProcess;
+use self::scripts::BridgeLink;
+use super::engine::{EngineCallKind, EngineClient};
+use super::names;
+use crate::runtime::{ClusterAddress, RunError};
+
+mod process;
+mod scripts;
+
+/// Interval at which a starting container is checked for its network. The engine runs the first command some tens of
+/// milliseconds after it has connected the network, and has no way to wait there.
+const START_POLL_PERIOD: Duration = Duration::from_millis(2);
+/// A larger `/etc/hosts` stays unchanged. Containers can write to this file.
+const HOSTS_BYTES_MAX: u64 = 1 << 20;
+
+/// The cluster addresses of one container.
+pub struct ContainerAddresses {
+    container: String,
+    /// Never empty.
+    addresses: Vec<ClusterAddress>,
+    /// Address of the node on the bridge.
+    gateway: Ipv4Addr,
+}
+
+impl ContainerAddresses {
+    /// Returns `None` if the container has no cluster addresses.
+    pub fn of(found: &ContainerInspectResponse, gateway: IpAddr) -> Option<Self> {
+        let IpAddr::V4(gateway) = gateway else { return None };
+        let addresses = names::cluster_addresses(found.config.as_ref()?.labels.as_ref()?);
+        (!addresses.is_empty()).then_some(Self { container: found.id.clone()?, addresses, gateway })
+    }
+
+    /// Runs `start`, which starts the container, and adds the addresses before the container's first command.
+    pub async fn add_during(
+        &self,
+        engine: &EngineClient,
+        start: impl Future<Output = Result<(), RunError>>,
+    ) -> Result<(), RunError> {
+        // The engine does not describe a container during its start, and has not selected this path before.
+        let hosts = engine_folder(engine).await?.join("containers").join(&self.container).join("hosts");
+        let (starting, mut has_ended) = oneshot::channel::<()>();
+        let start = async {
+            let _starting = starting;
+            start.await
+        };
+        let add = async {
+            while timeout(START_POLL_PERIOD, &mut has_ended).await.is_err() {
+                if let Some(process) = ContainerProcess::find(&self.container, None, self.gateway) {
+                    let _suspension = process.suspend();
+                    return self.add(&process, &hosts).await;
+                }
+            }
+        };
+        tokio::join!(start, add).0
+    }
+
+    async fn add(&self, process: &ContainerProcess, hosts: &Path) {
+        let add = async {
+            let routes = process.run(&["ip", "-json", "-4", "route"], "").await?;
+            let link = BridgeLink::parse(&routes, self.gateway).ok_or("no route to the node")?;
+            // The rules come first, because the node ignores packets from cluster addresses.
+            process.run(&["nft", "-f", "-"], &scripts::rules(&link, &self.addresses)).await?;
+            process.run(&["ip", "-batch", "-"], &scripts::commands(&link, &self.addresses)).await?;
+            replace_host_address(hosts, link.address, self.addresses[0].address)
+                .map_err(|error| format!("cannot change {}: {error}", hosts.display()))
+        };
+        if let Err(error) = add.await {
+            warn!(container.id = self.container, error, "could not add cluster addresses to container");
+        }
+    }
+}
+
+/// Adds the cluster addresses to a running container in the engine's network `network`, unless it has them.
+pub async fn add_missing(found: &ContainerInspectResponse, network: &str) {
+    let missing = || {
+        let link = found.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
+        let wanted = ContainerAddresses::of(found, link.gateway.as_ref()?.parse().ok()?)?;
+        let process = ContainerProcess::find(&wanted.container, found.state.as_ref()?.pid, wanted.gateway)?;
+        (!process.has_cluster_routes).then_some((wanted, process))
+    };
+    if let Some((wanted, process)) = missing() {
+        wanted.add(&process, Path::new(found.hosts_path.as_deref().unwrap_or_default())).await;
+    }
+}
+
+/// Returns the folder in which the engine stores its data.
+async fn engine_folder(engine: &EngineClient) -> Result<&PathBuf, RunError> {
+    let query = async || {
+        let call = async |client: bollard::Docker| client.info().await;
+        let info = engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, call).await?;
+        Ok(PathBuf::from(info.docker_root_dir.unwrap_or_default()))
+    };
+    engine.folder.get_or_try_init(query).await
+}
+
+/// Changes the address of the container's hostname. Writes in place, because the file is mounted into the container.
+fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Result<()> {
+    let file = match File::options().read(true).write(true).open(hosts) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()), // the user has mounted another file
+        file => file?,
+    };
+    let text = io::read_to_string((&file).take(HOSTS_BYTES_MAX))?;
+    if text.len() as u64 == HOSTS_BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    let text = text.replace(&format!("\n{old}\t"), &format!("\n{new}\t"));
+    file.write_all_at(text.as_bytes(), 0)?;
+    file.set_len(text.len() as u64)
+}

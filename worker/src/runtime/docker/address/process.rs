@@ -1,0 +1,85 @@
+//! Finds a process of a container, suspends it, and runs programs in its network namespace.
+//!
+//! The process is found through the container's control group. The engine only reports a process ID after the start,
+//! and this ID is wrong if the engine runs in another PID namespace.
+
+use std::fs::{self, File};
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd;
+use std::process::Stdio;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use tokio::process::{Child, Command};
+
+use crate::mesh::redirect::program;
+
+/// Mount points of the control groups of version 2, and of one controller of version 1.
+const HIERARCHIES: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/pids"];
+
+/// A process in the network namespace of a container.
+pub struct ContainerProcess {
+    pid: i32,
+    /// Keeps the namespace accessible even if the process exits and another process gets its ID.
+    namespace: File,
+    /// `true` if the container already has routes to its cluster networks.
+    pub has_cluster_routes: bool,
+}
+
+/// Keeps a process suspended until this value is dropped, or until the daemon exits.
+pub struct Suspension {
+    /// A shell that resumes the process at the end of its input. It also does so if the daemon is killed.
+    _resumer: Child,
+}
+
+impl ContainerProcess {
+    /// Returns `None` until the engine has connected the container to the bridge with the address `gateway`. `reported`
+    /// is the process ID according to the engine, which is needed if the control group has an unusual parent.
+    pub fn find(container: &str, reported: Option<i64>, gateway: Ipv4Addr) -> Option<Self> {
+        let read = |path: String| fs::read_to_string(path).unwrap_or_default();
+        let groups = [format!("docker/{container}"), format!("system.slice/docker-{container}.scope")];
+        let lists = HIERARCHIES.iter().flat_map(|root| groups.iter().map(move |group| (root, group)));
+        let members: String =
+            lists.map(|(root, group)| read(format!("{root}/{group}/cgroup.procs"))).collect();
+        let reported = reported.filter(|pid| read(format!("/proc/{pid}/cgroup")).contains(container));
+        let reported = reported.and_then(|pid| i32::try_from(pid).ok());
+        let pids = reported.into_iter().chain(members.lines().filter_map(|pid| pid.parse().ok()));
+        // The first processes in the control group still use the network of the node.
+        pids.filter(|pid| *pid > 0).find_map(|pid| {
+            let routes = read(format!("/proc/{pid}/net/route"));
+            let destinations = destinations_behind(&routes, gateway);
+            if !destinations.contains(&Ipv4Addr::UNSPECIFIED) {
+                return None;
+            }
+            let namespace = File::open(format!("/proc/{pid}/ns/net")).ok()?;
+            Some(Self { pid, namespace, has_cluster_routes: destinations.len() > 1 })
+        })
+    }
+
+    /// Returns `None` if the process cannot be suspended.
+    pub fn suspend(&self) -> Option<Suspension> {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "read line; kill -CONT $0", &self.pid.to_string()]).process_group(0);
+        let resumer = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
+        kill(Pid::from_raw(self.pid), Signal::SIGSTOP).ok()?;
+        Some(Suspension { _resumer: resumer })
+    }
+
+    /// Runs a program of the node in the container's network namespace. The program continues if this future is
+    /// dropped, so that it does not leave a partial configuration.
+    pub async fn run(&self, arguments: &[&str], input: &str) -> Result<String, String> {
+        let namespace = format!("--net=/proc/{}/fd/{}", std::process::id(), self.namespace.as_raw_fd());
+        program::run(Command::new("nsenter").arg(namespace).args(arguments), "util-linux", input).await
+    }
+}
+
+/// Returns the destinations of the routes through `gateway`. `routes` is the text of `/proc/<pid>/net/route`.
+fn destinations_behind(routes: &str, gateway: Ipv4Addr) -> Vec<Ipv4Addr> {
+    let address = |hex: &str| Some(Ipv4Addr::from(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes()));
+    let destination = |line: &str| {
+        let mut columns = line.split_whitespace().skip(1).map(address);
+        let (destination, through) = (columns.next()??, columns.next()??);
+        (through == gateway).then_some(destination)
+    };
+    routes.lines().filter_map(destination).collect()
+}

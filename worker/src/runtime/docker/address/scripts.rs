@@ -1,0 +1,148 @@
+//! Creates the commands for `ip` and the rules for `nft` that give a container its cluster addresses.
+//!
+//! Pure. Both apply inside the container's network namespace. Isolation does not depend on them: the node identifies a
+//! container by its bridge address, whatever the container does in its namespace.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use common::object::Cidr;
+use serde::Deserialize;
+
+use crate::mesh::redirect::{caller, nft};
+use crate::runtime::ClusterAddress;
+
+/// The connection of a container to the node's bridge, as the engine has configured it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BridgeLink {
+    pub address: Ipv4Addr,
+    interface: String,
+    prefix_length: u8,
+    gateway: Ipv4Addr,
+}
+
+/// A route in the output of `ip -json route`.
+#[derive(Deserialize)]
+struct ListedRoute {
+    dst: String,
+    dev: Option<String>,
+    gateway: Option<Ipv4Addr>,
+    prefsrc: Option<Ipv4Addr>,
+}
+
+impl BridgeLink {
+    /// Parses the output of `ip -json route`. Returns `None` if the routes do not belong to a container behind
+    /// `gateway`, so that the network of the node itself is never changed.
+    pub fn parse(routes: &str, gateway: Ipv4Addr) -> Option<Self> {
+        let routes: Vec<ListedRoute> = serde_json::from_str(routes).ok()?;
+        routes.iter().find(|route| route.dst == "default" && route.gateway == Some(gateway))?;
+        routes.into_iter().filter(|route| route.gateway.is_none()).find_map(|route| {
+            let subnet = route.dst.parse::<Cidr>().ok().filter(|subnet| subnet.contains(gateway.into()))?;
+            // A container with the capability `NET_ADMIN` chooses this name, and root runs the scripts.
+            let interface = route.dev.filter(|name| name.bytes().all(|byte| byte.is_ascii_alphanumeric()))?;
+            Some(Self { address: route.prefsrc?, interface, prefix_length: subnet.length(), gateway })
+        })
+    }
+}
+
+/// Returns the commands that add the addresses, and make them the source of the container's connections.
+pub fn commands(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
+    let BridgeLink { address: bridge, interface, prefix_length, gateway } = link;
+    let mut lines = Vec::new();
+    for ClusterAddress { address, subnets } in addresses {
+        let length =
+            subnets.iter().find(|subnet| subnet.contains((*address).into())).map_or(32, Cidr::length);
+        lines.push(format!("address replace {address}/{length} dev {interface} noprefixroute"));
+    }
+    if let Some(ClusterAddress { address: first, .. }) = addresses.first() {
+        // A UDP socket without an address responds from the source of the route. This must be the address to which
+        // `rules` has translated the request.
+        lines.push(format!("route replace {gateway} dev {interface} src {first}"));
+        lines.push(format!("route replace default via {gateway} dev {interface} src {first}"));
+    }
+    // Many programs use the first address of the interface, so move the bridge address to the end.
+    lines.push(format!("address delete {bridge}/{prefix_length} dev {interface}"));
+    lines.push(format!("address add {bridge}/{prefix_length} broadcast + dev {interface}"));
+    for (subnet, _, address) in subnets(addresses) {
+        lines.push(format!("route replace {subnet} via {gateway} dev {interface} src {address}"));
+    }
+    lines.join("\n") + "\n"
+}
+
+/// Returns the rules that translate between the cluster addresses and the addresses that the node uses.
+pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
+    let BridgeLink { address: bridge, interface, .. } = link;
+    // Translates the destination to `address` if a socket listens there. `socket` only searches for the destination of
+    // the packet, so the rule sets it first. The last rule of the chain restores the destination.
+    let try_address = |address: Ipv4Addr| {
+        format!(
+            "ip daddr set {address} fib daddr type local socket transparent {{ 0, 1 }} dnat to {address}\n"
+        )
+    };
+    let (mut listeners, mut callers) = (String::new(), String::new());
+    for (subnet, base, address) in subnets(addresses) {
+        let aliases = format!("{}/{}", caller::alias(base), subnet.length().max(8));
+        let first_byte = base.octets()[0];
+        listeners += &format!("ip saddr {aliases} {}", try_address(address));
+        callers += &format!("ip saddr {aliases} snat to ip saddr & 0.255.255.255 | {first_byte}.0.0.0\n");
+    }
+    listeners.extend(addresses.iter().map(|own| try_address(own.address)));
+    let own = addresses.iter().map(|own| own.address.to_string()).collect::<Vec<_>>().join(", ");
+    let delete = nft::delete_table("ip", "swarm");
+    format!(
+        r#"{delete}table ip swarm {{
+chain to_listener {{ type nat hook prerouting priority -90;
+ip daddr != {bridge} accept
+meta l4proto != {{ tcp, udp }} accept
+{listeners}ip daddr set {bridge}
+}}
+chain from_caller {{ type nat hook input priority 90;
+{callers}}}
+chain to_node {{ type nat hook postrouting priority 90;
+oifname "{interface}" ip saddr {{ {own} }} snat to {bridge}
+}}
+chain untranslated {{ type filter hook postrouting priority 110;
+oifname "{interface}" ip saddr {{ {own} }} drop
+}}
+}}
+"#
+    )
+}
+
+/// Returns each IPv4 subnet with its first address, and with the container's address on its network.
+fn subnets(addresses: &[ClusterAddress]) -> impl Iterator<Item = (Cidr, Ipv4Addr, Ipv4Addr)> {
+    addresses.iter().flat_map(|own| {
+        own.subnets.iter().filter_map(|subnet| match subnet.base() {
+            IpAddr::V4(base) => Some((*subnet, base, own.address)),
+            IpAddr::V6(_) => None,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_container_behind_the_bridge_is_configured() {
+        let gateway = Ipv4Addr::new(172, 18, 0, 1);
+        #[rustfmt::skip]
+        let cases = [ // default gateway, interface, own address, whether the routes are accepted
+            ("172.18.0.1",  "eth0",    "172.18.0.2", true),
+            ("192.168.1.1", "sw0",     "172.18.0.1", false), // the node
+            ("172.18.0.1",  "a;flush", "172.18.0.2", false),
+        ];
+        for (default, interface, own, is_accepted) in cases {
+            let routes = serde_json::json!([
+                { "dst": "default", "gateway": default, "dev": interface },
+                { "dst": "172.18.0.0/16", "dev": interface, "prefsrc": own },
+            ]);
+            let address = own.parse().unwrap();
+            let link = BridgeLink { address, interface: interface.into(), prefix_length: 16, gateway };
+            assert_eq!(
+                BridgeLink::parse(&routes.to_string(), gateway),
+                is_accepted.then_some(link),
+                "{routes}"
+            );
+        }
+    }
+}
