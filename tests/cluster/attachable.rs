@@ -21,6 +21,8 @@ case $0 in
 esac
 [ -n "$address" ] && exec timeout 8 wget -q -O - "http://$address/"
 "#;
+/// Shell script that prints the address of the container's hostname.
+const OWN_ADDRESS: &str = r#"awk -v name=$(hostname) '$2 == name { print $1 }' /etc/hosts"#;
 /// Deadline for operations of a Docker Engine on a busy machine.
 const LATER: Duration = Duration::from_secs(180);
 
@@ -106,6 +108,18 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
     );
     reaches(&cluster, &worker, "other", "hammer", "tool").await;
     reaches(&cluster, &worker, &task.container, "tool", "tool").await;
+    // A standalone container has its cluster address, which only containers on its network can ping.
+    let address = manager.run_successfully(&["exec", "tool", "sh", "-c", OWN_ADDRESS]).await.unwrap();
+    assert!(address.starts_with("10.0."), "{address}");
+    let ping = async |docker: &DockerCommand, from: &str| {
+        let output = docker.run_successfully(&["exec", from, "ping", "-c", "1", "-W", "1", &address]).await;
+        output.map_err(|error| format!("{error:#}"))
+    };
+    cluster
+        .wait_until("a task pings `tool`", SOON, async || ping(&worker, &task.container).await)
+        .await
+        .unwrap();
+    ping(&manager, "alien").await.expect_err("a container on another network should get no response");
     let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
     let own = manager.run_successfully(&["inspect", "-f", format, "tool"]).await.unwrap();
     for to in ["tool", "hammer", "web", &own] {

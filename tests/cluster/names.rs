@@ -66,7 +66,7 @@ async fn run_on_caller(door: SocketAddr, words: &str) -> Result<String, String> 
     answer.map_err(|_| "`mesh-caller` does not respond".to_owned())?.map_err(|error| error.to_string())
 }
 
-async fn create_network(cluster: &TestCluster, name: &str) {
+pub async fn create_network(cluster: &TestCluster, name: &str) {
     let body = json!({ "Name": name, "Driver": "overlay", "CheckDuplicate": true });
     cluster.client(0).post("/networks/create", &body).await.unwrap().ok().unwrap();
 }
@@ -126,9 +126,17 @@ async fn processes_reach_each_other_by_name_only_on_shared_networks() {
     }
     let datagram = wait_for_result(&cluster, web, &format!("udp db:{TARGET}"), is_page).await;
     assert!(datagram.ends_with(": hello"), "{datagram}");
+    for target in tasks.split(' ').chain([address.as_str()]) {
+        wait_for_result(&cluster, web, &format!("ping {target}"), |answer| answer == "pong").await;
+    }
 
     // A task that shares no network with `db` can neither resolve its name nor connect to its address.
-    for words in ["look db".to_owned(), format!("http {address}:{TARGET}"), format!("http db:{TARGET}")] {
+    for words in [
+        "look db".to_owned(),
+        format!("http {address}:{TARGET}"),
+        format!("http db:{TARGET}"),
+        format!("ping {address}"),
+    ] {
         let answer = run_on_caller(stranger, &words).await.unwrap();
         assert!(answer.starts_with("error"), "{words}: {answer}");
     }
@@ -156,7 +164,7 @@ async fn processes_reach_each_other_by_name_only_on_shared_networks() {
 }
 
 /// Starts `count` hosts, each with its own network and Docker Engine.
-async fn hosts_with_engines(count: usize, test: &str) -> Option<(netns::NetworkHosts, Vec<TestEngine>)> {
+pub async fn hosts_with_engines(count: usize, test: &str) -> Option<(netns::NetworkHosts, Vec<TestEngine>)> {
     if !TestRuntime::Docker.is_available(test) {
         return None;
     }

@@ -7,6 +7,7 @@
 //! look NAME           returns the addresses of a name
 //! http NAME:PORT      returns the web page there
 //! udp NAME:PORT       sends a datagram and returns the response
+//! ping ADDRESS        returns `pong` if the address responds to an echo request
 //! ```
 
 use std::process::ExitCode;
@@ -16,6 +17,7 @@ use anyhow::Context;
 use common::shutdown::BackgroundTasks;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
+use tokio::process::Command;
 use tokio::time::timeout;
 
 const ANSWER_DEADLINE: Duration = Duration::from_secs(15);
@@ -88,6 +90,11 @@ async fn call(verb: &str, whom: &str) -> anyhow::Result<String> {
             }
             anyhow::bail!("no response")
         }
-        other => anyhow::bail!("unknown command {other}: use look, http or udp"),
+        "ping" => {
+            let ping = Command::new("busybox").args(["ping", "-c", "1", "-W", "1", whom]).output().await?;
+            anyhow::ensure!(ping.status.success(), "{}", String::from_utf8_lossy(&ping.stderr));
+            Ok("pong".into())
+        }
+        other => anyhow::bail!("unknown command {other}: use look, http, udp or ping"),
     }
 }

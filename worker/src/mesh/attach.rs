@@ -24,6 +24,7 @@ use tracing::debug;
 use super::MeshState;
 use super::dns::client_config::PROCESS_PORT;
 use super::dns::{self, RESOLV_CONF, RESOLVER_PORT, TaskDirectory};
+use super::redirect::ping::PingTargets;
 use super::redirect::rules::{ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
 use super::redirect::{nft, rules};
 use super::table::MeshTable;
@@ -124,7 +125,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             // Without a control group, kernel rules cannot redirect the connections and DNS queries of a task.
             problems.push(UNKNOWN_PROCESSES.into());
         }
-        let isolated = IsolatedTasks { networks: &networks, open: &open, attached: &attached };
+        let pings = PingTargets::of(&table.borrow());
+        let isolated = IsolatedTasks { networks: &networks, open: &open, attached: &attached, pings: &pings };
         // If the journal was lost, the agent does not know the running tasks until a manager responds. Their rules then
         // stay unchanged.
         let is_known = networks.values().any(|networks| !networks.is_empty());
@@ -159,6 +161,7 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
                 Ok(()) = processes.changed() => {}
                 Ok(()) = containers.changed() => {}
                 () = other_subnets(&inner, &subnets, &mut table) => {}
+                () = pings.wait_until_outdated(inner.table.clone()) => {}
             }
         };
         // The timeout covers changes without a notification, for example when a port becomes free, the machine gets
@@ -269,6 +272,7 @@ struct IsolatedTasks<'a> {
     networks: &'a TaskNetworks,
     open: &'a BTreeMap<ServedAddress, ServedListener>,
     attached: &'a LocalTasks,
+    pings: &'a PingTargets,
 }
 
 impl IsolatedTasks<'_> {
@@ -287,6 +291,7 @@ impl IsolatedTasks<'_> {
             networks: subnets(self.networks),
             port: self.port((bridge.address, None)),
             outside: has_internal.then(outside),
+            pings: self.pings.groups(&self.attached.containers.all(), self.networks),
         })
     }
 
@@ -308,6 +313,7 @@ impl IsolatedTasks<'_> {
             networks: subnets(self.networks),
             processes,
             resolvers: resolvers(),
+            pings: self.pings.groups(&self.attached.processes.all(), self.networks),
         })
     }
 

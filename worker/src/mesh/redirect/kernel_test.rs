@@ -8,7 +8,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::process::Command;
 
-use super::rules::{ContainerRules, replace_container_rules};
+use super::rules::{ContainerRules, PingGroup, replace_container_rules};
 use super::{nft, socket};
 
 /// Address of this machine at the container, and the address of the container. This range is reserved for tests.
@@ -16,6 +16,8 @@ const NODE: Ipv4Addr = Ipv4Addr::new(198, 18, 97, 1);
 const CONTAINER: Ipv4Addr = Ipv4Addr::new(198, 18, 97, 2);
 /// Address of a service on a cluster network.
 const SERVICE: Ipv4Addr = Ipv4Addr::new(198, 19, 97, 5);
+/// Address of a service on a network that only another container is on.
+const HIDDEN: Ipv4Addr = Ipv4Addr::new(198, 19, 97, 6);
 
 /// Name of the namespace, of the bridge, and of the table with the rules.
 struct SimulatedContainer(String);
@@ -36,6 +38,8 @@ impl SimulatedContainer {
     }
 
     async fn apply(&self, port: u16, outside: &[Ipv4Addr]) {
+        let of_others =
+            PingGroup { callers: [Ipv4Addr::new(198, 18, 97, 3)].into(), targets: [HIDDEN].into() };
         let rules = ContainerRules {
             interface: self.0.clone(),
             node: NODE,
@@ -43,8 +47,13 @@ impl SimulatedContainer {
             networks: ["198.19.97.0/24".parse().unwrap()].into(),
             port,
             outside: Some(outside.iter().copied().collect()),
+            pings: vec![PingGroup { callers: [CONTAINER].into(), targets: [SERVICE].into() }, of_others],
         };
         nft::apply(&replace_container_rules(&self.0, &rules)).await.unwrap();
+    }
+
+    async fn can_ping(&self, address: Ipv4Addr) -> bool {
+        run(&format!("ip netns exec {} busybox ping -c 1 -W 1 {address}", self.0)).await.is_ok()
     }
 
     /// Connects to an address while `listener` accepts connections. Returns what the listener sends, `refused` if the
@@ -107,6 +116,7 @@ async fn container_reaches_only_sockets_of_the_mesh() {
     assert_eq!(container.connect(SERVICE, 80, Some(&mesh)).await, "hello");
     assert_eq!(container.connect(NODE, port, Some(&mesh)).await, "hello");
     assert_eq!(container.connect(NODE, other, Some(&program)).await, "no response");
+    assert_eq!((container.can_ping(SERVICE).await, container.can_ping(HIDDEN).await), (true, false));
 
     // The daemon was killed, and another program opens the port of the mesh.
     drop(mesh);

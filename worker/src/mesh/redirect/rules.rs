@@ -14,6 +14,7 @@ use std::net::Ipv4Addr;
 
 use common::object::cidr::Cidr;
 
+use super::caller::ALIASES;
 use super::nft;
 use crate::mesh::dns::client_config::PROCESS_PORT;
 
@@ -22,7 +23,10 @@ use crate::mesh::dns::client_config::PROCESS_PORT;
 const REDIRECT_PRIORITY: i32 = -110;
 /// Priority of the rules that block connections. They run before those of a usual firewall (priority 0).
 const BLOCK_PRIORITY: i32 = -10;
+/// Priority of the rule that keeps the aliases of callers. It runs before Docker's rules for source NAT (priority 100).
+const KEEP_SOURCE_PRIORITY: i32 = 90;
 const CARRIED: &str = "meta l4proto { tcp, udp }";
+const PING: &str = "icmp type echo-request";
 
 /// The rules for the containers at the bridge of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +45,7 @@ pub struct ContainerRules {
     /// `None` means that all containers may. Otherwise, a new container cannot open such connections until its address
     /// is added.
     pub outside: Option<BTreeSet<Ipv4Addr>>,
+    pub pings: Vec<PingGroup>,
 }
 
 /// The rules for the process tasks of this node.
@@ -53,6 +58,15 @@ pub struct ProcessRules {
     /// DNS servers of this machine, which process tasks query by default. The rules redirect these queries to the DNS
     /// server of the mesh.
     pub resolvers: BTreeSet<Ipv4Addr>,
+    pub pings: Vec<PingGroup>,
+}
+
+/// The tasks of this node on one network, and the addresses at which the node responds to their echo requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PingGroup {
+    /// Bridge addresses of containers, or loopback addresses of process tasks. Never empty.
+    pub callers: BTreeSet<Ipv4Addr>,
+    pub targets: BTreeSet<Ipv4Addr>,
 }
 
 /// A process task whose connections are redirected.
@@ -79,8 +93,13 @@ pub struct ControlGroup {
 
 /// Returns a script that replaces `table` with the rules for containers.
 pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
-    let ContainerRules { interface, node, subnet, networks, port, outside } = wanted;
+    let ContainerRules { interface, node, subnet, networks, port, outside, pings } = wanted;
     let mut script = Script::replace(table, networks);
+    for (index, PingGroup { callers, targets }) in pings.iter().enumerate() {
+        // The engine resolves the names of containers on this node to their bridge addresses.
+        script.ping_set(index, targets.union(callers));
+    }
+    let pings = pings.iter().map(|group| format!("{PING} ip saddr {{ {} }}", list(&group.callers)));
     let neighbours = subnet.map(|subnet| (format!("ip daddr {subnet}"), format!("ip daddr != {node}")));
 
     script.chain("to_mesh", "nat", "prerouting", REDIRECT_PRIORITY);
@@ -88,12 +107,18 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("iifname \"{interface}\" {subnet} {others} {CARRIED} redirect to :{port}"));
     }
+    for (index, ping) in pings.clone().enumerate() {
+        script.rule(format!("iifname \"{interface}\" {ping} ip daddr @ping{index} redirect"));
+    }
     script.end();
 
     // Connections that arrive at this node. `ct original` is the destination before the redirection.
     script.chain("to_node", "filter", "input", BLOCK_PRIORITY);
     script.rule(format!("iifname != \"{interface}\" accept"));
     script.rule("ct direction reply accept");
+    for (index, ping) in pings.enumerate() {
+        script.rule(format!("{ping} ct original ip daddr @ping{index} accept"));
+    }
     script.rule("ct original ip daddr @networks goto only_mesh");
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("ct original {subnet} ct original {others} goto only_mesh"));
@@ -118,19 +143,32 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
         script.rule("drop");
     }
     script.end();
+
+    // Without its userland proxy, the engine replaces all local source addresses. The first translation wins.
+    script.chain("from_mesh", "nat", "postrouting", KEEP_SOURCE_PRIORITY);
+    script.rule(format!("oifname \"{interface}\" ip saddr {ALIASES} snat ip to ip saddr"));
+    script.end();
     script.finish()
 }
 
 /// Returns a script that replaces `table` with the rules for process tasks.
 pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
-    let ProcessRules { networks, processes, resolvers } = wanted;
+    let ProcessRules { networks, processes, resolvers, pings } = wanted;
     let mut script = Script::replace(table, networks);
     let resolvers = list(resolvers);
+    for (index, group) in pings.iter().enumerate() {
+        script.ping_set(index, &group.targets);
+    }
+    let ping_sets =
+        |caller: Ipv4Addr| (0..pings.len()).filter(move |index| pings[*index].callers.contains(&caller));
 
     script.chain("to_mesh", "nat", "output", REDIRECT_PRIORITY);
     for process @ RedirectedProcess { address, port, has_dns_server, .. } in processes {
         let own = own(process);
         script.rule(format!("{own} ip daddr @networks {CARRIED} dnat ip to {address}:{port}"));
+        for index in ping_sets(*address) {
+            script.rule(format!("{own} {PING} ip daddr @ping{index} dnat ip to {address}"));
+        }
         if *has_dns_server && !resolvers.is_empty() {
             script.rule(format!(
                 "{own} ip daddr {{ {resolvers} }} {CARRIED} th dport 53 dnat ip to {address}:{PROCESS_PORT}"
@@ -143,6 +181,9 @@ pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
     script.rule("iifname != \"lo\" accept");
     script.rule("ct direction reply accept");
     for RedirectedProcess { address, has_dns_server, .. } in processes {
+        for index in ping_sets(*address) {
+            script.rule(format!("ip daddr {address} {PING} ct original ip daddr @ping{index} accept"));
+        }
         script.rule(format!("ip daddr {address} ct original ip daddr @networks goto only_mesh"));
         if *has_dns_server {
             script.rule(format!("ip daddr {address} {CARRIED} th dport {PROCESS_PORT} goto only_mesh"));
@@ -156,6 +197,7 @@ pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
     for process in processes {
         let own = own(process);
         script.rule(format!("{own} ip daddr @networks reject")); // protocols that the mesh does not forward
+        script.rule(format!("{own} ip saddr {ALIASES} reject")); // the task could pretend to be another task
         if !process.outside {
             script.rule(format!("{own} ct state new fib daddr type != local reject"));
         }
@@ -170,10 +212,7 @@ struct Script(String);
 impl Script {
     /// Begins with the set `networks` and the chain `only_mesh`, which rejects packets to sockets of other programs.
     fn replace(table: &str, networks: &BTreeSet<Cidr>) -> Self {
-        let elements = match list(networks.iter().filter(|subnet| subnet.is_ipv4())) {
-            none if none.is_empty() => none, // `nft` rejects an empty list of elements
-            subnets => format!(" elements = {{ {subnets} }};"),
-        };
+        let elements = elements(networks.iter().filter(|subnet| subnet.is_ipv4()));
         let mut script = Self(nft::delete_table("inet", table));
         script.line(&format!("table inet {table} {{"));
         script.line(&format!(" set networks {{ type ipv4_addr; flags interval;{elements} }}"));
@@ -182,8 +221,14 @@ impl Script {
         // immediately. This rule does not use `tcp reset`, because the kernel sends it from the wrong address at a
         // bridge. The client of a TCP connection can therefore get the error a second later.
         script.rule("socket transparent 0 reject");
+        // The redirection of a running `ping` outlives its target.
+        script.rule(format!("{PING} reject"));
         script.end();
         script
+    }
+
+    fn ping_set<'a>(&mut self, index: usize, targets: impl IntoIterator<Item = &'a Ipv4Addr>) {
+        self.line(&format!(" set ping{index} {{ type ipv4_addr;{} }}", elements(targets)));
     }
 
     fn chain(&mut self, name: &str, kind: &str, hook: &str, priority: i32) {
@@ -217,6 +262,13 @@ impl Script {
 fn own(process: &RedirectedProcess) -> String {
     let ControlGroup { path, level } = &process.group;
     format!("socket cgroupv2 level {level} \"{path}\"")
+}
+
+fn elements(items: impl IntoIterator<Item = impl ToString>) -> String {
+    match list(items) {
+        none if none.is_empty() => none, // `nft` rejects an empty list of elements
+        items => format!(" elements = {{ {items} }};"),
+    }
 }
 
 fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
