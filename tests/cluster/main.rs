@@ -38,6 +38,7 @@ mod one_off;
 mod partition;
 mod port_forward;
 mod real_servers;
+mod redis_cluster;
 mod remote_containers;
 mod remote_processes;
 mod removal;
