@@ -120,6 +120,16 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
         .await
         .unwrap();
     ping(&manager, "alien").await.expect_err("a container on another network should get no response");
+    // The container sees the cluster address of a caller on another node.
+    let caller = worker.run_successfully(&["exec", &task.container, "sh", "-c", OWN_ADDRESS]).await.unwrap();
+    let connect = format!("sleep 1000 | nc {address} 80");
+    worker.run_successfully(&["exec", "-d", &task.container, "sh", "-c", &connect]).await.unwrap();
+    let find = format!("netstat -tn | grep -F {caller}:");
+    let is_seen = async || {
+        let output = manager.run_successfully(&["exec", "tool", "sh", "-c", &find]).await;
+        output.map_err(|error| format!("{error:#}"))
+    };
+    cluster.wait_until("`tool` sees the address of its caller", SOON, is_seen).await.unwrap();
     let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
     let own = manager.run_successfully(&["inspect", "-f", format, "tool"]).await.unwrap();
     for to in ["tool", "hammer", "web", &own] {

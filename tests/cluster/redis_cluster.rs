@@ -29,7 +29,6 @@ struct RedisMember {
 }
 
 #[tokio::test]
-#[ignore = "the mesh does not connect from the alias of the caller yet"]
 async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
     let test = "redis_cluster_forms_and_survives_the_loss_of_a_node";
     if sample::is_left_out(test) {

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use common::object::TaskId;
 use common::object::ports::PortProtocol;
+use nix::sys::socket::{setsockopt, sockopt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
@@ -56,9 +57,20 @@ pub async fn connect(
     addresses: &TaskAddresses,
     port: u16,
 ) -> Result<TcpStream, TaskPortError> {
+    connect_from(None, owners, task, addresses, port).await
+}
+
+/// Like `connect`, but from the local address `source` if the node has it.
+pub async fn connect_from(
+    source: Option<IpAddr>,
+    owners: &impl PortCheck,
+    task: TaskId,
+    addresses: &TaskAddresses,
+    port: u16,
+) -> Result<TcpStream, TaskPortError> {
     let mut error = TaskPortError::NoAddress;
     for port in ports(owners, task, addresses, (PortProtocol::Tcp, port)) {
-        match connect_to(owners, port).await {
+        match connect_to(source, owners, port).await {
             Ok(stream) => return Ok(stream),
             Err(reason) => error = reason,
         }
@@ -107,12 +119,21 @@ fn ports(
     ports
 }
 
-async fn connect_to(owners: &impl PortCheck, port: TaskPort) -> Result<TcpStream, TaskPortError> {
+async fn connect_to(
+    source: Option<IpAddr>,
+    owners: &impl PortCheck,
+    port: TaskPort,
+) -> Result<TcpStream, TaskPortError> {
     let sockets = owners.check(port).await?;
     let failed = |source| TaskPortError::Connect { port: port.address.port(), source };
     let socket =
         if port.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.map_err(failed)?;
     socket.set_keepalive(true).map_err(failed)?;
+    if let Some(source) = source.filter(|_| port.address.is_ipv4()) {
+        // The kernel then selects the port in `connect`, and can use it for several destinations.
+        let _ = setsockopt(&socket, sockopt::IpBindAddressNoPort, &true);
+        let _ = socket.bind((source, 0).into()); // without the alias, the task sees the address of its node
+    }
     let connected = timeout(MESH_DIAL_TIME_MAX, socket.connect(port.address)).await;
     let stream = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(failed)?;
     // Check again, because another program can have taken the port since the first check, and accepted the connection.

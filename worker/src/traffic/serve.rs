@@ -22,6 +22,7 @@ use super::forward::ConnectionSide;
 use super::gate::GatePass;
 use super::{TrafficState, listen, proxy, udp};
 use crate::mesh::MeshSender;
+use crate::mesh::redirect::caller;
 use crate::mesh::task_port::{self, TaskPortError};
 use crate::runtime::TaskAddresses;
 use std::time::Duration;
@@ -177,7 +178,8 @@ async fn dial_tcp(
     proxy: Option<ProxyProtocol>,
 ) -> Result<TcpStream, DialRefusal> {
     let owners = &inner.locations;
-    let mut stream = task_port::connect(owners, request.task, addresses, request.target).await?;
+    let source = source_address(request, addresses);
+    let mut stream = task_port::connect_from(source, owners, request.task, addresses, request.target).await?;
     let prepared = async {
         stream.set_nodelay(true)?;
         if let Some(version) = proxy {
@@ -202,8 +204,18 @@ async fn dial_udp(
         SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let socket = UdpSocket::bind((any, 0)).await.map_err(|error| error.to_string())?;
+    let source = source_address(request, &addresses).filter(|_| any.is_ipv4());
+    let sources = [source.unwrap_or(any), any].map(|address| SocketAddr::new(address, 0));
+    let socket = UdpSocket::bind(&sources[..]).await.map_err(|error| error.to_string())?;
     Ok(udp::TaskSocket { socket, port, owners, addresses: addresses.addresses })
+}
+
+/// Returns the local address from which a container sees the cluster address of its caller.
+fn source_address(request: &MeshRequest, addresses: &TaskAddresses) -> Option<IpAddr> {
+    match (request.access, request.client.ip(), addresses.host_process) {
+        (MeshAccess::Network { .. }, IpAddr::V4(client), None) => Some(caller::alias(client).into()),
+        _ => None,
+    }
 }
 
 fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) -> Option<DialTarget> {
