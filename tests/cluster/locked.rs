@@ -360,12 +360,12 @@ async fn data_key_rotation_completes_after_the_process_is_killed() {
     eprintln!("killed during the rotation: {interrupted} of {rounds}");
 }
 
-/// Returns the paths of all files below a folder.
+/// Returns the paths of all regular files below a folder.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
-        if path.is_dir() { found.extend(files(&path)) } else { found.push(path) }
+        if path.is_dir() { found.extend(files(&path)) } else { found.extend(path.is_file().then_some(path)) }
     }
     found.sort();
     found
