@@ -15,6 +15,8 @@ use crate::runtime::{ObservedTask, RunError, TaskAddresses, TaskExit, TaskHealth
 
 /// Length to which the output of a failed health check is cut in the status of its task.
 const ENGINE_REASON_BYTES_MAX: usize = 512;
+/// Number of consecutive failed checks after which the engine reports a container as unhealthy, unless it is configured.
+const HEALTH_RETRIES_DEFAULT: i64 = 3;
 
 /// Stage in the life of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +50,7 @@ pub fn observed_task(found: &ContainerInspectResponse) -> Result<ObservedTask, R
         ContainerStage::Running => ObservedTask::Running {
             container: ContainerStatus { id, pid: state.pid.unwrap_or_default(), exit_code: None },
             ports: ports(found),
-            health: health(&state),
+            health: health(found, &state),
         },
         ContainerStage::Ended => {
             let code = state.exit_code.unwrap_or_default();
@@ -99,9 +101,18 @@ fn reason(state: &ContainerState) -> TaskError {
     state.error.as_deref().unwrap_or_default().trim().into()
 }
 
-fn health(state: &ContainerState) -> TaskHealth {
+fn health(found: &ContainerInspectResponse, state: &ContainerState) -> TaskHealth {
     let Some(health) = &state.health else { return TaskHealth::Unchecked };
+    let retries = found.config.as_ref().and_then(|config| config.healthcheck.as_ref()?.retries);
+    let retries = retries.filter(|retries| *retries > 0).unwrap_or(HEALTH_RETRIES_DEFAULT);
     match health.status {
+        // The engine reports a container as unhealthy from a pause until the next successful check.
+        Some(HealthStatusEnum::UNHEALTHY) if health.failing_streak.is_some_and(|failed| failed < retries) => {
+            match health.log.iter().flatten().any(|check| check.exit_code == Some(0)) {
+                true => TaskHealth::Healthy,
+                false => TaskHealth::Starting,
+            }
+        }
         Some(HealthStatusEnum::STARTING) => TaskHealth::Starting,
         Some(HealthStatusEnum::HEALTHY) => TaskHealth::Healthy,
         Some(HealthStatusEnum::UNHEALTHY) => {
@@ -195,6 +206,9 @@ mod tests {
             (r#"{"Status":"healthy","Log":[{"ExitCode":0}]}"#, TaskHealth::Healthy),
             (r#"{"Status":"unhealthy","Log":[{"ExitCode":1,"Output":"old"},{"ExitCode":7,"Output":"no answer\n"}]}"#, unhealthy("no answer")),
             (r#"{"Status":"unhealthy","Log":[{"ExitCode":7}]}"#, unhealthy("health check failed with exit code 7")),
+            (r#"{"Status":"unhealthy","FailingStreak":3,"Log":[{"Output":"down"}]}"#, unhealthy("down")),
+            (r#"{"Status":"unhealthy","FailingStreak":0,"Log":[{"ExitCode":0}]}"#, TaskHealth::Healthy), // was paused
+            (r#"{"Status":"unhealthy","FailingStreak":0}"#, TaskHealth::Starting),
         ];
         for (json, wanted) in cases {
             let health: serde_json::Value = serde_json::from_str(json).unwrap();
