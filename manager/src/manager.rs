@@ -238,6 +238,8 @@ impl ManagerHandle {
                     | StreamKind::Engine
                     | StreamKind::ImageSend
                     | StreamKind::ImageTransfer
+                    | StreamKind::VolumeOrder
+                    | StreamKind::VolumeTransfer
                     | StreamKind::Api,
                     Some(_),
                 ) => Ok(()),
@@ -269,6 +271,8 @@ impl ManagerHandle {
             | StreamKind::ImageRequest
             | StreamKind::ImageSend
             | StreamKind::ImageTransfer
+            | StreamKind::VolumeOrder
+            | StreamKind::VolumeTransfer
             | StreamKind::Api => false,
             StreamKind::Manager => is_not_manager(&self.forward.store.snapshot(), from.node),
             StreamKind::Raft | StreamKind::RaftAppend | StreamKind::RaftSnapshot => {

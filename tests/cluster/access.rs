@@ -639,6 +639,7 @@ async fn worker_certificate_opens_only_streams_for_workers() {
                 | StreamKind::Attach
                 | StreamKind::ImageRequest
                 | StreamKind::ImageTransfer
+                | StreamKind::VolumeTransfer
                 | StreamKind::Api
         );
         match read {

@@ -9,6 +9,7 @@
 //!   tasks.
 //! - `mesh`: the routing mesh, which connects any node to a task and resolves service names. `traffic`: the process
 //!   that forwards its connections.
+//! - `volume`: copies volumes between nodes.
 //! - `load`: measures the load of this node and its tasks.
 //! - `payloads`: secrets and configs that tasks of this node use. They are kept in memory only.
 //! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
@@ -28,5 +29,6 @@ pub mod session;
 pub mod setup;
 pub mod task;
 pub mod traffic;
+pub mod volume;
 #[cfg(test)]
 mod world_test;

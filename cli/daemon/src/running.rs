@@ -37,6 +37,7 @@ use worker::mesh::Mesh;
 use worker::runtime::docker::{Attachments, ImageExchange};
 use worker::runtime::files::TaskFiles;
 use worker::session::{LeaderSession, NodeAnnouncement, SessionState};
+use worker::volume::VolumeExchange;
 
 use super::describe::Describer;
 use super::disk_space;
@@ -88,6 +89,7 @@ pub struct RunningNode {
     pub attachments: Option<Arc<Attachments>>,
     /// Exchanges images with other nodes. `None` if this node does not offer the container runtime.
     pub images: Option<Arc<ImageExchange>>,
+    volumes: Option<Arc<VolumeExchange>>,
     /// Forwards connections to published ports and to services.
     pub mesh: Mesh,
     /// Gives managers access to the containers of this node's tasks.
@@ -139,7 +141,7 @@ impl RunningNode {
         file.generation = seconds.max(file.generation + 1);
         file.save(&setup.folder)?;
         super::port::check_free(file.listen).await?;
-        let Runtimes { all: runtimes, attached, attachments, images } =
+        let Runtimes { all: runtimes, attached, attachments, images, volumes } =
             runtimes::create_runtimes(&setup, identity.node, tasks)?;
         let agent = Agent::start(AgentSettings {
             node: identity.node,
@@ -201,6 +203,7 @@ impl RunningNode {
             agent: agent.clone(),
             attachments,
             images,
+            volumes,
             mesh,
             containers,
             processes,
@@ -221,6 +224,7 @@ impl RunningNode {
         if let Some(images) = &running.images {
             images.connect(image_nodes(&running));
         }
+        running.connect_volumes();
         let router = running.clone();
         tasks.spawn_until_stopped(async move {
             while let Some(incoming) = streams.recv().await {

@@ -14,6 +14,7 @@ use worker::runtime::TaskRuntime;
 use worker::runtime::docker::{Attachments, DockerRuntime, DockerSettings, ImageExchange, prefers_offline};
 use worker::runtime::fake::FakeRuntime;
 use worker::runtime::process::ProcessRuntime;
+use worker::volume::VolumeExchange;
 
 use super::running::NodeSetup;
 
@@ -37,6 +38,7 @@ pub struct Runtimes {
     pub attachments: Option<Arc<Attachments>>,
     /// Exchanges images with other nodes. `None` if this node does not offer the container runtime.
     pub images: Option<Arc<ImageExchange>>,
+    pub volumes: Option<Arc<VolumeExchange>>,
 }
 
 /// Creates the runtimes of a node. The Docker Engine does not have to run yet, and can restart at any time.
@@ -48,7 +50,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
         processes: Arc::new(TaskDirectory::awaiting_mesh()),
         group: Arc::new(|_| None),
     };
-    let (mut attachments, mut images) = (None, None);
+    let (mut attachments, mut images, mut volumes) = (None, None, None);
     for kind in &setup.runtimes {
         let runtime: Arc<dyn TaskRuntime> = match kind {
             RuntimeKind::Container => {
@@ -66,6 +68,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                 runtimes.insert(RuntimeKind::Attachment, attachment_runtime.clone());
                 attachments = Some(attachment_runtime);
                 images = Some(docker.image_exchange());
+                volumes = Some(Arc::new(VolumeExchange::new(docker.named_volumes(), tasks.clone())));
                 Arc::new(docker)
             }
             RuntimeKind::Process => {
@@ -85,7 +88,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
         };
         runtimes.insert(*kind, runtime);
     }
-    Ok(Runtimes { all: runtimes, attached, attachments, images })
+    Ok(Runtimes { all: runtimes, attached, attachments, images, volumes })
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use super::ports::{
 };
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
 use super::volume::{LOST_LABEL, LostDataPolicy};
+use super::volume_job::{COPY_LABEL, parse_copy_interval};
 use super::{AccessRole, closest_word};
 
 const PREFIX: &str = "swarm.";
@@ -59,7 +60,7 @@ pub struct ConfigLabel {
     is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 9] = [
+pub const SERVICE_LABELS: [ConfigLabel; 10] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -123,6 +124,13 @@ pub const SERVICE_LABELS: [ConfigLabel; 9] = [
         help: "determines whether tasks wait for a lost node with their data, or start without this data. Also valid for \
                volumes",
         is_valid: parses::<LostDataPolicy>,
+    },
+    ConfigLabel {
+        name: COPY_LABEL,
+        has_port_suffix: false,
+        values: "a duration of at least 5s, such as 5m",
+        help: "updates a standby copy of the volumes on a second node at this interval. Also valid for volumes",
+        is_valid: |value| parse_copy_interval(value).is_some(),
     },
 ];
 

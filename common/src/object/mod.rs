@@ -32,6 +32,7 @@ pub mod template;
 pub mod trial;
 pub mod version;
 pub mod volume;
+pub mod volume_job;
 mod words;
 
 pub use attachment::Attachment;

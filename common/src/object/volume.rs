@@ -6,14 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Component, Path};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
 use super::node::{NodeDescription, Platform};
 use super::template::{TemplateValues, expand_templates};
+use super::volume_job::{COPY_LABEL, VolumeJob, parse_copy_interval};
 use super::words::words;
 use super::{NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId};
+use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// Label of a volume or a service that determines what happens if the node with the data is lost.
 pub const LOST_LABEL: &str = "swarm.volume.lost";
@@ -44,9 +48,21 @@ pub struct VolumeCopy {
     /// Slots whose tasks have used this copy, by the name of their service. The names remain valid after a service was
     /// removed, so that a new service with the same name finds its data again.
     pub users: BTreeMap<String, BTreeSet<u64>>,
-    /// `true` after a user has decided to continue without this copy. No task uses it any more, but its node keeps the
-    /// files.
+    /// `true` if no task may use this copy, because the data has moved, the copy is a standby, or a user has decided to
+    /// continue without it. Its node keeps the files.
     pub is_outdated: bool,
+    /// See `history`. `None` if the data was first written on this node.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub inherited_history: Option<u64>,
+    /// Time of the data in an outdated copy, if a job has left or created it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub copied_at: Option<Timestamp>,
+    /// `true` for an outdated copy that the label `swarm.copy` has created.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_standby: bool,
+    /// The current or the last job that reads this copy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub job: Option<VolumeJob>,
 }
 
 impl VolumeCopy {
@@ -60,7 +76,27 @@ impl VolumeCopy {
             hostname: String::new(),
             users: BTreeMap::new(),
             is_outdated: false,
+            inherited_history: None,
+            copied_at: None,
+            is_standby: false,
+            job: None,
         }
+    }
+
+    /// Returns the number that all copies share which are states of the same data. The current copy may replace an
+    /// outdated one with the same history, because it contains all of its changes.
+    pub fn history(&self) -> u64 {
+        self.inherited_history.unwrap_or(self.id.0 as u64)
+    }
+
+    /// Makes an outdated copy the current one. It lacks the later changes of other copies, so it needs a new history.
+    pub fn revive(&mut self, history: u64) {
+        (self.is_outdated, self.is_standby, self.copied_at) = (false, false, None);
+        self.inherited_history = Some(history);
+    }
+
+    pub fn active_job(&self) -> Option<&VolumeJob> {
+        self.job.as_ref().filter(|job| job.is_active())
     }
 }
 
@@ -211,10 +247,24 @@ pub fn may_be_lost(mount: &Mount) -> bool {
 /// Returns what happens to a task if this data is lost. The label of the volume takes precedence over the label of the
 /// service.
 pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy {
-    let options = spec.task.container.mounts.iter().filter(|mount| mount.source == data.name());
-    let labels = options.filter_map(|mount| mount.volume.as_ref()?.labels.get(LOST_LABEL)).next();
-    let label = labels.or_else(|| spec.labels.get(LOST_LABEL));
-    label.and_then(|value| value.parse().ok()).unwrap_or_default()
+    label(spec, data, LOST_LABEL).and_then(|value| value.parse().ok()).unwrap_or_default()
+}
+
+/// Returns the interval of standby copies of this data, if the volume or the service has the label `swarm.copy`.
+pub fn copy_interval(spec: &ServiceSpec, data: &LocalData) -> Option<Duration> {
+    parse_copy_interval(label(spec, data, COPY_LABEL)?)
+}
+
+fn label<'a>(spec: &'a ServiceSpec, data: &LocalData, name: &str) -> Option<&'a String> {
+    let mut mounts = spec.task.container.mounts.iter().filter(|mount| mount.source == data.name());
+    mounts.find_map(|mount| mount.volume.as_ref()?.labels.get(name)).or_else(|| spec.labels.get(name))
+}
+
+/// Returns `true` if Docker's driver `local` accepts this name.
+pub fn is_volume_name(name: &str) -> bool {
+    (2..=255).contains(&name.len())
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(letter))
 }
 
 #[cfg(test)]

@@ -42,6 +42,10 @@ pub enum StreamKind {
     ImageTransfer = 14,
     /// Stream on which a node forwards one API request of a user to a manager.
     Api = 15,
+    /// Stream on which a manager tells a node to send, receive, measure or remove volumes.
+    VolumeOrder = 20,
+    /// Stream on which a node sends volumes to the node that a manager has told to receive them.
+    VolumeTransfer = 21,
 }
 
 /// Selects one of the two connections to a peer. Bulk transfers have a separate connection, so that they never delay a
@@ -53,7 +57,7 @@ pub enum Lane {
 }
 
 impl StreamKind {
-    pub const ALL: [StreamKind; 15] = [
+    pub const ALL: [StreamKind; 17] = [
         StreamKind::Join,
         StreamKind::Raft,
         StreamKind::RaftAppend,
@@ -69,6 +73,8 @@ impl StreamKind {
         StreamKind::ImageSend,
         StreamKind::ImageTransfer,
         StreamKind::Api,
+        StreamKind::VolumeOrder,
+        StreamKind::VolumeTransfer,
     ];
 
     /// Returns the kind with this number, or `None` if the number is unknown.
@@ -83,6 +89,7 @@ impl StreamKind {
             | StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
+            | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
             | StreamKind::Api => Lane::Bulk,
             StreamKind::Join
@@ -93,6 +100,7 @@ impl StreamKind {
             | StreamKind::Renew
             | StreamKind::Attach
             | StreamKind::ImageRequest
+            | StreamKind::VolumeOrder
             | StreamKind::ImageSend => Lane::Control,
         }
     }
@@ -107,6 +115,7 @@ impl StreamKind {
             | StreamKind::Mesh
             | StreamKind::Attach
             | StreamKind::ImageRequest
+            | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
             | StreamKind::Api => role.is_some(),
             StreamKind::Raft
@@ -115,6 +124,7 @@ impl StreamKind {
             | StreamKind::Manager
             | StreamKind::Logs
             | StreamKind::Engine
+            | StreamKind::VolumeOrder
             | StreamKind::ImageSend => role == Some(NodeRole::Manager),
         }
     }
@@ -129,7 +139,9 @@ impl StreamKind {
             StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
+            | StreamKind::VolumeOrder
             | StreamKind::ImageSend
+            | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer => true,
             StreamKind::Join
             | StreamKind::Raft
@@ -161,12 +173,14 @@ impl StreamKind {
             | StreamKind::Renew
             | StreamKind::Attach
             | StreamKind::ImageRequest
+            | StreamKind::VolumeOrder
             | StreamKind::ImageSend => 1,
             StreamKind::Join
             | StreamKind::RaftSnapshot
             | StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
+            | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
             | StreamKind::Api => 0,
         }

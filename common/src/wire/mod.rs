@@ -11,3 +11,4 @@ pub mod load;
 pub mod logs;
 pub mod mesh;
 pub mod session;
+pub mod volumes;

@@ -25,6 +25,7 @@ use common::wire::join::{NodeJoinRequest, NodeJoinResponse, RenewRequest};
 use common::wire::logs::{LogMessage, LogRequest};
 use common::wire::mesh::{MeshRequest, MeshResponse};
 use common::wire::session::{ManagerMessage, NodeMessage};
+use common::wire::volumes::{VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use manager::forward::{ManagerRequest, ManagerResponse};
 use manager::raft::message::{
     AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
@@ -72,6 +73,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         ManagerRequest ManagerResponse
         RaftRequest SnapshotOffer AppendReply StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
         TrialRecord TrialMessage
+        VolumeOrder VolumeReport VolumeTransferStart VolumeRecord
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));
     let unlisted = types.filter(|name| !check.covered.contains(name));

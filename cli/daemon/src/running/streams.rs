@@ -13,6 +13,7 @@ use worker::agent::AgentHandle;
 use worker::mesh::{Mesh, MeshSender};
 use worker::runtime::docker::ImageExchange;
 use worker::session::StreamOpener;
+use worker::volume::VolumeExchange;
 
 use super::RunningNode;
 
@@ -28,6 +29,7 @@ struct TaskStreams {
     mesh: Mesh,
     containers: TaskContainerServer,
     images: Option<Arc<ImageExchange>>,
+    volumes: Option<Arc<VolumeExchange>>,
 }
 
 impl TaskStreams {
@@ -41,6 +43,11 @@ impl TaskStreams {
             (StreamKind::Mesh, _) => self.mesh.serve(sender, stream).await,
             (StreamKind::ImageSend, Some(images)) => images.serve_order(stream).await,
             (StreamKind::ImageTransfer, Some(images)) => images.serve_transfer(sender.node, stream).await,
+            (StreamKind::VolumeOrder | StreamKind::VolumeTransfer, _) => match self.volumes {
+                Some(volumes) if kind == StreamKind::VolumeOrder => volumes.serve_order(stream).await,
+                Some(volumes) => volumes.serve_transfer(sender.node, stream).await,
+                None => {}
+            },
             _ => {}
         }
     }
@@ -85,12 +92,34 @@ impl RunningNode {
         })
     }
 
+    /// Lets the volume exchange open transfers to other nodes, and to this node for a clone.
+    pub(super) fn connect_volumes(&self) {
+        let Some(volumes) = &self.volumes else { return };
+        let (me, own, tasks) = (self.node, Arc::downgrade(volumes), self.tasks.clone());
+        let (transport, gossip) = (self.transport.clone(), self.gossip.clone());
+        volumes.connect(Arc::new(move |node| {
+            let (own, transport, member) = (own.upgrade(), transport.clone(), gossip.member(node));
+            let tasks = tasks.clone();
+            Box::pin(async move {
+                if let Some(own) = own.filter(|_| node == me) {
+                    let (near, far) = tokio::io::duplex(LOCAL_STREAM_BYTES);
+                    tasks
+                        .spawn_until_stopped(async move { own.serve_transfer(me, duplex_stream(far)).await });
+                    return Ok(duplex_stream(near));
+                }
+                let peer = member.ok_or(TransportError::Closed)?.id.peer();
+                transport.open(peer, StreamKind::VolumeTransfer).await
+            })
+        }));
+    }
+
     fn task_streams(&self) -> TaskStreams {
         TaskStreams {
             agent: self.agent.clone(),
             mesh: self.mesh.clone(),
             containers: self.containers.clone(),
             images: self.images.clone(),
+            volumes: self.volumes.clone(),
         }
     }
 
@@ -103,10 +132,15 @@ impl RunningNode {
             | StreamKind::Engine
             | StreamKind::ImageSend
             | StreamKind::ImageTransfer
+            | StreamKind::VolumeOrder
+            | StreamKind::VolumeTransfer
             | StreamKind::Mesh => {
                 let Some(from) = incoming.from else { return };
                 let sender = MeshSender { node: from.node, is_manager: self.is_manager(&from) };
-                let needs_manager = !matches!(incoming.kind, StreamKind::Mesh | StreamKind::ImageTransfer);
+                let needs_manager = !matches!(
+                    incoming.kind,
+                    StreamKind::Mesh | StreamKind::ImageTransfer | StreamKind::VolumeTransfer
+                );
                 if sender.is_manager || !needs_manager {
                     let serving = self.task_streams().serve(incoming.kind, sender, incoming.stream);
                     self.tasks.spawn_until_stopped(serving);

@@ -424,6 +424,8 @@ fn is_open_to_key_only(kind: StreamKind) -> bool {
         | StreamKind::ImageRequest
         | StreamKind::ImageSend
         | StreamKind::ImageTransfer
+        | StreamKind::VolumeOrder
+        | StreamKind::VolumeTransfer
         | StreamKind::Api => false,
     }
 }

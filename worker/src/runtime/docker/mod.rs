@@ -3,7 +3,8 @@
 //! - `container`, `host`, `mounts`: convert a task's spec to the description of a container. `container_state`:
 //!   converts the state of a container to the state of its task.
 //! - `names`: labels that identify the container of a task. `containers`: creates, starts, stops and removes
-//!   containers. `volumes`: anonymous volumes that a container inherits from its predecessor.
+//!   containers. `volumes`: anonymous volumes that a container inherits from its predecessor. `named_volumes`: volumes
+//!   that are copied to other nodes.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
@@ -37,12 +38,14 @@ pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
 pub use self::bridge::is_interface_of_node;
 use self::containers::TaskContainers;
+pub use self::engine::EngineCallError;
 use self::engine::EngineClient;
 pub use self::images::{
     FetchError, ImageExchange, ImageNodes, ImageProgress, write_metrics as write_image_metrics,
 };
 use self::images::{ImagePuller, LocalImage};
 pub use self::leftovers::{LeftoverScope, remove_leftovers, remove_volumes};
+pub use self::named_volumes::{EngineVolume, NamedVolumes};
 use self::watch::KnownContainers;
 use super::files::{FileConsumer, FileMount, TaskFiles};
 use super::steps::DetachedSteps;
@@ -70,6 +73,7 @@ mod isolation;
 mod leftovers;
 mod logs;
 mod mounts;
+mod named_volumes;
 mod names;
 mod volumes;
 mod watch;
@@ -164,6 +168,10 @@ impl DockerRuntime {
     /// Returns the part that exchanges images with other nodes.
     pub fn image_exchange(&self) -> Arc<ImageExchange> {
         self.exchange.clone()
+    }
+
+    pub fn named_volumes(&self) -> NamedVolumes {
+        NamedVolumes { engine: self.containers.engine.clone(), node: self.containers.known.node }
     }
 
     /// Creates the container of a task. Before, stores the secrets and configs of the task. If the task is on cluster

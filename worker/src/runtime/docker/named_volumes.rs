@@ -1,0 +1,152 @@
+//! Calls to the engine for named volumes that are copied or removed, and for the containers that use them.
+//!
+//! Not here: the content of the volumes (`volume`).
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, Volume, VolumeCreateRequest};
+use bollard::query_parameters::{
+    ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
+};
+use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
+use common::object::NodeId;
+
+use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
+use super::volumes::anonymous_volumes;
+use super::{names, watch};
+
+#[derive(Clone)]
+pub struct NamedVolumes {
+    pub(super) engine: Arc<EngineClient>,
+    pub(super) node: NodeId,
+}
+
+pub struct EngineVolume {
+    pub name: String,
+    pub folder: PathBuf,
+    pub labels: BTreeMap<String, String>,
+    /// `false` if the volume has another driver or options, so that its data is not stored in `folder`.
+    pub is_plain: bool,
+}
+
+/// A container that mounts a volume.
+pub struct VolumeContainer {
+    pub id: String,
+    pub name: String,
+    /// `true` if the container has processes, even if they are paused.
+    pub is_running: bool,
+    pub is_paused: bool,
+    /// `true` if the container belongs to a task of this node.
+    pub is_task: bool,
+    /// Names of the anonymous volumes of the container, by their path in the container.
+    pub anonymous: BTreeMap<String, String>,
+    /// Folders of all named and anonymous volumes of the container.
+    pub folders: Vec<PathBuf>,
+}
+
+impl NamedVolumes {
+    pub fn node(&self) -> NodeId {
+        self.node
+    }
+
+    pub async fn find(&self, name: &str) -> Result<Option<EngineVolume>, EngineCallError> {
+        // The name becomes a part of the path of the request.
+        if !common::object::volume::is_volume_name(name) {
+            return Ok(None);
+        }
+        let inspect = async |client: bollard::Docker| client.inspect_volume(name).await;
+        match self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, inspect).await {
+            Err(error) if error.has_status(NOT_FOUND) => Ok(None),
+            found => Ok(Some(volume(found?))),
+        }
+    }
+
+    /// Returns the volumes that this node has created.
+    pub async fn list(&self) -> Result<Vec<EngineVolume>, EngineCallError> {
+        let options = ListVolumesOptionsBuilder::default().filters(&names::filter(self.node, None)).build();
+        let list = async |client: bollard::Docker| client.list_volumes(Some(options)).await;
+        let listed = self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, list).await?;
+        Ok(listed.volumes.into_iter().flatten().map(volume).collect())
+    }
+
+    pub async fn create(
+        &self,
+        name: &str,
+        labels: BTreeMap<String, String>,
+    ) -> Result<EngineVolume, EngineCallError> {
+        let labels = Some(labels.into_iter().chain(names::node_labels(self.node)).collect());
+        let request = VolumeCreateRequest { name: Some(name.into()), labels, ..Default::default() };
+        let create = async |client: bollard::Docker| client.create_volume(request).await;
+        self.engine.call(EngineCallKind::Change, ENGINE_CALL_TIME_MAX, create).await.map(volume)
+    }
+
+    /// Removes a volume with its data. The engine refuses this while any container mounts the volume.
+    pub async fn remove(&self, name: &str) -> Result<(), EngineCallError> {
+        let remove =
+            async |client: bollard::Docker| client.remove_volume(name, None::<RemoveVolumeOptions>).await;
+        self.engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, remove).await
+    }
+
+    /// Returns all containers that mount the volume, newest first.
+    pub async fn containers(&self, volume: &str) -> Result<Vec<VolumeContainer>, EngineCallError> {
+        self.list_containers("volume", volume).await
+    }
+
+    pub async fn paused_containers(&self) -> Result<Vec<VolumeContainer>, EngineCallError> {
+        self.list_containers("status", "paused").await
+    }
+
+    pub async fn set_paused(&self, container: &str, is_paused: bool) -> Result<(), EngineCallError> {
+        let change = async |client: bollard::Docker| match is_paused {
+            true => client.pause_container(container).await,
+            false => client.unpause_container(container).await,
+        };
+        // These calls must not wait for slow changes of other containers.
+        self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, change).await
+    }
+
+    /// Removes a container unless it is running.
+    pub async fn remove_container(&self, container: &str) -> Result<(), EngineCallError> {
+        let options = RemoveContainerOptionsBuilder::default().build();
+        let remove = async |client: bollard::Docker| client.remove_container(container, Some(options)).await;
+        match self.engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, remove).await {
+            Err(error) if error.has_status(NOT_FOUND) => Ok(()),
+            removed => removed,
+        }
+    }
+
+    async fn list_containers(&self, key: &str, value: &str) -> Result<Vec<VolumeContainer>, EngineCallError> {
+        let filter = HashMap::from([(key.into(), vec![value.into()])]);
+        let listed = watch::list_filtered(&self.engine, filter).await?;
+        Ok(listed.into_iter().map(|found| container(found, self.node)).collect())
+    }
+}
+
+fn volume(found: Volume) -> EngineVolume {
+    EngineVolume {
+        is_plain: found.driver == "local" && found.options.is_empty(),
+        name: found.name,
+        folder: found.mountpoint.into(),
+        labels: found.labels.into_iter().collect(),
+    }
+}
+
+fn container(found: ContainerSummary, node: NodeId) -> VolumeContainer {
+    use ContainerSummaryStateEnum as State;
+    let name = found.names.iter().flatten().next().map_or("", |name| name.trim_start_matches('/'));
+    let volumes = found.mounts.iter().flatten().filter(|mount| mount.name.is_some());
+    VolumeContainer {
+        name: name.into(),
+        is_running: !matches!(
+            found.state,
+            Some(State::CREATED | State::EXITED | State::DEAD | State::REMOVING)
+        ),
+        is_paused: found.state == Some(State::PAUSED),
+        is_task: names::task_of(found.labels.as_ref(), node).is_some(),
+        anonymous: anonymous_volumes(found.mounts.as_deref()),
+        folders: volumes.filter_map(|mount| mount.source.as_ref().map(PathBuf::from)).collect(),
+        id: found.id.unwrap_or_default(),
+    }
+}

@@ -1,0 +1,250 @@
+//! Serves the orders of managers for the volumes of this node, and cleans up after a crash of the daemon.
+//!
+//! An order lasts only as long as its stream, and the node never repeats it.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use common::error_chain::Report;
+use common::limits::ENGINE_RETRY_MAX;
+use common::object::NodeId;
+use common::shutdown::BackgroundTasks;
+use common::transport::{TransportError, TransportStream};
+use common::wire::frame::{MessageError, expect_message, write_message};
+use common::wire::volumes::{
+    VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransferStart,
+};
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Semaphore, broadcast, oneshot};
+use tokio::time::timeout;
+use tracing::{debug, info};
+
+use super::folder::VolumeFolder;
+use super::handle::remove;
+use super::survey::survey;
+use crate::keyed_locks::KeyedLocks;
+use crate::runtime::docker::{EngineCallError, EngineVolume, NamedVolumes};
+
+/// How long the node waits for the first message of a stream, and for the confirmation of a removal.
+pub(super) const MESSAGE_WAIT: Duration = Duration::from_secs(10);
+/// Number of attempts to clean up after the start, while the engine is unavailable.
+const CLEAN_UP_ATTEMPTS_MAX: usize = 120;
+/// Maximum number of orders that measure volumes at the same time. Further orders wait up to `MESSAGE_WAIT`.
+const MEASUREMENTS_MAX: usize = 2;
+
+/// Opens the stream for a transfer to a node, which can also be this node.
+pub type TransferOpener =
+    Arc<dyn Fn(NodeId) -> BoxFuture<'static, Result<TransportStream, TransportError>> + Send + Sync>;
+
+pub struct VolumeExchange {
+    pub(super) engine: NamedVolumes,
+    pub(super) tasks: BackgroundTasks,
+    pub(super) open: OnceLock<TransferOpener>,
+    /// Orders that wait for their transfer, by its sender and its ticket.
+    pub(super) expected: Mutex<BTreeMap<(NodeId, u64), oneshot::Sender<IncomingTransfer>>>,
+    /// Names of the volumes that a new order receives. Older orders for them end, because their leader was replaced.
+    pub(super) superseded: broadcast::Sender<String>,
+    /// The holder of a volume's lock may replace or remove the volume.
+    pub(super) locks: KeyedLocks<String>,
+    measurements: Semaphore,
+}
+
+pub(super) type IncomingTransfer = (VolumeTransferStart, TransportStream);
+
+/// Why an order has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum VolumeOrderError {
+    #[error("{0}")]
+    Refused(String),
+    #[error(transparent)]
+    Engine(#[from] EngineCallError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    /// The details do not help users, because the other node reports the cause.
+    #[error("the transfer was interrupted")]
+    Interrupted,
+    #[error("another node did not respond in time")]
+    TimedOut(#[from] tokio::time::error::Elapsed),
+}
+
+impl From<MessageError> for VolumeOrderError {
+    fn from(error: MessageError) -> Self {
+        match error {
+            MessageError::Io(_) | MessageError::Ended => Self::Interrupted,
+            MessageError::TooLarge { .. } | MessageError::Decode(_) => refused(Report(&error).to_string()),
+        }
+    }
+}
+
+pub(super) type OrderResult<T = ()> = Result<T, VolumeOrderError>;
+
+impl VolumeExchange {
+    pub fn new(engine: NamedVolumes, tasks: BackgroundTasks) -> Self {
+        Self {
+            engine,
+            tasks,
+            open: OnceLock::new(),
+            expected: Mutex::default(),
+            superseded: broadcast::Sender::new(256),
+            locks: KeyedLocks::default(),
+            measurements: Semaphore::new(MEASUREMENTS_MAX),
+        }
+    }
+
+    /// Connects the exchange to the cluster, and starts to clean up what a killed daemon has left. Must be called once.
+    pub fn connect(self: &Arc<Self>, open: TransferOpener) {
+        let _ = self.open.set(open);
+        let exchange = self.clone();
+        self.tasks.spawn_until_stopped(async move {
+            for _ in 0..CLEAN_UP_ATTEMPTS_MAX {
+                let Err(error) = exchange.clean_up().await else { return };
+                debug!(error = %Report(&error), "volumes not cleaned up");
+                tokio::time::sleep(ENGINE_RETRY_MAX).await;
+            }
+        });
+    }
+
+    /// Serves one order. The caller must have checked that the stream comes from a current manager.
+    pub async fn serve_order(&self, mut stream: TransportStream) {
+        let Ok(Ok(order)) = timeout(MESSAGE_WAIT, read_order(&mut stream.recv)).await else { return };
+        let result = match order {
+            VolumeOrder::Send { transfer, is_move } => self.send(&transfer, is_move, &mut stream).await,
+            VolumeOrder::Receive(transfer) => self.receive(&transfer, &mut stream).await,
+            VolumeOrder::Remove { name } => self.remove(&name, &mut stream).await,
+            VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
+            VolumeOrder::Proceed => return,
+        };
+        let last = match result {
+            Ok(()) => VolumeReport::Done,
+            Err(error) => VolumeReport::Failed { reason: Report(&error).to_string() },
+        };
+        let _ = report(&mut stream.send, &last).await; // the manager may have stopped in the meantime
+    }
+
+    /// Passes a transfer to the order that expects it from this node with this ticket. Closes all other transfers.
+    pub async fn serve_transfer(&self, from: NodeId, mut stream: TransportStream) {
+        if !self.expected.lock().expect("no holder panics").keys().any(|(node, _)| *node == from) {
+            return;
+        }
+        let reading = expect_message::<VolumeTransferStart>(&mut stream.recv, VOLUME_MESSAGE_BYTES_MAX);
+        let Ok(Ok(start)) = timeout(MESSAGE_WAIT, reading).await else { return };
+        if let Some(order) = self.expected.lock().expect("no holder panics").remove(&(from, start.ticket)) {
+            let _ = order.send((start, stream)); // the order may have ended in the meantime
+        }
+    }
+
+    /// Returns an error if a running container uses the volume.
+    pub(super) async fn check_unused(&self, name: &str) -> OrderResult {
+        match self.engine.containers(name).await?.into_iter().find(|container| container.is_running) {
+            Some(container) => {
+                Err(refused(format!("the container {} is using the volume {name}", container.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn remove(&self, name: &str, order: &mut TransportStream) -> OrderResult {
+        let lock = self.locks.get(name.into());
+        let _guard = lock.try_lock().map_err(|_| refused(format!("the volume {name} is being replaced")))?;
+        let exists = self.engine.find(name).await?.is_some();
+        let containers = if exists { self.engine.containers(name).await? } else { Vec::new() };
+        if let Some(container) =
+            containers.iter().find(|container| container.is_running || !container.is_task)
+        {
+            return Err(refused(format!("the container {} is using the volume {name}", container.name)));
+        }
+        // An order that was delayed must not delete data after the user has received an error.
+        report(&mut order.send, &VolumeReport::Ready).await?;
+        timeout(MESSAGE_WAIT, proceed(&mut order.recv)).await??;
+        for container in containers {
+            self.engine.remove_container(&container.id).await?;
+        }
+        if exists {
+            self.engine.remove(name).await?;
+            info!(volume = name, "volume removed");
+        }
+        Ok(())
+    }
+
+    async fn measure(&self, names: &[String], order: &mut TransportStream) -> OrderResult {
+        let _turn = timeout(MESSAGE_WAIT, self.measurements.acquire()).await?;
+        for name in names {
+            let size = match self.engine.find(name).await?.filter(|volume| volume.is_plain) {
+                Some(volume) => blocking(move || survey(&volume.folder)).await.ok(),
+                None => None,
+            };
+            report(&mut order.send, &VolumeReport::Size(size.map(|found| found.disk_bytes))).await?;
+        }
+        Ok(())
+    }
+
+    /// Continues the containers that a transfer has paused, and removes incomplete copies.
+    async fn clean_up(&self) -> OrderResult {
+        let mut markers = Vec::new();
+        for container in self.engine.paused_containers().await? {
+            let own = container.folders.into_iter().map(|data| VolumeFolder { data }.pause_marker());
+            let own: Vec<_> = own.filter(|marker| marker.exists()).collect();
+            if !own.is_empty() {
+                self.engine.set_paused(&container.id, false).await?;
+                markers.extend(own);
+            }
+        }
+        markers.iter().try_for_each(|marker| remove(marker))?;
+        for volume in self.engine.list().await?.into_iter().filter(|volume| volume.is_plain) {
+            let (lock, folder) = (self.locks.get(volume.name), VolumeFolder { data: volume.folder });
+            if let (true, Ok(_guard)) = (folder.incoming().exists(), lock.try_lock()) {
+                blocking(move || folder.remove_incoming()).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the folder of a volume, if the daemon can copy its files.
+pub(super) fn folder_of(volume: &EngineVolume) -> OrderResult<VolumeFolder> {
+    let (name, data) = (&volume.name, volume.folder.clone());
+    if !volume.is_plain {
+        return Err(refused(format!(
+            "the volume {name} has a driver or options, so its data is stored elsewhere"
+        )));
+    }
+    match std::fs::read_dir(&data) {
+        Ok(_) => Ok(VolumeFolder { data }),
+        Err(error) => Err(refused(format!("the daemon cannot read {}: {error}", data.display()))),
+    }
+}
+
+pub(super) fn refused(reason: impl Into<String>) -> VolumeOrderError {
+    VolumeOrderError::Refused(reason.into())
+}
+
+pub(super) async fn report(order: &mut (impl AsyncWrite + Unpin), report: &VolumeReport) -> OrderResult {
+    Ok(timeout(VOLUME_STALL_MAX, write_message(order, report)).await??)
+}
+
+/// Waits for `Proceed`. Fails if the manager ends the order.
+pub(super) async fn proceed(order: &mut (impl AsyncRead + Unpin)) -> OrderResult {
+    match read_order(order).await? {
+        VolumeOrder::Proceed => Ok(()),
+        _ => Err(refused("unexpected order")),
+    }
+}
+
+/// Waits until the manager ends an order for which no further message is due.
+pub(super) async fn cancelled(order: &mut (impl AsyncRead + Unpin)) -> VolumeOrderError {
+    let _ = read_order(order).await;
+    refused("the order was cancelled")
+}
+
+async fn read_order(order: &mut (impl AsyncRead + Unpin)) -> Result<VolumeOrder, MessageError> {
+    expect_message(order, VOLUME_MESSAGE_BYTES_MAX).await
+}
+
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}

@@ -1,0 +1,112 @@
+//! The folder with the data of a volume, and Swarm's files next to it.
+//!
+//! Containers cannot see these files, and the engine removes them together with the volume.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+use rustix::fs::{CWD, RenameFlags};
+
+use super::handle::{FileHandle, remove, unless_missing};
+use super::survey::survey;
+
+#[derive(Clone, Debug)]
+pub struct VolumeFolder {
+    pub data: PathBuf,
+}
+
+impl VolumeFolder {
+    /// Returns the folder in which a transfer builds the new content.
+    pub fn incoming(&self) -> PathBuf {
+        self.data.with_file_name("swarm-incoming")
+    }
+
+    /// Returns the file that exists while a transfer pauses the containers of the volume.
+    pub fn pause_marker(&self) -> PathBuf {
+        self.data.with_file_name("swarm-paused")
+    }
+
+    pub fn is_empty(&self) -> io::Result<bool> {
+        Ok(fs::read_dir(&self.data)?.next().is_none())
+    }
+
+    /// Returns `true` if nothing is lost when a copy with this history replaces the data: the volume is empty, or
+    /// contains an earlier state of the same data that has not changed since it was sealed.
+    pub fn is_replaceable(&self, history: u64) -> io::Result<bool> {
+        Ok(self.is_empty()? || self.seals()?.contains(&seal(history, survey(&self.data)?.fingerprint)))
+    }
+
+    /// Records that the data is a state of this history, for as long as it does not change.
+    pub fn seal(&self, history: u64) -> io::Result<()> {
+        self.write_seals(&[seal(history, survey(&self.data)?.fingerprint)])
+    }
+
+    /// Seals the incoming content, which has this fingerprint. The seal of the current content remains valid, because
+    /// the node can crash before `replace`.
+    pub fn seal_incoming(&self, history: u64, fingerprint: u64) -> io::Result<()> {
+        let current = seal(history, survey(&self.data)?.fingerprint);
+        let mut seals = self.seals()?;
+        seals.retain(|seal| *seal == current);
+        seals.push(seal(history, fingerprint));
+        self.write_seals(&seals)
+    }
+
+    /// Atomically exchanges the data with the incoming content.
+    pub fn replace(&self) -> io::Result<()> {
+        Ok(rustix::fs::renameat_with(CWD, self.incoming(), CWD, &self.data, RenameFlags::EXCHANGE)?)
+    }
+
+    pub fn sync(&self) -> io::Result<()> {
+        FileHandle::open(&self.data)?.sync_file_system()
+    }
+
+    pub fn remove_incoming(&self) -> io::Result<()> {
+        remove(&self.incoming())
+    }
+
+    fn seals(&self) -> io::Result<Vec<String>> {
+        let text = unless_missing(fs::read_to_string(self.data.with_file_name("swarm-seals")))?;
+        Ok(text.unwrap_or_default().lines().map(Into::into).collect())
+    }
+
+    fn write_seals(&self, seals: &[String]) -> io::Result<()> {
+        let next = self.data.with_file_name("swarm-seals.new");
+        let mut file = File::create(&next)?;
+        file.write_all(seals.join("\n").as_bytes())?;
+        file.sync_all()?;
+        fs::rename(next, self.data.with_file_name("swarm-seals"))
+    }
+}
+
+fn seal(history: u64, fingerprint: u64) -> String {
+    format!("{history:016x} {fingerprint:016x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_empty_or_unchanged_data_of_the_same_history_is_replaceable() {
+        let top = tempfile::tempdir().unwrap();
+        let folder = VolumeFolder { data: top.path().join("_data") };
+        let replaceable = || [1, 2].map(|history| folder.is_replaceable(history).unwrap());
+        fs::create_dir(&folder.data).unwrap();
+        assert_eq!(replaceable(), [true, true]);
+        fs::write(folder.data.join("rows"), "1").unwrap();
+        assert_eq!(replaceable(), [false, false]);
+        folder.seal(1).unwrap();
+        assert_eq!(replaceable(), [true, false]);
+
+        fs::create_dir(folder.incoming()).unwrap();
+        fs::write(folder.incoming().join("rows"), "12").unwrap();
+        folder.seal_incoming(1, survey(&folder.incoming()).unwrap().fingerprint).unwrap();
+        assert_eq!(replaceable(), [true, false], "after a crash before the exchange");
+        folder.replace().unwrap();
+        assert_eq!(replaceable(), [true, false]);
+        assert_eq!(fs::read(folder.data.join("rows")).unwrap(), b"12");
+        fs::write(folder.data.join("rows"), "123").unwrap();
+        assert_eq!(replaceable(), [false, false]);
+    }
+}

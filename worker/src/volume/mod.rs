@@ -1,0 +1,24 @@
+//! Copies volumes between nodes.
+//!
+//! - `pack`, `unpack`: convert a folder to a stream of records and back. Later passes only contain changes. Records flow
+//!   in one direction, so they can also be written to a file.
+//! - `handle`: access to files without following links. `attributes`: owners, modes, times and extended attributes.
+//!   `survey`: the size of a folder, and digests of its entries.
+//! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `folder`: the files next
+//!   to the data of a volume.
+//!
+//! Not here: which volumes are copied, and when tasks stop (`manager/state/src/decide/volume_jobs`).
+
+mod attributes;
+mod exchange;
+mod folder;
+mod handle;
+mod pack;
+#[cfg(test)]
+mod pack_test;
+mod receive;
+mod send;
+mod survey;
+mod unpack;
+
+pub use exchange::{TransferOpener, VolumeExchange};

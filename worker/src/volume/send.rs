@@ -1,0 +1,298 @@
+//! The source of a transfer: copies volumes while they are in use, and then the last changes while nothing writes to them.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use common::error_chain::Report;
+use common::limits::ENGINE_RETRY_MAX;
+use common::time::{Clock, SystemClock};
+use common::transport::TransportStream;
+use common::wire::codec;
+use common::wire::frame::{MessageError, write_frame, write_message};
+use common::wire::volumes::{
+    VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer, VolumeTransferStart,
+};
+use tokio::io::{AsyncReadExt, AsyncWrite};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::exchange::{
+    MESSAGE_WAIT, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
+};
+use super::folder::VolumeFolder;
+use super::handle::remove;
+use super::pack::{FolderPacker, PackPass, RecordSink};
+use super::survey::survey;
+use crate::runtime::docker::NamedVolumes;
+
+/// Maximum number of passes while the volumes are in use. They end earlier if a pass no longer halves the changes.
+const LIVE_PASSES_MAX: usize = 5;
+/// Maximum time for which containers are paused. After that, they continue and the transfer fails.
+const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);
+/// Number of attempts to let a paused container continue.
+const CONTINUE_ATTEMPTS_MAX: usize = 3;
+/// How long the source waits for `Proceed`. The leader gives up earlier if the tasks do not stop.
+const PROCEED_WAIT: Duration = Duration::from_secs(3_600);
+/// Maximum number of records that wait for the network. The packer waits if the queue is full.
+const RECORDS_WAITING_MAX: usize = 32;
+const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
+
+struct OutgoingTransfer {
+    stream: TransportStream,
+    packers: Vec<FolderPacker>,
+    progress: Arc<SendProgress>,
+}
+
+#[derive(Default)]
+struct SendProgress {
+    sent_bytes: AtomicU64,
+    total_bytes: AtomicU64,
+    steps: AtomicU64,
+}
+
+struct ChannelSink {
+    records: mpsc::Sender<Vec<u8>>,
+    progress: Arc<SendProgress>,
+}
+
+impl VolumeExchange {
+    pub(super) async fn send(
+        &self,
+        transfer: &VolumeTransfer,
+        is_move: bool,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        let progress = Arc::new(SendProgress::default());
+        let (mut outgoing, folders) = tokio::select! {
+            copied = self.send_live(transfer, is_move, progress.clone()) => copied?,
+            error = cancelled(&mut order.recv) => return Err(error),
+            failed = progress.report(&mut order.send) => return failed,
+        };
+        report(&mut order.send, &VolumeReport::Ready).await?;
+        timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
+        let last = async {
+            match is_move {
+                true => self.send_stopped(transfer, &mut outgoing, folders).await?,
+                false => self.send_paused(transfer, &mut outgoing, folders).await?,
+            }
+            outgoing.confirmed().await
+        };
+        tokio::select! {
+            sent = last => sent,
+            error = cancelled(&mut order.recv) => Err(error),
+            failed = progress.report(&mut order.send) => failed,
+        }
+    }
+
+    async fn send_live(
+        &self,
+        transfer: &VolumeTransfer,
+        is_move: bool,
+        progress: Arc<SendProgress>,
+    ) -> OrderResult<(OutgoingTransfer, Vec<VolumeFolder>)> {
+        let mut start = VolumeTransferStart { ticket: transfer.ticket, total_bytes: 0, labels: Vec::new() };
+        let mut folders = Vec::new();
+        for (name, _) in &transfer.volumes {
+            let volume = self.engine.find(name).await?;
+            let volume = volume.ok_or_else(|| refused(format!("the volume {name} does not exist")))?;
+            folders.push(folder_of(&volume)?);
+            if is_move {
+                self.check_anonymous(name).await?;
+            }
+            start.total_bytes += blocking(move || survey(&volume.folder)).await?.disk_bytes;
+            start.labels.push(volume.labels);
+        }
+        progress.total_bytes.store(start.total_bytes, Relaxed);
+        let mut stream = timeout(MESSAGE_WAIT, self.open_transfer(transfer)).await??;
+        timeout(MESSAGE_WAIT, write_message(&mut stream.send, &start)).await??;
+        let packers = folders.iter().map(|folder| FolderPacker::new(&folder.data)).collect();
+        let mut outgoing = OutgoingTransfer { stream, packers, progress };
+        let mut previous = u64::MAX;
+        for _ in 0..LIVE_PASSES_MAX {
+            let sent = outgoing.pass(PackPass::Live { now: SystemClock.now() }).await?;
+            outgoing.confirmed().await?;
+            if sent == 0 || sent > previous / 2 {
+                break;
+            }
+            previous = sent;
+        }
+        Ok((outgoing, folders))
+    }
+
+    async fn open_transfer(&self, transfer: &VolumeTransfer) -> OrderResult<TransportStream> {
+        let open = self.open.get().ok_or_else(|| refused("the node is still starting"))?;
+        let opened = open(transfer.peer).await;
+        opened.map_err(|error| refused(format!("cannot reach the target: {}", Report(&error))))
+    }
+
+    /// Sends the last pass of a move, and seals the volumes, so that they can move back later.
+    async fn send_stopped(
+        &self,
+        transfer: &VolumeTransfer,
+        outgoing: &mut OutgoingTransfer,
+        folders: Vec<VolumeFolder>,
+    ) -> OrderResult {
+        for (name, _) in &transfer.volumes {
+            self.check_unused(name).await?;
+            self.check_anonymous(name).await?;
+        }
+        // The seal comes first, so that it never covers a change that the target has not received.
+        for (folder, (name, history)) in folders.into_iter().zip(transfer.volumes.clone()) {
+            // A volume must be able to leave a full disk.
+            if let Err(error) = blocking(move || folder.seal(history)).await {
+                warn!(volume = name, %error, "volume not sealed");
+            }
+        }
+        outgoing.pass(PackPass::Last).await?;
+        for (name, _) in &transfer.volumes {
+            self.check_unused(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends the last pass while all containers of the volumes are paused. The copy then has the same state as after a
+    /// power failure.
+    async fn send_paused(
+        &self,
+        transfer: &VolumeTransfer,
+        outgoing: &mut OutgoingTransfer,
+        folders: Vec<VolumeFolder>,
+    ) -> OrderResult {
+        let writers = self.writers(transfer).await?;
+        let (paused, is_paused) = oneshot::channel();
+        let (_resume, resumed) = oneshot::channel::<()>();
+        // The containers must also continue if this future is dropped.
+        self.tasks.spawn(pause(self.engine.clone(), writers, folders, paused, resumed));
+        is_paused.await.map_err(|_| refused("the node is stopping"))??;
+        let Ok(sent) = timeout(PAUSE_TIME_MAX, outgoing.pass(PackPass::Last)).await else {
+            return Err(refused(format!("the last changes could not be copied within {PAUSE_TIME_MAX:?}")));
+        };
+        sent?;
+        match self.writers(transfer).await?.is_empty() {
+            true => Ok(()),
+            false => Err(refused("a container has started during the last pass")),
+        }
+    }
+
+    /// Returns the IDs of the containers that can write to the volumes now.
+    async fn writers(&self, transfer: &VolumeTransfer) -> OrderResult<BTreeSet<String>> {
+        let mut writers = BTreeSet::new();
+        for (name, _) in &transfer.volumes {
+            let containers = self.engine.containers(name).await?.into_iter();
+            writers.extend(
+                containers.filter(|found| found.is_running && !found.is_paused).map(|found| found.id),
+            );
+        }
+        Ok(writers)
+    }
+
+    /// Returns an error if a task of the volume has data in an anonymous volume, which would stay on this node. Images
+    /// can declare such volumes, so managers do not know all of them.
+    async fn check_anonymous(&self, name: &str) -> OrderResult {
+        let tasks = self.engine.containers(name).await?.into_iter().filter(|container| container.is_task);
+        let mut slots = BTreeSet::new();
+        for container in tasks {
+            let slot = container.name.rsplit_once('.').map_or("", |(slot, _)| slot);
+            let is_newest = slots.insert(slot.to_owned());
+            for (path, anonymous) in container.anonymous.iter().filter(|_| is_newest) {
+                let Some(volume) = self.engine.find(anonymous).await? else { continue };
+                if anonymous != name && !(VolumeFolder { data: volume.folder }).is_empty()? {
+                    return Err(refused(format!(
+                        "{slot} has data in an anonymous volume at {path}, which would be left behind. Mount a named \
+                         volume there, and copy the data into it"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Pauses the containers until `resumed` is closed. The markers let the next daemon continue the containers after a crash.
+async fn pause(
+    engine: NamedVolumes,
+    containers: BTreeSet<String>,
+    folders: Vec<VolumeFolder>,
+    paused: oneshot::Sender<OrderResult>,
+    resumed: oneshot::Receiver<()>,
+) {
+    let mut tried = Vec::new();
+    let pausing = async {
+        folders.iter().try_for_each(|folder| File::create(folder.pause_marker()).map(drop))?;
+        for container in &containers {
+            tried.push(container);
+            engine.set_paused(container, true).await?;
+        }
+        Ok(())
+    };
+    let _ = paused.send(pausing.await);
+    let _ = resumed.await;
+    for attempt in 0..CONTINUE_ATTEMPTS_MAX {
+        if attempt > 0 {
+            tokio::time::sleep(ENGINE_RETRY_MAX).await;
+        }
+        for container in &tried {
+            let _ = engine.set_paused(container, false).await; // fails if the container is not paused
+        }
+        let left = engine.paused_containers().await;
+        if left.is_ok_and(|left| !left.iter().any(|container| containers.contains(&container.id))) {
+            return folders.iter().for_each(|folder| drop(remove(&folder.pause_marker())));
+        }
+    }
+    tracing::error!(?containers, "containers are still paused after a copy of their volumes");
+}
+
+impl OutgoingTransfer {
+    /// Sends one pass over all volumes, and returns the number of bytes of file content in it.
+    async fn pass(&mut self, pass: PackPass) -> OrderResult<u64> {
+        let before = self.progress.sent_bytes.load(Relaxed);
+        let (records, mut queue) = mpsc::channel(RECORDS_WAITING_MAX);
+        let mut sink = ChannelSink { records, progress: self.progress.clone() };
+        let mut packers = std::mem::take(&mut self.packers);
+        let packing = tokio::task::spawn_blocking(move || {
+            packers.iter_mut().try_for_each(|packer| packer.pass(pass, &mut sink)).map(|()| packers)
+        });
+        while let Some(record) = queue.recv().await {
+            timeout(VOLUME_STALL_MAX, write_frame(&mut self.stream.send, &record)).await??;
+        }
+        self.packers = packing.await.map_err(io::Error::from)??;
+        Ok(self.progress.sent_bytes.load(Relaxed) - before)
+    }
+
+    /// Waits until the target has the pass on its disk.
+    async fn confirmed(&mut self) -> OrderResult {
+        timeout(VOLUME_STALL_MAX, self.stream.recv.read_u8()).await?.map_err(MessageError::Io)?;
+        Ok(())
+    }
+}
+
+impl SendProgress {
+    /// Reports the progress regularly. Only returns with an error.
+    async fn report(&self, order: &mut (impl AsyncWrite + Unpin)) -> OrderResult {
+        loop {
+            tokio::time::sleep(PROGRESS_PERIOD).await;
+            let [sent_bytes, total_bytes, steps] =
+                [&self.sent_bytes, &self.total_bytes, &self.steps].map(|number| number.load(Relaxed));
+            report(order, &VolumeReport::Progress { sent_bytes, total_bytes, steps }).await?;
+        }
+    }
+}
+
+impl RecordSink for ChannelSink {
+    fn record(&mut self, record: VolumeRecord) -> io::Result<()> {
+        if let VolumeRecord::Data { bytes, .. } = &record {
+            self.progress.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        }
+        self.records.blocking_send(codec::encode(&record)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn step(&mut self) -> io::Result<()> {
+        self.progress.steps.fetch_add(1, Relaxed);
+        if self.records.is_closed() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
+    }
+}
