@@ -42,6 +42,11 @@ impl DataNodes {
         Ok(())
     }
 
+    /// Records that a move has brought this data to another node.
+    pub fn moved(&mut self, data: &LocalData, to: NodeId) {
+        self.nodes.iter_mut().filter(|((.., known), _)| known == data).for_each(|(_, node)| *node = to);
+    }
+
     /// Permits tasks to start without this data, because a user has released it.
     pub fn release(&mut self, data: &LocalData) {
         self.nodes.retain(|(.., known), _| known != data);

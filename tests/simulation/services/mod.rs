@@ -14,4 +14,5 @@ pub mod random;
 pub mod script;
 mod secrets;
 pub mod show;
+mod volumes;
 pub mod worker;

@@ -3,18 +3,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use common::object::container::{ContainerSpec, Mount, VolumeOptions};
+use common::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use common::object::dependency::AFTER_LABEL;
 use common::object::policy::{Ratio, RestartPolicy, UpdateConfig};
 use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
 use common::object::slot_order::ORDER_LABEL;
 use common::object::volume::LOST_LABEL;
+use common::object::volume_job::COPY_LABEL;
 use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
 
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;
-use super::{networks, secrets, show};
+use super::{networks, secrets, show, volumes};
 
 /// Runs a script and returns the output of its commands.
 pub fn run(script: &str) -> Result<String> {
@@ -94,6 +95,9 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "kill" => kill(world, name()?)?,
         "leader" => world.new_leader(),
         "volumes" => return Ok(Some(show::volumes(world))),
+        "move" | "clone" => return volumes::start(world, &rest),
+        "standby" => volumes::start_standby(world)?,
+        "job" => volumes::steps(world, &rest)?,
         "release" => world.release_volume(name()?),
         "wait" => world.run(duration(name()?)?),
         "settle" => drop(world.settle().then_some(()).context("no convergence within an hour")?),
@@ -204,6 +208,11 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "secret" => spec.task.container.secrets.push(secrets::reference(value)),
         "label" => drop(spec.labels.insert(value.into(), String::new())),
         "tasks-order" => drop(spec.labels.insert(ORDER_LABEL.into(), value.into())),
+        "copy" => drop(spec.labels.insert(COPY_LABEL.into(), value.into())),
+        "folder" => {
+            let (kind, source, target) = (MountKind::Bind, value.into(), "/folder".into());
+            spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });
+        }
         "after" => drop(spec.labels.insert(AFTER_LABEL.into(), value.into())),
         // `volume=data` or `volume=data:empty`, with the value of the label `swarm.volume.lost`.
         "volume" => {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use common::object::volume_job::VolumeJobPhase;
 use common::object::{NodeId, Task, TaskSlot, VolumeCopy};
 use manager::store::Tables;
 
@@ -69,7 +70,14 @@ pub fn volumes(world: &ServiceWorld) -> Vec<String> {
             .users
             .iter()
             .flat_map(|(name, slots)| slots.iter().map(move |slot| format!("{name}.{slot}")));
-        let state = if copy.is_outdated { "  outdated" } else { "" };
+        let state = match (copy.is_standby, copy.is_outdated, &copy.job) {
+            (true, ..) => "  standby".into(),
+            (_, true, _) => "  outdated".into(),
+            (_, _, Some(job)) if job.phase != VolumeJobPhase::Done => {
+                format!("  {:?} {:?}", job.kind, job.phase)
+            }
+            _ => String::new(),
+        };
         format!("{}  {}  {}{state}", copy.data.name(), copy.hostname, users.collect::<Vec<_>>().join(" "))
     };
     let mut lines: Vec<String> = tables.volume_copies.iter().map(line).collect();

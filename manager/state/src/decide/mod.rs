@@ -21,7 +21,7 @@
 //!   of each slot.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
 //! - `reap`: which tasks, services and old specs to delete.
-//! - `volumes`: records which nodes have the data of tasks.
+//! - `volumes`: records which nodes have the data of tasks. `volume_jobs`: moves and copies this data.
 //! - `attachment`: when to remove the attachment of a container that a user has started.
 //! - `place`: which node a task runs on.
 //!
@@ -53,6 +53,7 @@ mod start_order;
 mod up_to_date;
 mod update;
 pub mod upgrade;
+pub mod volume_jobs;
 mod volumes;
 
 pub use mode::may_run_global_task;

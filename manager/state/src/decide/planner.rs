@@ -24,7 +24,9 @@ use super::place::{self, PlacementState};
 use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::up_to_date::ServiceContext;
-use super::{allocate, attachment, enforce, reap, rebalance, slot, start_order, update, volumes};
+use super::{
+    allocate, attachment, enforce, reap, rebalance, slot, start_order, update, volume_jobs, volumes,
+};
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
 /// Maximum number of rounds in one scheduling decision. A change in one round can require checks of other objects in
@@ -61,6 +63,8 @@ pub struct Planner {
     ordered: BTreeSet<ServiceId>,
     /// Services that wait for a free port, or for another service (the value, if it exists) before their first start.
     waiting: BTreeMap<ServiceId, Option<ServiceId>>,
+    /// The move of a volume waits for tasks to stop.
+    has_stopping_moves: bool,
 }
 
 impl Planner {
@@ -80,6 +84,7 @@ impl Planner {
             globals: BTreeSet::new(),
             ordered: BTreeSet::new(),
             waiting: BTreeMap::new(),
+            has_stopping_moves: false,
         };
         planner.check_all();
         planner
@@ -119,6 +124,10 @@ impl Planner {
             AppliedChange::Task { before, after } => self.noted_task(before.as_deref(), after.as_deref()),
             AppliedChange::VolumeCopy { before, after } => {
                 self.dirty.placement.copies = true;
+                let excludes_tasks = |copy: &Option<Arc<VolumeCopy>>| {
+                    copy.as_ref().and_then(|copy| copy.active_job()).is_some_and(|job| job.excludes_tasks())
+                };
+                self.dirty.copies |= excludes_tasks(after) && !excludes_tasks(before);
                 let is_outdated = |copy: &Arc<VolumeCopy>| copy.is_outdated;
                 // A user has decided about the data, so tasks that wait for a lost node may start. This is rare.
                 self.dirty.all |=
@@ -209,7 +218,11 @@ impl Planner {
         let is_followed = |service| rolls.0.contains_key(&service) || rolls.1.contains_key(&service);
         let reported = self.reports.write(&mut pass, is_followed);
         self.dirty.slots.extend(reported);
-        volumes::record(&mut pass, std::mem::take(&mut self.dirty.copies));
+        let all_copies = std::mem::take(&mut self.dirty.copies);
+        volumes::record(&mut pass, all_copies);
+        if all_copies || self.has_stopping_moves {
+            self.has_stopping_moves = volume_jobs::stop_tasks(&mut pass, &mut self.dirty.slots);
+        }
         pass.limit(ctx.tasks_max);
         for _ in 0..DECIDE_ROUNDS_MAX {
             self.look(&mut pass);

@@ -49,13 +49,20 @@ fn record_task(pass: &mut PlanningPass, task: &Task) {
             None => VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node),
         };
         copy.hostname = hostname;
-        copy.is_outdated = false;
+        let may_be_lost = lost_data_policy(&spec, &data) == LostDataPolicy::Empty;
+        if copy.is_outdated {
+            // A task that was replaced can still run on a lost node. Only a cache can return to an outdated copy.
+            if !may_be_lost || !task.should_run() {
+                continue;
+            }
+            copy.revive(pass.random.next_u64());
+        }
         copy.users.entry(spec.name.clone()).or_default().insert(slot);
         if own.is_none_or(|own| **own != copy) {
             pass.draft.set_copy(copy);
         }
         // The task has started without the data of another node, so this data must not be used again.
-        if lost_data_policy(&spec, &data) == LostDataPolicy::Empty {
+        if may_be_lost && task.should_run() {
             others
                 .iter()
                 .filter(|copy| copy.node != node)

@@ -57,15 +57,15 @@ impl PlacementState {
         location: &DataLocation,
     ) -> Option<NodeIndex> {
         match location {
-            DataLocation::Split { .. } => None,
+            DataLocation::Split { .. } | DataLocation::Excluded { .. } => None,
             DataLocation::OnNodes { nodes, .. } => {
                 let indexes = nodes.iter().filter_map(|node| self.nodes.number(*node));
                 let ranked =
                     indexes.filter_map(|node| Some((ranking.rank(self.nodes.entry(node).position)?, node)));
                 ranked.min().map(|(_, node)| node)
             }
-            DataLocation::Anywhere { outdated } => {
-                let excluded: Vec<_> = outdated.keys().filter_map(|node| self.nodes.number(*node)).collect();
+            DataLocation::Anywhere { excluded } => {
+                let excluded: Vec<_> = excluded.keys().filter_map(|node| self.nodes.number(*node)).collect();
                 excluded.iter().for_each(|node| ranking.hide(self.nodes.entry(*node).position));
                 let best = ranking.best().map(|position| self.nodes.order()[position]);
                 let view = turn.view(&self.nodes, &self.services);
@@ -83,11 +83,9 @@ impl PlacementState {
         location: &DataLocation,
     ) -> TaskError {
         let reason = match location {
-            DataLocation::Anywhere { outdated } if ranking.passing() > 0 => {
-                match outdated.first_key_value() {
-                    Some((node, data)) => {
-                        format!("{} has an outdated copy of the {data}", tables.hostname_or_id(*node))
-                    }
+            DataLocation::Anywhere { excluded } if ranking.passing() > 0 => {
+                match excluded.first_key_value() {
+                    Some((node, data)) => describe_exclusion(tables, data, *node),
                     None => return no_suitable_node(ranking),
                 }
             }
@@ -96,6 +94,7 @@ impl PlacementState {
                 Some(node) => self.unavailable(turn, tables, data, *node),
                 None => return no_suitable_node(ranking),
             },
+            DataLocation::Excluded { node, data } => describe_exclusion(tables, data, *node),
             DataLocation::Split { .. } => describe_split(tables, location),
         };
         TaskError::new(TaskCause::WaitingForData, format!("no suitable node ({reason})"))
@@ -131,6 +130,17 @@ pub fn awaited_data_text(tables: &Tables, data: &LocalData, node: NodeId) -> Str
         Some(found) => format!("is {}", found.status.state),
     };
     format!("waits for {}, which {state} and has the {data}", hostname_of_copy(tables, data, node))
+}
+
+fn describe_exclusion(tables: &Tables, data: &LocalData, node: NodeId) -> String {
+    match tables
+        .copies_of(data)
+        .find(|copy| copy.node == node && !copy.is_outdated)
+        .and_then(|copy| copy.active_job())
+    {
+        Some(job) => format!("the {data} is moving to {}", tables.hostname_or_id(job.target)),
+        None => format!("{} has an outdated copy of the {data}", tables.hostname_or_id(node)),
+    }
 }
 
 /// Returns the hostname of a node with a copy, also if the node was removed from the cluster.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use common::object::volume::{LostDataPolicy, local_data, local_data_of_slot, lost_data_policy};
+use common::object::volume_job::VolumeJob;
 use common::object::{
     LocalData, NodeAvailability, NodeId, NodeState, ServiceId, ServiceMode, ServiceSpec, Task, TaskId,
     TaskSlot,
@@ -19,8 +20,10 @@ use crate::store::Tables;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataLocation {
     /// The task has no data yet. Nodes with an outdated copy are excluded, because the task would continue with old data
-    /// there.
-    Anywhere { outdated: BTreeMap<NodeId, LocalData> },
+    /// there, and so are nodes whose copy is moving.
+    Anywhere { excluded: BTreeMap<NodeId, LocalData> },
+    /// The node with the data of the task is excluded because of this volume or folder.
+    Excluded { node: NodeId, data: LocalData },
     /// Only these nodes have the data.
     OnNodes { nodes: BTreeSet<NodeId>, data: LocalData },
     /// The task needs two volumes or folders that no node has both of.
@@ -85,9 +88,10 @@ pub fn awaited_data(tables: &Tables, task: &Task) -> Option<(LocalData, NodeId)>
                 DataLocation::OnNodes { nodes, data } if !nodes.iter().any(|node| is_available(*node)) => {
                     nodes.first().map(|node| (data, *node))
                 }
-                DataLocation::Anywhere { .. } | DataLocation::OnNodes { .. } | DataLocation::Split { .. } => {
-                    None
-                }
+                DataLocation::Anywhere { .. }
+                | DataLocation::Excluded { .. }
+                | DataLocation::OnNodes { .. }
+                | DataLocation::Split { .. } => None,
             }
         }
     }
@@ -142,12 +146,17 @@ impl DataUsers {
         let is_shared = |services: &BTreeMap<ServiceId, u32>| services.len() > 1;
         let mut data = local_data(&spec.task.container).into_iter();
         let one_copy = is_single || data.any(|data| self.services.get(&data).is_some_and(is_shared));
-        let mut outdated = BTreeMap::new();
+        let mut excluded = BTreeMap::new();
         let mut found: Option<(BTreeSet<NodeId>, LocalData)> = None;
         for data in local_data_of_slot(spec, service, slot) {
             let copies = self.copies(tables, service, spec, slot, &data);
-            let old = copies.iter().filter(|(_, copy)| **copy == KnownCopy::Outdated);
-            outdated.extend(old.map(|(node, _)| (*node, data.clone())));
+            let may_be_lost = lost_data_policy(spec, &data) == LostDataPolicy::Empty;
+            let outdated = copies.iter().filter(|(_, copy)| **copy == KnownCopy::Outdated && !may_be_lost);
+            let moving = tables
+                .copies_of(&data)
+                .filter(|copy| copy.active_job().is_some_and(VolumeJob::excludes_tasks));
+            let unusable = outdated.map(|(node, _)| *node).chain(moving.map(|copy| copy.node));
+            excluded.extend(unusable.map(|node| (node, data.clone())));
             let with = |wanted: KnownCopy| -> BTreeSet<NodeId> {
                 copies.iter().filter(|(_, copy)| **copy >= wanted).map(|(node, _)| *node).collect()
             };
@@ -155,8 +164,7 @@ impl DataUsers {
             if nodes.is_empty() && one_copy {
                 nodes = with(KnownCopy::OfOthers);
             }
-            if lost_data_policy(spec, &data) == LostDataPolicy::Empty {
-                outdated.clear();
+            if may_be_lost {
                 nodes.retain(|node| is_in_use(tables, *node));
             }
             if nodes.is_empty() {
@@ -173,10 +181,13 @@ impl DataUsers {
                 }
             };
         }
-        match found {
-            Some((nodes, data)) => DataLocation::OnNodes { nodes, data },
-            None => DataLocation::Anywhere { outdated },
+        let Some((mut nodes, data)) = found else { return DataLocation::Anywhere { excluded } };
+        for (node, data) in excluded {
+            if nodes.remove(&node) && nodes.is_empty() {
+                return DataLocation::Excluded { node, data };
+            }
         }
+        DataLocation::OnNodes { nodes, data }
     }
 
     /// Returns the copies of this data on all nodes, from the point of view of one slot.

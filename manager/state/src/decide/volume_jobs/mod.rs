@@ -1,0 +1,60 @@
+//! Jobs that copy volumes to another node: moves, clones and standby copies. This folder is pure.
+//!
+//! - `group`: which volumes belong together, and which tasks use them. `rules`: whether a job is safe.
+//! - `steps`: the changes for each step of a job. `stop`: stops the tasks of a move. `standby`: when a standby copy is due.
+//!
+//! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
+//! time, and the tasks then continue on the source.
+//!
+//! Not here: the orders to the nodes (`manager/src/volumes`).
+
+mod group;
+mod rules;
+mod standby;
+mod steps;
+mod stop;
+
+pub use group::{CopyUser, tasks_using, users};
+pub use rules::check;
+pub use standby::start_due_standby;
+pub use steps::{JobRequest, JobStep, advance, start};
+pub(super) use stop::stop_tasks;
+
+use std::sync::Arc;
+
+use common::object::volume_job::{VolumeJob, VolumeJobKind};
+use common::object::{LocalData, NodeId, VolumeCopy};
+
+use crate::store::Tables;
+
+/// A job with the copies that it reads. All of them are on the same node.
+#[derive(Clone, Debug)]
+pub struct StoredJob {
+    pub job: VolumeJob,
+    pub source: NodeId,
+    /// Sorted by name.
+    pub copies: Vec<Arc<VolumeCopy>>,
+}
+
+impl StoredJob {
+    /// Finds a job, also if it has ended. Returns `None` after the next job of its volumes has replaced it.
+    pub fn find(tables: &Tables, id: u64) -> Option<Self> {
+        let has_job = |copy: &&Arc<VolumeCopy>| copy.job.as_ref().is_some_and(|job| job.id == id);
+        let mut copies: Vec<_> = tables.volume_copies.iter().filter(has_job).cloned().collect();
+        copies.sort_by(|one, other| one.data.cmp(&other.data));
+        let first = copies.first()?;
+        Some(Self { job: first.job.clone()?, source: first.node, copies })
+    }
+
+    /// Returns the name and the history that one of the job's copies gets on the target.
+    pub fn on_target(&self, copy: &VolumeCopy) -> (LocalData, u64) {
+        match &self.job.kind {
+            VolumeJobKind::Clone { name } => (LocalData::Volume(name.clone()), self.job.id),
+            VolumeJobKind::Move | VolumeJobKind::Standby => (copy.data.clone(), copy.history()),
+        }
+    }
+}
+
+fn copy_on<'a>(tables: &'a Tables, data: &'a LocalData, node: NodeId) -> Option<&'a Arc<VolumeCopy>> {
+    tables.copies_of(data).find(|copy| copy.node == node)
+}

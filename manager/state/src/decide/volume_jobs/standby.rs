@@ -1,0 +1,62 @@
+//! Starts the jobs that update standby copies, at the interval in the label `swarm.copy`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::volume::copy_interval;
+use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use common::object::{LocalData, NodeState, VolumeCopy};
+use common::time::Timestamp;
+
+use super::group::group;
+use super::steps::{JobRequest, new_job, start, write_job};
+use crate::store::{ProposedChange, Tables};
+
+/// Maximum pause after a failure, and after the job of a user, who needs time to read its result.
+const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum number of standby copies that one node sends at the same time. Further ones wait.
+const STANDBY_JOBS_PER_NODE_MAX: usize = 2;
+
+/// Returns the changes that start the most overdue standby copy with the ID `id`, or that record why it cannot start.
+pub fn start_due_standby(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
+    let mut due: Vec<_> =
+        tables.volume_copies.iter().filter_map(|copy| Some((due_at(tables, copy)?, copy))).collect();
+    due.retain(|(at, _)| *at <= now);
+    due.sort_by_key(|(at, _)| *at);
+    let (_, copy) = due.into_iter().find(|(_, copy)| may_start(tables, copy))?;
+    let request = || JobRequest { id, copy: copy.clone(), kind: VolumeJobKind::Standby, target: None };
+    Some(start(tables, request(), now).unwrap_or_else(|reason| {
+        let mut failed = new_job(tables, &request(), now);
+        failed.copies = vec![copy.clone()];
+        failed.job.phase = VolumeJobPhase::Failed { reason };
+        write_job(&failed)
+    }))
+}
+
+fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
+    if copy.is_outdated || copy.active_job().is_some() || matches!(copy.data, LocalData::Folder(_)) {
+        return None;
+    }
+    let services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
+    let intervals = services
+        .filter(|service| !service.removed)
+        .filter_map(|service| copy_interval(service.spec(), &copy.data));
+    let interval = intervals.min()?;
+    Some(match &copy.job {
+        Some(job) if job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done => {
+            job.since.plus(interval)
+        }
+        Some(job) => job.since.plus(interval.min(RETRY_PAUSE)),
+        // The first task often initializes the volume.
+        None => copy.meta.updated_at.plus(interval.min(RETRY_PAUSE)),
+    })
+}
+
+fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>) -> bool {
+    let on_node = tables.volume_copies.iter().filter(|other| other.node == copy.node);
+    let jobs: std::collections::BTreeSet<u64> =
+        on_node.filter_map(|other| Some(other.active_job()?.id)).collect();
+    tables.nodes.get(copy.node).is_some_and(|node| node.status.state == NodeState::Ready)
+        && jobs.len() < STANDBY_JOBS_PER_NODE_MAX
+        && group(tables, copy).iter().all(|other| other.active_job().is_none())
+}

@@ -1,0 +1,238 @@
+//! The changes that start a job and record its steps.
+
+use std::sync::Arc;
+
+use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
+use common::object::{NodeId, VolumeCopy, VolumeCopyId};
+use common::random::Random;
+use common::time::Timestamp;
+
+use super::group::{group, tasks_using, users};
+use super::rules::check;
+use super::{StoredJob, copy_on};
+use crate::decide::place;
+use crate::store::{ObjectWrite, ProposedChange, Tables};
+
+/// Maximum number of transfers of one job. If the leader changes more often, the job fails.
+const ATTEMPTS_MAX: u32 = 5;
+/// Length to which the reason of a failure is cut. It can contain text from a node.
+const REASON_CHARS_MAX: usize = 600;
+
+pub struct JobRequest {
+    pub id: u64,
+    pub copy: Arc<VolumeCopy>,
+    pub kind: VolumeJobKind,
+    /// `None` selects a suitable node.
+    pub target: Option<NodeId>,
+}
+
+/// What the leader has done or observed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobStep {
+    /// A transfer begins. The state of an earlier transfer is lost, so stopped tasks start again on the source.
+    Begin,
+    Progress {
+        sent_bytes: u64,
+        total_bytes: u64,
+    },
+    /// Only the last changes are missing, so the tasks of a move must stop.
+    Stop,
+    /// The target has all data as it was at this time.
+    Finish {
+        copied_at: Timestamp,
+    },
+    Fail(String),
+}
+
+/// Returns the changes that start a job for a copy and for all volumes that belong to it. A job of a user replaces a
+/// standby copy in progress.
+pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec<ProposedChange>, String> {
+    let mut stored = new_job(tables, &request, now);
+    let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, copy.active_job()?)));
+    if let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) {
+        return Err(format!(
+            "the {} is already being copied to {}",
+            copy.data,
+            tables.hostname_or_id(job.target)
+        ));
+    }
+    let mut first_refusal = None;
+    for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
+        stored.job.target = target;
+        match check(tables, &stored).and_then(|()| check_room(tables, &stored)) {
+            Ok(()) => return Ok([write_job(&stored), clear_replaced(tables, &stored)].concat()),
+            Err(reason) => first_refusal = first_refusal.or(Some(reason)),
+        }
+    }
+    Err(match (first_refusal, request.target) {
+        (Some(reason), Some(_)) => reason,
+        (Some(reason), None) => format!("no suitable node ({reason})"),
+        (None, _) => "the cluster has no other node".into(),
+    })
+}
+
+/// Returns the changes that record a step. They fail the job if it is no longer safe, and are empty if it has ended.
+pub fn advance(
+    tables: &Tables,
+    id: u64,
+    step: JobStep,
+    now: Timestamp,
+    random: &mut dyn Random,
+) -> Vec<ProposedChange> {
+    let Some(mut stored) = StoredJob::find(tables, id).filter(|stored| stored.job.is_active()) else {
+        return Vec::new();
+    };
+    let step = match check(tables, &stored).and_then(|()| check_step(tables, &stored, &step)) {
+        Err(reason) if !matches!(step, JobStep::Fail(_)) => JobStep::Fail(reason),
+        Ok(()) | Err(_) => step,
+    };
+    let (job, mut changes) = (&mut stored.job, Vec::new());
+    match step {
+        JobStep::Begin => {
+            (job.phase, job.since) = (VolumeJobPhase::Copying, now);
+            (job.attempts, job.sent_bytes) = (job.attempts + 1, 0);
+        }
+        JobStep::Progress { sent_bytes, total_bytes } => {
+            (job.sent_bytes, job.total_bytes) = (sent_bytes, total_bytes)
+        }
+        JobStep::Stop => (job.phase, job.since) = (VolumeJobPhase::Stopping, now),
+        JobStep::Fail(reason) => {
+            let reason =
+                reason.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect();
+            (job.phase, job.since) = (VolumeJobPhase::Failed { reason }, now);
+        }
+        JobStep::Finish { copied_at } => {
+            (job.phase, job.since) = (VolumeJobPhase::Done, now);
+            changes
+                .extend(stored.copies.iter().map(|copy| received(tables, &stored, copy, copied_at, random)));
+            for copy in stored.copies.iter_mut().filter(|_| stored.job.kind == VolumeJobKind::Move) {
+                let copy = Arc::make_mut(copy);
+                (copy.is_outdated, copy.copied_at) = (true, Some(copied_at));
+            }
+        }
+    }
+    changes.extend(write_job(&stored));
+    changes
+}
+
+/// Returns a job that is not stored yet. Its target is the source until a target is selected.
+pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> StoredJob {
+    let copies = match request.kind {
+        VolumeJobKind::Clone { .. } => vec![request.copy.clone()],
+        VolumeJobKind::Move | VolumeJobKind::Standby => group(tables, &request.copy),
+    };
+    let job = VolumeJob {
+        id: request.id,
+        kind: request.kind.clone(),
+        target: request.copy.node,
+        phase: VolumeJobPhase::Copying,
+        since: now,
+        attempts: 0,
+        sent_bytes: 0,
+        total_bytes: 0,
+    };
+    StoredJob { job, source: request.copy.node, copies }
+}
+
+pub(super) fn write_job(stored: &StoredJob) -> Vec<ProposedChange> {
+    let with_job =
+        |copy: &Arc<VolumeCopy>| VolumeCopy { job: Some(stored.job.clone()), ..VolumeCopy::clone(copy) };
+    stored.copies.iter().map(|copy| ProposedChange::VolumeCopy(ObjectWrite::update(with_job(copy)))).collect()
+}
+
+/// Removes the standby job that a clone replaces from its other volumes.
+fn clear_replaced(tables: &Tables, stored: &StoredJob) -> Vec<ProposedChange> {
+    let [copy] = &stored.copies[..] else { return Vec::new() };
+    let replaced = copy.active_job().and_then(|job| StoredJob::find(tables, job.id));
+    let others =
+        replaced.into_iter().flat_map(|replaced| replaced.copies).filter(|other| other.id != copy.id);
+    let cleared = others.map(|other| VolumeCopy { job: None, ..VolumeCopy::clone(&other) });
+    cleared.map(|other| ProposedChange::VolumeCopy(ObjectWrite::update(other))).collect()
+}
+
+/// Returns all other nodes, the best target first.
+fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
+    let failed = copy.job.as_ref().filter(|job| matches!(job.phase, VolumeJobPhase::Failed { .. }));
+    let mut nodes: Vec<NodeId> =
+        tables.nodes.iter().map(|node| node.id).filter(|id| *id != copy.node).collect();
+    nodes.sort_by_cached_key(|node| {
+        let has_failed = failed.is_some_and(|job| job.target == *node);
+        let copied_at = copy_on(tables, &copy.data, *node).and_then(|there| there.copied_at);
+        (
+            std::cmp::Reverse(copied_at),
+            has_failed,
+            tables.tasks_on_node(*node).filter(|task| task.is_on_node()).count(),
+        )
+    });
+    nodes
+}
+
+/// Checks that the target of a move has the resources and ports for one more task of each service.
+fn check_room(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
+    let moved = stored.copies.iter().filter(|_| stored.job.kind == VolumeJobKind::Move);
+    let mut users: Vec<_> = moved.flat_map(|copy| users(tables, copy)).collect();
+    users.sort_by_key(|user| user.service.id);
+    users.dedup_by_key(|user| user.service.id);
+    for user in users {
+        let mut nodes = place::explain(tables, None, user.service, user.service.current.number).into_iter();
+        if let Some(failure) = nodes.find(|node| node.node == stored.job.target).and_then(|node| node.failure)
+        {
+            return Err(format!(
+                "{} cannot run on {}: {failure}",
+                user.name(),
+                tables.hostname_or_id(stored.job.target)
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> Result<(), String> {
+    let is_used =
+        || stored.copies.iter().any(|copy| tasks_using(tables, &copy.data, copy.node).next().is_some());
+    let may_switch = || stored.job.phase == VolumeJobPhase::Stopped && !is_used();
+    match step {
+        JobStep::Begin if stored.job.attempts >= ATTEMPTS_MAX => {
+            Err("the leader has changed too often".into())
+        }
+        JobStep::Finish { .. } if stored.job.kind == VolumeJobKind::Move && !may_switch() => {
+            Err("a task has used the volume during the last pass".into())
+        }
+        JobStep::Begin
+        | JobStep::Progress { .. }
+        | JobStep::Stop
+        | JobStep::Finish { .. }
+        | JobStep::Fail(_) => Ok(()),
+    }
+}
+
+/// Returns the change that records what the target has received for one copy.
+fn received(
+    tables: &Tables,
+    stored: &StoredJob,
+    copy: &VolumeCopy,
+    copied_at: Timestamp,
+    random: &mut dyn Random,
+) -> ProposedChange {
+    let (target, (data, history)) = (stored.job.target, stored.on_target(copy));
+    let present = copy_on(tables, &data, target);
+    let is_standby = stored.job.kind == VolumeJobKind::Standby;
+    let id = present.map_or_else(|| VolumeCopyId::generate(random), |present| present.id);
+    let next = VolumeCopy {
+        meta: present.map(|present| present.meta.clone()).unwrap_or_default(),
+        hostname: tables.hostname_or_id(target),
+        users: if data == copy.data { copy.users.clone() } else { Default::default() },
+        is_outdated: is_standby,
+        is_standby,
+        // A user may still wait for the tasks of the move that has left this copy.
+        job: present.filter(|_| is_standby).and_then(|present| present.job.clone()),
+        inherited_history: Some(history),
+        copied_at: is_standby.then_some(copied_at),
+        ..VolumeCopy::new(id, data.clone(), target)
+    };
+    ProposedChange::VolumeCopy(if present.is_some() {
+        ObjectWrite::update(next)
+    } else {
+        ObjectWrite::create(next)
+    })
+}

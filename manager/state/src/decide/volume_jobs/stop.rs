@@ -1,0 +1,60 @@
+//! Stops the tasks whose volumes are about to move, and records when all of them have ended.
+//!
+//! This is a step of the planner, so no task is assigned to the source at the same time. The replacements wait
+//! (`place::data`), and start on the target after the move, or on the source after an error.
+
+use std::collections::BTreeSet;
+
+use common::object::volume_job::{VolumeJob, VolumeJobPhase};
+use common::object::{ServiceId, ServiceMode, Task, TaskSlot, VolumeCopy};
+
+use super::StoredJob;
+use super::group::tasks_using;
+use crate::decide::pass::{NewTask, PlanningPass, StartCondition};
+use crate::decide::up_to_date::ServiceContext;
+
+/// Adds the changed slots to `slots`. Returns `true` if a move still waits for a task, so that the next pass must call
+/// this function again.
+pub(in crate::decide) fn stop_tasks(
+    pass: &mut PlanningPass,
+    slots: &mut BTreeSet<(ServiceId, TaskSlot)>,
+) -> bool {
+    let jobs = pass.tables().volume_copies.iter().filter_map(|copy| copy.job.as_ref());
+    let stopping: BTreeSet<u64> =
+        jobs.filter(|job| job.phase == VolumeJobPhase::Stopping).map(|job| job.id).collect();
+    let mut waits = false;
+    for id in stopping {
+        let Some(StoredJob { job, source, copies }) = StoredJob::find(pass.tables(), id) else { continue };
+        let mut tasks: Vec<_> =
+            copies.iter().flat_map(|copy| tasks_using(pass.tables(), &copy.data, source)).cloned().collect();
+        tasks.sort_by_key(|task| (task.meta.created_at, task.id));
+        tasks.dedup_by_key(|task| task.id);
+        for task in tasks.iter().filter(|task| task.should_run()) {
+            replace(pass, task);
+            slots.insert((task.service, task.slot));
+        }
+        waits |= !tasks.is_empty();
+        if tasks.is_empty() {
+            let job = VolumeJob { phase: VolumeJobPhase::Stopped, since: pass.now, ..job };
+            for copy in copies {
+                pass.draft.set_copy(VolumeCopy { job: Some(job.clone()), ..VolumeCopy::clone(&copy) });
+            }
+        }
+    }
+    waits
+}
+
+/// Replaces a task regardless of its restart policy, because it has not ended by itself.
+fn replace(pass: &mut PlanningPass, task: &Task) {
+    let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
+    // Tasks of other modes make the move fail (`rules`).
+    if service.removed || !matches!(service.spec().mode, ServiceMode::Replicated { .. }) {
+        return;
+    }
+    pass.because(task.service, Some(task.id), "task stops because its volume moves");
+    pass.stop(task.id);
+    if !pass.tables().tasks_of_slot(task.service, task.slot).any(|other| other.should_run()) {
+        let next = NewTask { spec: task.spec, start: StartCondition::AfterPredecessor, restarts: None };
+        pass.create(&ServiceContext::new(service), task.slot, next);
+    }
+}

@@ -1,0 +1,55 @@
+//! Moves and copies of volumes in scenarios. The script takes the steps that the leader takes when its nodes respond.
+
+use anyhow::{Context, Result, bail};
+use common::object::LocalData;
+use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use common::random::Random;
+use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+
+use super::cluster::ServiceWorld;
+
+/// Runs `move VOLUME [NODE]` or `clone VOLUME NODE NAME`. Returns the reason if the job is refused.
+pub fn start(world: &mut ServiceWorld, words: &[&str]) -> Result<Option<Vec<String>>> {
+    let (tables, data) = (world.store.snapshot(), LocalData::Volume(words[0].into()));
+    let copy = tables.copies_of(&data).find(|copy| !copy.is_outdated).context("no current copy")?.clone();
+    let kind =
+        words.get(2).map_or(VolumeJobKind::Move, |name| VolumeJobKind::Clone { name: name.to_string() });
+    let (id, target) = (world.random.next_u64(), words.get(1).map(|node| world.nodes[*node]));
+    match volume_jobs::start(&tables, JobRequest { id, copy, kind, target }, world.now) {
+        Ok(changes) => Ok(world.write(changes).map(|_| None)?),
+        Err(reason) => Ok(Some(vec![format!("refused: {reason}")])),
+    }
+}
+
+/// Starts all standby copies that are due.
+pub fn start_standby(world: &mut ServiceWorld) -> Result<()> {
+    while let Some(changes) =
+        volume_jobs::start_due_standby(&world.store.snapshot(), world.random.next_u64(), world.now)
+    {
+        world.write(changes)?;
+    }
+    Ok(())
+}
+
+/// Takes steps of the active job, and runs the cluster for a second after each one.
+pub fn steps(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
+    let id = world.store.snapshot().volume_copies.iter().find_map(|copy| Some(copy.active_job()?.id));
+    let id = id.context("no active job")?;
+    for word in words {
+        let step = match *word {
+            "begin" => JobStep::Begin,
+            "stop" => JobStep::Stop,
+            "finish" => JobStep::Finish { copied_at: world.now },
+            "fail" => JobStep::Fail("disk full".into()),
+            other => bail!("unknown step '{other}'"),
+        };
+        let changes = volume_jobs::advance(&world.store.snapshot(), id, step, world.now, &mut world.random);
+        world.write(changes)?;
+        let StoredJob { job, copies, .. } = StoredJob::find(&world.store.snapshot(), id).context("no job")?;
+        if (job.kind, job.phase) == (VolumeJobKind::Move, VolumeJobPhase::Done) {
+            copies.iter().for_each(|copy| world.data.moved(&copy.data, job.target));
+        }
+        world.run(std::time::Duration::from_secs(1));
+    }
+    Ok(())
+}
