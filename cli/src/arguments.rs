@@ -206,7 +206,7 @@ pub enum Command {
         command: Box<payload::config::Command>,
     },
 
-    /// Show and recover the data of services
+    /// Manage the data of services
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Volume {
         #[command(subcommand)]

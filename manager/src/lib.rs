@@ -10,7 +10,7 @@
 //!   twice.
 //! - `dispatch`: sessions with nodes. `secret_driver`: secrets from external providers. `ca`: certificates and join
 //!   tokens.
-//! - `images`: distributes images between nodes without a registry.
+//! - `images`: distributes images between nodes without a registry. `volumes`: moves and copies volumes.
 //! - `metrics`: Prometheus metrics of the manager.
 
 pub mod ca;
@@ -24,6 +24,7 @@ pub mod manager;
 pub mod metrics;
 pub mod raft;
 pub mod secret_driver;
+mod volumes;
 
 pub use cluster_api::{self as api, audit};
 pub use cluster_state::{decide, load, problems, root_ca, store};

@@ -52,6 +52,7 @@ use crate::raft::{
 };
 use crate::secret_driver::SecretDrivers;
 use crate::store::{ClusterStore, FeedError, ObjectWrite, ProposedChange};
+use crate::volumes;
 
 /// How long a stopping leader waits for another manager to take over the leadership.
 const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
@@ -160,6 +161,9 @@ impl ManagerHandle {
             manager.tasks.spawn(control.run());
             manager.tasks.spawn_until_stopped(manager.clone().follow_cluster());
             manager.tasks.spawn_until_stopped(manager.clone().follow_leadership());
+            manager
+                .tasks
+                .spawn_until_stopped(volumes::run_jobs(Arc::new(manager.clone()), manager.tasks.clone()));
             Ok(manager)
         })
     }

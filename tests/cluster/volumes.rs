@@ -1,5 +1,9 @@
 //! Tasks with volumes on nodes with separate engines: they stay with their data.
 
+mod copies;
+mod postgres;
+mod setup;
+
 use std::time::Duration;
 
 use harness::cluster::{TestCluster, options};

@@ -106,21 +106,6 @@ fn created(task: &Task) -> Option<Timestamp> {
     Timestamp::from_rfc3339(&task.created_at)
 }
 
-/// Returns a warning that lists the tasks whose data is on the drained node, or `None` if there are none.
-/// Does not mention tasks of global services, because they return to the same node.
-pub fn data_warning(node: &str, on_node: &[Task]) -> Option<String> {
-    let has_data = |task: &&Task| runs_on(task, node) && task.bound_data().is_some();
-    let mut slots: Vec<String> = on_node.iter().filter(has_data).map(slot_name).collect();
-    slots.retain(|slot| slot.rsplit('.').next() != Some(node));
-    slots.sort();
-    (!slots.is_empty()).then(|| {
-        let slots = slots.join(", ");
-        format!(
-            "Warning: The data of {slots} is on this node. These tasks stop until the node is active again."
-        )
-    })
-}
-
 /// Returns the lines that show the progress: a summary, and one line per slot unless there are too many.
 pub fn lines(moves: &SlotMoves) -> Vec<ProgressLine> {
     if moves.is_empty() {
@@ -164,10 +149,6 @@ pub fn unfinished_message(node: &str, moves: &SlotMoves) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use common::engine_api::container::{ContainerSpec, Mount};
-    use common::engine_api::task::TaskSpec;
 
     use super::*;
     use crate::progress::fixture::task;
@@ -212,27 +193,6 @@ mod tests {
                 "{given:?}"
             );
         }
-    }
-
-    #[test]
-    fn only_running_tasks_with_local_data_are_listed() {
-        let mut tasks = tasks(&[
-            ("n1", "a 1 running running 0"),
-            ("n1", "b 2 shutdown shutdown 0"),
-            ("n1", "c 3 running running 0"),
-            ("n1", "d 0 running running 0"),
-        ]);
-        let volume = Mount { kind: "volume".into(), source: "data".into(), ..Mount::default() };
-        let container = ContainerSpec { mounts: vec![volume], ..ContainerSpec::default() };
-        let spec = TaskSpec { container_spec: Some(container), ..TaskSpec::default() };
-        assert_eq!(data_warning("n1", &tasks), None);
-        for index in [0, 1, 3] {
-            tasks[index].spec = Arc::new(spec.clone());
-        }
-        tasks[3].name = "agent.n1.d".into(); // a task of a global service
-        let expected =
-            "Warning: The data of web.1 is on this node. These tasks stop until the node is active again.";
-        assert_eq!(data_warning("n1", &tasks).as_deref(), Some(expected));
     }
 
     #[test]

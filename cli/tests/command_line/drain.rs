@@ -15,10 +15,10 @@ fn task(id: &str, node: &str, desired: &str, state: &str, error: &str) -> Value 
     })
 }
 
-/// Returns a fake API that responds to requests for tasks with these lists in turn. Commands first request the tasks of
-/// the node to warn about local data. Then they alternately request the tasks of the node and the tasks of the service.
+/// Returns a fake API that responds to requests for tasks with these lists in turn. Commands alternately request
+/// the tasks of the node and the tasks of the service.
 fn with_tasks(lists: &[&[Value]]) -> FakeApi {
-    let routes = healthy().without("GET /tasks");
+    let routes = healthy().without("GET /tasks").on("GET /swarm/x/volumes", 200, json!([]));
     lists.iter().fold(routes, |routes, tasks| routes.on("GET /tasks", 200, json!(tasks))).serve()
 }
 
@@ -29,7 +29,7 @@ fn drain_ends_when_tasks_run_on_other_nodes() {
     let running = || task("a", WORKER, "running", "running", "");
     let stopped = || task("a", WORKER, "shutdown", "shutdown", "");
     let moved = || task("b", MANAGER, "running", "running", "");
-    let api = with_tasks(&[&[running()], &[running()], &[running()], &[stopped()], &[stopped(), moved()]]);
+    let api = with_tasks(&[&[running()], &[running()], &[stopped()], &[stopped(), moved()]]);
     let stderr = "\
 drain progress: 0 out of 1 tasks moved
 web.1: running on this node
@@ -47,7 +47,7 @@ fn drain_timeout_lists_tasks_that_cannot_move() {
     let running = task("a", WORKER, "running", "running", "");
     let stopped = task("a", WORKER, "shutdown", "shutdown", "");
     let pending = task("b", "", "running", "pending", "no suitable node");
-    let api = with_tasks(&[&[], &[running], &[stopped, pending]]);
+    let api = with_tasks(&[&[running], &[stopped, pending]]);
     let ran = api.run(&[&DRAIN[..], &["--quiet", "--timeout", "1ms"]].concat());
     let stderr =
         "node node10 is empty, but not all of its tasks run on other nodes:\n  web.1: no suitable node\n";

@@ -190,7 +190,7 @@ fn stack_rm_keeps_volumes() {
     let api = cluster(1, converged()).serve();
     let ran = run(&api, &shop, &["down"]);
     assert_eq!(ran.stdout, "Removing service shop_web\nRemoving network shop_default\n");
-    assert!(ran.stderr.ends_with("docker volume rm shop_data\n"), "{ran:?}");
+    assert!(ran.stderr.ends_with("`swarm volume rm`: shop_data\n"), "{ran:?}");
     let ran = run(&api, &shop, &["rm", "gone"]);
     assert_eq!((ran.code, ran.stderr.as_str()), (0, "Nothing found in stack: gone\n"));
 }

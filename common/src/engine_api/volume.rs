@@ -19,16 +19,57 @@ document! {
         pub used_by: Vec<String>,
         /// `true` if no task uses this copy any more, because the service has continued without it.
         pub outdated: bool,
+
+        when_set:
+        /// Slots whose tasks should run, and can only run with this copy.
+        pub bound: Vec<String>,
+        /// Slots whose tasks should run, and may start on another node without this copy.
+        pub unbound: Vec<String>,
+        /// `true` for an outdated copy that the label `swarm.copy` has created.
+        pub standby: bool,
+        /// Time of the data in an outdated copy, if it is known.
+        pub copied_at: String,
+        /// Disk usage. Only set with `?size=true`, for volumes whose node responds in time.
+        pub size_bytes: Option<u64>,
+        /// The current or the last job that reads this copy.
+        pub job: Option<VolumeJobStatus>,
     }
 
-    /// Body of `POST /swarm/x/volumes/release` and `POST /swarm/x/volumes/recover`.
+    /// Status of a move, a clone or a standby copy, as returned by `GET /swarm/x/volumes/jobs/{id}`.
+    pub struct VolumeJobStatus {
+        always:
+        #[serde(rename = "ID")]
+        pub id: String,
+        /// `move`, `clone` or `standby`.
+        pub kind: String,
+        /// `copying`, `stopping`, `stopped`, `done` or `failed`.
+        pub phase: String,
+        pub volumes: Vec<String>,
+        /// Hostname of the target node.
+        pub target: String,
+        pub sent_bytes: u64,
+        pub total_bytes: u64,
+
+        when_set:
+        pub error: String,
+        /// After a move: the tasks that are not running yet, such as `shop_db.1: preparing`.
+        pub starting: Vec<String>,
+        /// `true` if one of these tasks cannot start or has failed.
+        pub blocked: bool,
+    }
+
+    /// Body of all requests `POST /swarm/x/volumes/…`.
     pub struct VolumeRequest {
         always:
         /// Name of the volume, or absolute path of the folder.
         pub name: String,
 
         when_set:
-        /// Name or ID of the node whose copy the service should use.
+        /// Name or ID of the node whose copy to recover, remove, move or clone.
         pub node: String,
+        /// Name or ID of the target node of a move or a clone.
+        pub to: String,
+        /// Name of a clone.
+        pub new_name: String,
     }
 }

@@ -197,6 +197,11 @@ pub trait ClusterControl: Send + Sync + 'static {
     /// one of its tasks.
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>>;
 
+    /// Opens a stream for an order about the volumes of a node.
+    fn open_volumes(&self, _node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
+        Box::pin(std::future::ready(Err("volumes are not supported".into())))
+    }
+
     /// Checks that one of the external CAs can issue a certificate for this node that the given root CA verifies.
     /// Otherwise, returns the reason. Each external CA must respond within a timeout.
     fn test_external_cas<'a>(

@@ -74,3 +74,4 @@ pub use payload::rules::check_data;
 pub use process::ProcessTaskServer;
 pub use server::{ApiServer, serve};
 pub use stack::plan as stack_rules;
+pub use volume::NodeOrder;

@@ -170,6 +170,11 @@ routes! {
     GET    "swarm/x/volumes"               Viewer   Rejected Request volume::list;
     POST   "swarm/x/volumes/release"       Operator Always   Request volume::release;
     POST   "swarm/x/volumes/recover"       Operator Always   Request volume::recover;
+    POST   "swarm/x/volumes/move"          Operator Always   Request volume::start_move;
+    POST   "swarm/x/volumes/clone"         Operator Always   Request volume::start_clone;
+    POST   "swarm/x/volumes/cancel"        Operator Always   Request volume::cancel;
+    POST   "swarm/x/volumes/remove"        Admin    Always   Handler volume::remove;
+    GET    "swarm/x/volumes/jobs/*"        Viewer   Rejected Request volume::inspect_job;
     GET    "swarm/x/registries"            Viewer   Rejected Request registries::list;
     POST   "swarm/x/registries"            Operator Always   Request registries::login;
     DELETE "swarm/x/registries/*"          Operator Always   Request registries::logout;
@@ -332,7 +337,7 @@ mod tests {
                 GET swarm/x/overview, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
-                GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/upgrade"),
+                GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
             (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
                 POST secrets/create, POST secrets/s/update, DELETE secrets/s, \
                 POST configs/create, POST configs/c/update, DELETE configs/c, \
@@ -340,7 +345,7 @@ mod tests {
                 POST swarm/x/services/s/rebalance, POST swarm/x/services/s/pause, POST swarm/x/services/s/resume, \
                 POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, \
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
-                POST swarm/x/networks/n/update, \
+                POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
                 POST swarm/x/registries, DELETE swarm/x/registries/r"),
             (Admin, "POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
@@ -350,7 +355,7 @@ mod tests {
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
-                POST swarm/x/upgrade/finish, GET swarm/x/digest, \
+                POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

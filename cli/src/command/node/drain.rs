@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use common::engine_api::node::Node;
 use common::engine_api::task::Task;
 use common::limits::{
     CONVERGE_BLOCKED_MAX, CONVERGE_POLL_MAX, CONVERGE_POLL_MIN, CONVERGE_STALLED_MAX,
@@ -10,11 +9,11 @@ use common::limits::{
 };
 use common::time::{Clock, SystemClock};
 
-use crate::client::{ApiClient, ClientError, escape};
+use crate::client::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::note;
 use crate::parse::filter::{FilterOption, with_filters};
-use crate::progress::drain::{self, DrainTracker, SlotMove, SlotMoves, lines, unfinished_message};
+use crate::progress::drain::{DrainTracker, SlotMove, SlotMoves, lines, unfinished_message};
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 
 /// The node whose tasks must move to other nodes, and options for waiting until this has happened.
@@ -25,15 +24,6 @@ pub struct DrainWait<'a> {
     pub id: &'a str,
     pub timeout: Option<Duration>,
     pub quiet: bool,
-}
-
-/// Returns a warning that lists the tasks whose data is on the node, or `None` if there are none. They wait until the node
-/// is active again.
-pub async fn data_warning(client: &ApiClient, node: &str) -> Result<Option<String>, ClientError> {
-    let node: Node = client.get(&format!("/nodes/{}", escape(node))).await?;
-    let on_node = FilterOption { key: "node".into(), value: node.id.clone() };
-    let tasks: Vec<Task> = client.get(&with_filters("/tasks", &[on_node])).await?;
-    Ok(drain::data_warning(&node.id, &tasks))
 }
 
 pub async fn wait(client: &ApiClient, wait: DrainWait<'_>) -> anyhow::Result<()> {

@@ -9,6 +9,7 @@ use crate::client::ApiClient;
 use crate::command::cluster_flags::member;
 use crate::command::edit::{self, EditOutcome};
 use crate::command::service::flags::health::non_negative_duration;
+use crate::command::volume::drain::{data_warning, move_volumes};
 use crate::command::{AvailabilityArg, NodeRoleArg};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::{note, print_line};
@@ -23,6 +24,7 @@ use crate::parse::pair;
 #[command(after_help = "\
 Examples:
   swarm node update --availability drain --wait node1
+  swarm node update --availability drain --move-volumes node1
   swarm node update --label-add disk=ssd --label-add rack=7 node1
   swarm node update --label-rm disk node1")]
 pub struct Args {
@@ -49,6 +51,10 @@ pub struct Args {
     #[arg(long)]
     pub wait: bool,
 
+    /// First move the volumes of tasks to other nodes; requires --availability drain
+    #[arg(long)]
+    pub move_volumes: bool,
+
     /// Suppress progress output
     #[arg(short, long, requires = "wait")]
     pub quiet: bool,
@@ -63,8 +69,16 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     if args.wait && args.availability != Some(AvailabilityArg::Drain) {
         return Err(CommandFailure::usage("--wait requires --availability drain").into());
     }
+    if args.move_volumes {
+        if args.availability != Some(AvailabilityArg::Drain) {
+            return Err(CommandFailure::usage("--move-volumes requires --availability drain").into());
+        }
+        // The volumes move first, because a drained node would stop their tasks for the whole copy.
+        let moved = move_volumes(client, &args.node, args.quiet).await;
+        moved.inspect_err(|_| note("The availability of the node was not changed."))?;
+    }
     let warning = match args.availability {
-        Some(AvailabilityArg::Drain) => drain::data_warning(client, &args.node).await?,
+        Some(AvailabilityArg::Drain) => data_warning(client, &args.node).await?,
         _ => None,
     };
     let id =

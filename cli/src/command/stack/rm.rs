@@ -59,9 +59,7 @@ async fn remove(client: &ApiClient, stack: &str) -> anyhow::Result<()> {
     let volumes = volumes(&services);
     if !volumes.is_empty() {
         let volumes = Vec::from_iter(volumes).join(" ");
-        note(&format!(
-            "Volumes are kept on their nodes. To delete them, run there: docker volume rm {volumes}"
-        ));
+        note(&format!("Volumes are kept on their nodes. To delete them, use `swarm volume rm`: {volumes}"));
     }
     Ok(())
 }

@@ -1,6 +1,8 @@
 //! Tests of `/swarm/x/volumes`: releasing and recovering the data of services.
 
-use common::object::{NodeRole, NodeState, TaskSlot, TaskState};
+use cluster_state::store::{ObjectWrite, ProposedChange};
+use common::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
+use common::time::Timestamp;
 use serde_json::json;
 
 use super::client::TestApi;
@@ -48,11 +50,46 @@ async fn data_is_released_and_recovered_without_deleting_a_copy() {
     assert_eq!(shown["Status"]["Err"], json!(null), "the task no longer waits");
 
     // A machine has joined again as another node.
-    assert_eq!(request("recover", "data", "host-3").await.status, 204);
+    assert_eq!(request("recover", "data", "host-3").await.status, 200);
     assert_eq!(copies().await, "host-2 true [db.1], host-3 false [db.1]");
-    assert_eq!(request("recover", "data", "host-2").await.status, 204);
+    assert_eq!(request("recover", "data", "host-2").await.status, 200);
     assert_eq!(copies().await, "host-2 false [db.1], host-3 true [db.1]");
     assert_eq!(request("recover", "data", "host-9").await.status, 404);
     let similar = "no service has used a volume named dat: did you mean data?".to_owned();
     assert_eq!(request("release", "dat", "").await.error(), (404, similar));
+}
+
+#[tokio::test]
+async fn standby_copies_are_recovered_together_and_a_failed_removal_changes_nothing() {
+    let cluster = FakeCluster::new();
+    let nodes = [2, 3]
+        .map(|number| cluster.add(number, NodeRole::Worker, &format!("host-{number}"), NodeState::Ready));
+    for (id, name, node) in [(1, "data", 0), (2, "log", 0), (3, "data", 1), (4, "log", 1)] {
+        let copy = VolumeCopy {
+            inherited_history: Some(name.len() as u64),
+            is_outdated: node == 1,
+            is_standby: node == 1,
+            copied_at: (node == 1).then_some(Timestamp(1)),
+            ..VolumeCopy::new(VolumeCopyId(id), LocalData::Volume(name.into()), nodes[node])
+        };
+        cluster.apply(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]).unwrap();
+    }
+    let api = TestApi::new(FakeHost::manager(&cluster));
+    let request = async |action: &str, node: &str| {
+        api.post(&format!("{PATH}/{action}"), &json!({ "Name": "data", "Node": node }).to_string()).await
+    };
+    let mount = json!({ "Type": "volume", "Source": "data", "Target": "/data", "VolumeOptions": { "Labels": { "swarm.copy": "5" } } });
+    let invalid =
+        json!({ "Name": "db", "TaskTemplate": { "ContainerSpec": { "Image": "db", "Mounts": [mount] } } });
+    assert!(api.post("/services/create", &invalid.to_string()).await.error().1.contains("such as 5m"));
+    let before = api.get(PATH).await.json();
+    assert!(request("remove", "").await.error().1.ends_with("select one with --node"));
+    assert!(request("remove", "host-3").await.error().1.ends_with("Nothing was deleted"));
+    assert_eq!(request("recover", "").await.status, 409, "the data is not lost");
+    assert_eq!(api.get(PATH).await.json(), before);
+
+    cluster.set_node_state(nodes[0], NodeState::Down);
+    assert_eq!(request("recover", "").await.json()[1]["CopiedAt"], json!(Timestamp(1).to_rfc3339()));
+    let copies = api.get(PATH).await.json();
+    assert_eq!([0, 1, 2, 3].map(|index| copies[index]["Outdated"] == true), [true, false, true, false]);
 }

@@ -11,6 +11,7 @@ use common::object::ports::{PortConfig, PublishMode};
 use common::object::service::RuntimeKind;
 use common::object::slot_order::SlotOrder;
 use common::object::template::check_templates;
+use common::object::volume_job::COPY_LABEL;
 use common::object::{ServiceMode, ServiceSpec, TaskSpec};
 use common::wire::codec::encoded_bytes;
 
@@ -128,7 +129,13 @@ fn format_like_go(value: f64) -> String {
 
 fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
     let mut targets = BTreeSet::new();
-    for Mount { kind, target, .. } in &container.mounts {
+    for Mount { kind, target, volume, .. } in &container.mounts {
+        // With an invalid value, the user would rely on a standby copy that does not exist.
+        if let Some((label, value)) =
+            volume.as_ref().and_then(|options| options.labels.get_key_value(COPY_LABEL))
+        {
+            check_labels(&[(label.clone(), value.clone())].into()).map_err(ApiError::invalid)?;
+        }
         if target.is_empty() {
             return Err(ApiError::invalid(format!(
                 "invalid mount config for type {:?}: field Target must not be empty",

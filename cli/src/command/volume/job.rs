@@ -1,0 +1,135 @@
+//! Starts a move or a clone of a volume, and shows its progress until it has ended.
+
+use std::time::Duration;
+
+use common::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use common::limits::{
+    CONVERGE_BLOCKED_MAX, CONVERGE_POLL_MAX, CONVERGE_STALLED_MAX, CONVERGE_UNREACHABLE_MAX,
+};
+use common::time::{Clock, SystemClock};
+
+use super::PATH;
+use crate::client::ApiClient;
+use crate::exit::{CommandFailure, ExitReason};
+use crate::load_view::rows::bytes;
+use crate::output::note;
+use crate::progress::show::{ProgressDisplay, ProgressLine};
+
+/// Starts a job. `action` is `move` or `clone`.
+pub async fn start(client: &ApiClient, action: &str, request: &VolumeRequest) -> anyhow::Result<String> {
+    let started: VolumeJobStatus = client.post_for(&format!("{PATH}/{action}"), request).await?;
+    Ok(started.id)
+}
+
+/// Waits until a job is complete and its tasks are running, and returns the names of its volumes.
+pub async fn wait(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
+    tokio::select! {
+        outcome = poll(client, id, quiet) => outcome,
+        _ = tokio::signal::ctrl_c() => {
+            note("Operation continuing in background.");
+            let text = "use `swarm volume ls` to check the progress, and `swarm volume cancel` to cancel the operation";
+            Err(CommandFailure::new(ExitReason::Failed, text).into())
+        }
+    }
+}
+
+async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
+    let mut display = ProgressDisplay::on_stderr();
+    let mut known = VolumeJobStatus::default();
+    let (mut responded, mut changed) = (SystemClock.monotonic(), SystemClock.monotonic());
+    loop {
+        let response = client.get::<VolumeJobStatus>(&format!("{PATH}/jobs/{id}")).await;
+        let now = SystemClock.monotonic();
+        match response {
+            Ok(status) => {
+                if (&status.phase, status.sent_bytes) != (&known.phase, known.sent_bytes) {
+                    changed = now;
+                }
+                (known, responded) = (status, now);
+                if !quiet {
+                    display.show(vec![ProgressLine::new(known.volumes.join(", "), describe(&known))]);
+                }
+                if let Some(end) = end(&known, now.since(changed)) {
+                    return Ok(end.map(|()| known.volumes)?);
+                }
+            }
+            Err(error) if error.is_transient() && now.since(responded) < CONVERGE_UNREACHABLE_MAX => {}
+            Err(error) => return Err(error.into()),
+        }
+        tokio::time::sleep(CONVERGE_POLL_MAX).await;
+    }
+}
+
+/// Describes what a job is doing.
+pub fn describe(job: &VolumeJobStatus) -> String {
+    let target = &job.target;
+    match job.phase.as_str() {
+        "copying" if job.total_bytes == 0 => format!("copying to {target}"),
+        "copying" if job.sent_bytes >= job.total_bytes => {
+            format!("copying changes to {target}: {}", bytes(job.sent_bytes))
+        }
+        "copying" => format!("copying to {target}: {} of {}", bytes(job.sent_bytes), bytes(job.total_bytes)),
+        "stopping" => "stopping the tasks".into(),
+        "stopped" => format!("copying the last changes to {target}"),
+        "done" if !job.starting.is_empty() => format!("starting on {target} ({})", job.starting.join(", ")),
+        "done" if job.kind == "move" => format!("moved to {target}"),
+        "done" => format!("copied to {target}"),
+        other => other.into(),
+    }
+}
+
+/// Returns the result of the wait, or `None` if it must continue. `unchanged` is the time since the last progress.
+fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandFailure>> {
+    let (volumes, target) = (job.volumes.join(", "), &job.target);
+    let (reason, text) = match job.phase.as_str() {
+        "done" if job.starting.is_empty() => return Some(Ok(())),
+        "failed" => {
+            let text = format!(
+                "cannot {} {volumes} to {target}.\n{}\nThe data is unchanged on its node.",
+                job.kind, job.error
+            );
+            (ExitReason::Failed, text)
+        }
+        "done" if unchanged >= if job.blocked { CONVERGE_BLOCKED_MAX } else { CONVERGE_STALLED_MAX } => {
+            let tasks = job.starting.join("\n  ");
+            (
+                ExitReason::Failed,
+                format!("{volumes} has moved to {target}, but not all tasks are running there:\n  {tasks}"),
+            )
+        }
+        _ if unchanged >= CONVERGE_STALLED_MAX => {
+            (ExitReason::TimedOut, "the operation makes no progress, and continues in the background".into())
+        }
+        _ => return None,
+    };
+    Some(Err(CommandFailure::new(reason, text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn move_only_succeeds_when_its_tasks_are_running() {
+        #[rustfmt::skip]
+        let cases = [ // phase, number of starting tasks, one is blocked, seconds without progress, success
+            ("copying", 0, false, 899, None),
+            ("copying", 0, false, 900, Some(false)),
+            ("failed",  0, false, 0,   Some(false)),
+            ("done",    1, false, 60,  None),
+            ("done",    1, true,  59,  None),
+            ("done",    1, true,  60,  Some(false)),
+            ("done",    0, false, 0,   Some(true)),
+        ];
+        for (phase, starting, blocked, seconds, expected) in cases {
+            let starting = vec!["db.1: preparing".into(); starting];
+            let job =
+                VolumeJobStatus { phase: phase.into(), starting, blocked, ..VolumeJobStatus::default() };
+            assert_eq!(
+                end(&job, Duration::from_secs(seconds)).map(|end| end.is_ok()),
+                expected,
+                "{job:?} {seconds}"
+            );
+        }
+    }
+}

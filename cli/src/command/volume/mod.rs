@@ -1,0 +1,260 @@
+//! `swarm volume`: shows which node has the data of services, moves this data, and continues after the loss of a node.
+
+pub mod drain;
+mod job;
+
+use clap::Subcommand;
+use common::engine_api::volume::{VolumeCopySummary, VolumeRequest};
+use common::time::{Clock, SystemClock, Timestamp};
+use serde_json::{Value, json};
+
+use crate::client::ApiClient;
+use crate::load_view::rows::bytes;
+use crate::output::listing::{ListFlags, Listing};
+use crate::output::{human, note, print, print_line};
+
+#[derive(Clone, Debug, Subcommand)]
+pub enum Command {
+    #[command(visible_alias = "list")]
+    Ls(ListVolumesArgs),
+    Move(MoveArgs),
+    Clone(CloneArgs),
+    Cancel(CancelArgs),
+    Release(ReleaseArgs),
+    Recover(RecoverArgs),
+    #[command(visible_alias = "remove")]
+    Rm(RemoveVolumeArgs),
+}
+
+/// List the volumes and folders with data of services
+///
+/// A task only runs on the node that has its data. This list shows the node of each copy, and the tasks that have used it.
+/// Outdated copies remain on their nodes, but no task uses them any more.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Columns for --format:
+  .Name .Kind .Node .NodeState .UsedBy .Size .Status")]
+pub struct ListVolumesArgs {
+    #[command(flatten)]
+    pub list: ListFlags,
+
+    /// Print names only
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
+/// Move a volume to another node
+///
+/// The data is copied while the service runs. Its tasks only stop for the last changes, and then start on the new node. All
+/// volumes of these tasks move together. After an error, the tasks continue on the old node. After the move, the old node
+/// keeps an outdated copy until you remove it.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  swarm volume move shop_data --to node2")]
+pub struct MoveArgs {
+    /// Name of the volume
+    pub volume: String,
+
+    /// Name or ID of the new node [default: a node that can run the tasks]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<String>,
+
+    #[command(flatten)]
+    pub options: CopyOptions,
+}
+
+/// Create a new volume from an existing one
+///
+/// The data is copied while the service runs. Its containers are only paused for the last changes, so the new volume has the
+/// same state as after a power failure. A service that mounts the new volume runs on its node.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  swarm volume clone shop_data test_data --to node3")]
+pub struct CloneArgs {
+    /// Name of the existing volume
+    pub volume: String,
+
+    /// Name of the new volume
+    pub name: String,
+
+    /// Name or ID of the node for the new volume [default: the node of the existing volume]
+    #[arg(long, value_name = "NODE")]
+    pub to: Option<String>,
+
+    #[command(flatten)]
+    pub options: CopyOptions,
+}
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct CopyOptions {
+    /// Node of the volume, if replicas on several nodes have a volume with this name
+    #[arg(long, value_name = "NODE")]
+    pub from: Option<String>,
+
+    /// Exit immediately instead of waiting for the result
+    #[arg(short, long)]
+    pub detach: bool,
+
+    /// Suppress progress output
+    #[arg(short, long)]
+    pub quiet: bool,
+}
+
+/// Cancel a move or a clone
+///
+/// The data stays on its node, and tasks that the move has stopped start there again.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  swarm volume cancel shop_data")]
+pub struct CancelArgs {
+    /// Name of the volume
+    pub volume: String,
+}
+
+/// Delete a copy of a volume
+///
+/// This deletes the data, and the stopped containers of tasks that have used it. The current copy can only be deleted if no
+/// service uses it. For a folder, and for a node that has left the cluster, only the entry in `swarm volume ls` is removed.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  swarm volume rm shop_data --node node1")]
+pub struct RemoveVolumeArgs {
+    /// Name of the volume, or absolute path of the folder
+    pub volume: String,
+
+    /// Name or ID of the node with the copy; required if there are several copies
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+}
+
+/// Start a service without its lost data
+///
+/// If the node with a volume is lost for good, the tasks that use the volume start on other nodes with an empty volume. The
+/// lost node keeps its copy. If it returns, `swarm volume recover` makes this copy the current one again.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Example:
+  swarm volume release shop_data")]
+pub struct ReleaseArgs {
+    /// Name of the volume, or absolute path of the folder
+    pub volume: String,
+}
+
+/// Use the copy of a volume on another node
+///
+/// Tasks that use the volume then run on this node. The copies on all other nodes become outdated, but are not deleted. This
+/// is also necessary if a machine has joined the cluster again as a new node.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  swarm volume recover shop_data
+  swarm volume recover shop_data --node node2")]
+pub struct RecoverArgs {
+    /// Name of the volume, or absolute path of the folder
+    pub volume: String,
+
+    /// Name or ID of the node that has the data [default: the node with the standby copy]
+    #[arg(long, value_name = "NODE")]
+    pub node: Option<String>,
+}
+
+const LISTING: Listing<'_> = Listing {
+    columns: &[
+        ("Name", "NAME"),
+        ("Kind", "KIND"),
+        ("Node", "NODE"),
+        ("NodeState", "NODE STATE"),
+        ("UsedBy", "USED BY"),
+        ("Size", "SIZE"),
+        ("Status", "STATUS"),
+    ],
+    table: "{{.Name}}\t{{.Node}}\t{{.NodeState}}\t{{.UsedBy}}\t{{.Size}}\t{{.Status}}",
+};
+
+const PATH: &str = "/swarm/x/volumes";
+
+pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
+    let (name, node, action) = match command {
+        Command::Ls(args) => return ls(&args, client).await,
+        Command::Move(args) => return copy(client, args.volume, None, args.to, args.options).await,
+        Command::Clone(args) => {
+            return copy(client, args.volume, Some(args.name), args.to, args.options).await;
+        }
+        Command::Recover(args) => return recover(args, client).await,
+        Command::Cancel(args) => (args.volume, None, "cancel"),
+        Command::Release(args) => (args.volume, None, "release"),
+        Command::Rm(args) => (args.volume, args.node, "remove"),
+    };
+    let request = VolumeRequest { name, node: node.unwrap_or_default(), ..VolumeRequest::default() };
+    client.post(&format!("{PATH}/{action}"), &request).await?;
+    Ok(print_line(&request.name)?)
+}
+
+/// Moves a volume, or clones it if there is a new name.
+async fn copy(
+    client: &ApiClient,
+    name: String,
+    new_name: Option<String>,
+    to: Option<String>,
+    options: CopyOptions,
+) -> anyhow::Result<()> {
+    let (action, result) = new_name.clone().map_or(("move", name.clone()), |new_name| ("clone", new_name));
+    let [node, to, new_name] = [options.from, to, new_name].map(Option::unwrap_or_default);
+    let id = job::start(client, action, &VolumeRequest { name, node, to, new_name }).await?;
+    if !options.detach {
+        job::wait(client, &id, options.quiet).await?;
+    }
+    Ok(print_line(&result)?)
+}
+
+async fn recover(args: RecoverArgs, client: &ApiClient) -> anyhow::Result<()> {
+    let request =
+        VolumeRequest { name: args.volume, node: args.node.unwrap_or_default(), ..VolumeRequest::default() };
+    let copies: Vec<VolumeCopySummary> = client.post_for(&format!("{PATH}/recover"), &request).await?;
+    for VolumeCopySummary { name, hostname, copied_at, .. } in copies {
+        print_line(&name)?;
+        if !copied_at.is_empty() {
+            let ago = human::ago(&copied_at, SystemClock.now()).to_lowercase();
+            note(&format!(
+                "The data on {hostname} was copied {ago}, at {copied_at}. Later changes are missing."
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn status(copy: &VolumeCopySummary, now: Timestamp) -> String {
+    let state = match (copy.standby, copy.outdated) {
+        (true, _) => "standby",
+        (false, true) => "outdated",
+        (false, false) => "current",
+    };
+    match copy.job.as_ref().filter(|job| !copy.outdated && job.phase != "done") {
+        Some(job) if job.phase == "failed" => format!("{state}, last {} failed: {}", job.kind, job.error),
+        Some(job) => format!("{state}, {}: {}", job.kind, job::describe(job)),
+        None if copy.copied_at.is_empty() => state.into(),
+        None => format!("{state}, copied {}", human::ago(&copy.copied_at, now).to_lowercase()),
+    }
+}
+
+async fn ls(args: &ListVolumesArgs, client: &ApiClient) -> anyhow::Result<()> {
+    let copies: Vec<VolumeCopySummary> = client.get(&format!("{PATH}?size={}", !args.quiet)).await?;
+    let row = |copy: &VolumeCopySummary| {
+        json!({
+            "Name": copy.name,
+            "Kind": copy.kind,
+            "Node": copy.hostname,
+            "NodeState": copy.node_state,
+            "UsedBy": copy.used_by.join(", "),
+            "Size": copy.size_bytes.map_or("-".into(), bytes),
+            "Status": status(copy, SystemClock.now()),
+        })
+    };
+    let rows: Vec<Value> = copies.iter().map(row).collect();
+    print(&LISTING.show(&args.list, args.quiet, &rows)?)?;
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/src/volumes`).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use cluster_state::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+use cluster_state::store::Tables;
+use common::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
+use common::object::{TaskSlot, TaskState, VolumeCopy};
+use common::random::{Random, SystemRandom};
+
+use super::{find, select_copy};
+use crate::context::{ApiCall, ApiContext, ClusterView, change};
+use crate::http::error::ApiError;
+use crate::http::response::{self, ApiResult};
+use crate::lookup;
+
+pub(crate) async fn start_move(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    start(context, &call.json(context).await?, VolumeJobKind::Move).await
+}
+
+pub(crate) async fn start_clone(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let request: VolumeRequest = call.json(context).await?;
+    start(context, &request, VolumeJobKind::Clone { name: request.new_name.clone() }).await
+}
+
+async fn start(context: &ApiContext, request: &VolumeRequest, kind: VolumeJobKind) -> ApiResult {
+    let (control, id) = (context.control()?, SystemRandom.next_u64());
+    change(&*control, |tables| {
+        let copy = select_copy(tables, request, "--from", |copy| !copy.is_outdated)?;
+        let target = match request.to.as_str() {
+            "" => (kind != VolumeJobKind::Move).then_some(copy.node),
+            name => Some(lookup::node(tables, name)?.id),
+        };
+        let action = format!("cannot {} the {}", kind_word(&kind), copy.data);
+        let changes =
+            volume_jobs::start(tables, JobRequest { id, copy, kind: kind.clone(), target }, control.now());
+        Ok((changes.map_err(|reason| ApiError::conflict(format!("{action}: {reason}")))?, ()))
+    })
+    .await?;
+    response::created(&VolumeJobStatus { id: format!("{id:016x}"), ..VolumeJobStatus::default() })
+}
+
+pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let request: VolumeRequest = call.json(context).await?;
+    let control = context.control()?;
+    change(&*control, |tables| {
+        let data = find(tables, &request.name)?;
+        let mut jobs = tables.copies_of(&data).filter_map(|copy| copy.active_job());
+        let job = jobs.next().ok_or_else(|| ApiError::conflict(format!("the {data} is not being copied")))?;
+        let step = JobStep::Fail("cancelled by a user".into());
+        Ok((volume_jobs::advance(tables, job.id, step, control.now(), &mut SystemRandom), ()))
+    })
+    .await?;
+    Ok(response::no_content())
+}
+
+pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let stored = u64::from_str_radix(&call.name, 16).ok().and_then(|id| StoredJob::find(&view.tables, id));
+    let stored =
+        stored.ok_or_else(|| ApiError::not_found("the job is no longer known: see `swarm volume ls`"))?;
+    let mut status = status(&view.tables, &stored.job);
+    status.volumes = stored.copies.iter().map(|copy| copy.data.name().into()).collect();
+    if (&stored.job.kind, &stored.job.phase) == (&VolumeJobKind::Move, &VolumeJobPhase::Done) {
+        add_starting_tasks(&view.tables, &stored.job, &stored.copies, &mut status);
+    }
+    Ok(view.add_consistency_headers(response::json(&status)?))
+}
+
+/// Returns the status of a job, without its volumes and tasks.
+pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
+    let (phase, error) = match &job.phase {
+        VolumeJobPhase::Copying => ("copying", ""),
+        VolumeJobPhase::Stopping => ("stopping", ""),
+        VolumeJobPhase::Stopped => ("stopped", ""),
+        VolumeJobPhase::Done => ("done", ""),
+        VolumeJobPhase::Failed { reason } => ("failed", reason.as_str()),
+    };
+    VolumeJobStatus {
+        id: format!("{:016x}", job.id),
+        kind: kind_word(&job.kind).into(),
+        phase: phase.into(),
+        target: tables.hostname_or_id(job.target),
+        sent_bytes: job.sent_bytes,
+        total_bytes: job.total_bytes,
+        error: error.into(),
+        ..VolumeJobStatus::default()
+    }
+}
+
+fn kind_word(kind: &VolumeJobKind) -> &'static str {
+    match kind {
+        VolumeJobKind::Move => "move",
+        VolumeJobKind::Clone { .. } => "clone",
+        VolumeJobKind::Standby => "standby",
+    }
+}
+
+/// Adds the slots of a completed move whose tasks do not serve on the target yet.
+fn add_starting_tasks(
+    tables: &Tables,
+    job: &VolumeJob,
+    copies: &[Arc<VolumeCopy>],
+    status: &mut VolumeJobStatus,
+) {
+    let mut starting = BTreeSet::new();
+    for user in copies.iter().flat_map(|copy| volume_jobs::users(tables, copy)) {
+        let tasks = || tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot));
+        let wanted = tasks().find(|task| task.should_run());
+        if wanted.is_some_and(|task| task.is_serving() || task.status.state == TaskState::Complete) {
+            continue;
+        }
+        let failed = tasks().find(|task| {
+            let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+            has_failed && task.node == Some(job.target) && task.status.applied_at >= job.since
+        });
+        let Some(task) = failed.or(wanted) else { continue };
+        let (name, error) = (user.name(), &task.status.error);
+        status.blocked |= failed.is_some() || !error.is_empty();
+        starting.insert(if error.is_empty() {
+            format!("{name}: {}", task.status.state)
+        } else {
+            format!("{name}: {error}")
+        });
+    }
+    status.starting = starting.into_iter().collect();
+}

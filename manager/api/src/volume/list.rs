@@ -1,0 +1,97 @@
+//! `GET /swarm/x/volumes`: the copies of all volumes and folders, with their sizes on request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cluster_state::decide::volume_jobs::{self, CopyUser};
+use cluster_state::store::Tables;
+use common::engine_api::volume::VolumeCopySummary;
+use common::object::volume::{LostDataPolicy, lost_data_policy};
+use common::object::{LocalData, NodeId, NodeState, TaskSlot, VolumeCopy};
+use common::time::Timestamp;
+use common::wire::volumes::{VolumeOrder, VolumeReport};
+use futures_util::future::join_all;
+
+use super::{NodeOrder, jobs, kind};
+use crate::context::{ApiCall, ApiContext, ClusterView};
+use crate::host::ClusterControl;
+use crate::http::response::{self, ApiResult};
+
+/// How long the nodes may measure their volumes. Sizes that are not known by then are omitted.
+const MEASURE_WAIT: Duration = Duration::from_secs(3);
+
+pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let mut names: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
+    let is_ready =
+        |node| view.tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready);
+    for copy in
+        view.tables.volume_copies.iter().filter(|copy| call.query().flag("size") && is_ready(copy.node))
+    {
+        if let LocalData::Volume(name) = &copy.data {
+            names.entry(copy.node).or_default().push(name.clone());
+        }
+    }
+    let mut sizes = BTreeMap::new();
+    if !names.is_empty() {
+        let control = context.control()?;
+        let measured = join_all(names.into_iter().map(|(node, names)| measure(&*control, node, names))).await;
+        sizes.extend(measured.into_iter().flatten());
+    }
+    let with_size = |copy: &VolumeCopy| VolumeCopySummary {
+        size_bytes: sizes.get(&(copy.node, copy.data.name().to_owned())).copied(),
+        ..summary(&view.tables, copy)
+    };
+    let mut copies: Vec<_> = view.tables.volume_copies.iter().map(|copy| with_size(copy)).collect();
+    copies.sort_by(|one, other| (&one.name, &one.hostname).cmp(&(&other.name, &other.hostname)));
+    Ok(view.add_consistency_headers(response::json(&copies)?))
+}
+
+async fn measure(
+    control: &dyn ClusterControl,
+    node: NodeId,
+    names: Vec<String>,
+) -> Vec<((NodeId, String), u64)> {
+    let mut sizes = Vec::new();
+    let measuring = async {
+        let mut order =
+            NodeOrder::send(control, node, &VolumeOrder::Measure { names: names.clone() }).await?;
+        for name in names {
+            if let VolumeReport::Size(Some(bytes)) = order.next().await? {
+                sizes.push(((node, name), bytes));
+            }
+        }
+        Ok::<(), String>(())
+    };
+    let _ = tokio::time::timeout(MEASURE_WAIT, measuring).await;
+    sizes
+}
+
+pub(super) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
+    let node = tables.nodes.get(copy.node);
+    let used_by =
+        copy.users.iter().flat_map(|(name, slots)| slots.iter().map(move |slot| format!("{name}.{slot}")));
+    let mut users = if copy.is_outdated { Vec::new() } else { volume_jobs::users(tables, copy) };
+    users.retain(|user| {
+        tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot)).any(|task| task.should_run())
+    });
+    let with_policy = |policy: LostDataPolicy| {
+        let users = users.iter().filter(|user| lost_data_policy(user.spec, &copy.data) == policy);
+        users.map(CopyUser::name).collect::<BTreeSet<_>>().into_iter().collect()
+    };
+    VolumeCopySummary {
+        name: copy.data.name().into(),
+        kind: kind(&copy.data).into(),
+        node_id: copy.node.to_string(),
+        hostname: node.map_or_else(|| copy.hostname.clone(), |node| node.hostname_or_id()),
+        node_state: node.map_or("removed".into(), |node| node.status.state.to_string()),
+        used_by: used_by.collect(),
+        outdated: copy.is_outdated,
+        bound: with_policy(LostDataPolicy::Wait),
+        unbound: with_policy(LostDataPolicy::Empty),
+        standby: copy.is_standby,
+        copied_at: copy.copied_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
+        size_bytes: None,
+        job: copy.job.as_ref().map(|job| jobs::status(tables, job)),
+    }
+}

@@ -1,0 +1,93 @@
+//! `POST /swarm/x/volumes/remove`: deletes one copy of a volume.
+//!
+//! The request itself orders the node to delete the data. Nothing is stored before that, so nothing can repeat a failed
+//! request later.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::decide::volume_jobs::{self, tasks_using};
+use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use common::engine_api::volume::VolumeRequest;
+use common::object::volume::{is_volume_name, local_data};
+use common::object::{LocalData, NodeId, VolumeCopy};
+use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+
+use super::{NodeOrder, select_copy};
+use crate::context::{ApiCall, ApiContext, change};
+use crate::host::ClusterControl;
+use crate::http::error::ApiError;
+use crate::http::response::{self, ApiResult};
+use crate::lookup;
+
+/// How long the node can take to check that no container uses the volume.
+const CHECK_WAIT: Duration = Duration::from_secs(15);
+
+pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let request: VolumeRequest = call.json(context).await?;
+    let control = context.control()?;
+    let tables = control.read().await?;
+    let (data, node) =
+        match (select_copy(&tables, &request, "--node", |_| true), lookup::node(&tables, &request.node)) {
+            (Ok(copy), _) => (copy.data.clone(), copy.node),
+            // A node can have a volume without a record, which prevents a move to this node.
+            (Err(_), Ok(node))
+                if tables.copies_of(&LocalData::Volume(request.name.clone())).next().is_some() =>
+            {
+                (LocalData::Volume(request.name.clone()), node.id)
+            }
+            (Err(error), _) => return Err(error),
+        };
+    check_unneeded(&tables, &data, node)?;
+    // Only the record is removed for a folder, and for a node that has left the cluster.
+    if matches!(&data, LocalData::Volume(name) if is_volume_name(name)) && tables.nodes.get(node).is_some() {
+        delete(&*control, &data, node).await?;
+    }
+    change(&*control, |tables| {
+        let removal =
+            |copy: &Arc<VolumeCopy>| ObjectWrite::Remove { id: copy.id, read_at: copy.meta.version };
+        let copies = tables.copies_of(&data).filter(|copy| copy.node == node);
+        Ok((copies.map(removal).map(ProposedChange::VolumeCopy).collect(), ()))
+    })
+    .await?;
+    Ok(response::no_content())
+}
+
+async fn delete(control: &dyn ClusterControl, data: &LocalData, node: NodeId) -> Result<(), ApiError> {
+    let refused =
+        |reason| ApiError::conflict(format!("cannot remove the {data}: {reason}. Nothing was deleted"));
+    let remove = VolumeOrder::Remove { name: data.name().into() };
+    let mut order = NodeOrder::send(control, node, &remove).await.map_err(refused)?;
+    order.expect(VolumeReport::Ready, CHECK_WAIT).await.map_err(refused)?;
+    check_unneeded(&control.read().await?, data, node)?;
+    let failed =
+        |reason| ApiError::conflict(format!("the {data} may or may not have been deleted: {reason}"));
+    order.proceed().await.map_err(failed)?;
+    order.expect(VolumeReport::Done, VOLUME_STALL_MAX).await.map_err(failed)
+}
+
+/// Returns an error if a task, a service or a job needs the data on this node.
+fn check_unneeded(tables: &Tables, data: &LocalData, node: NodeId) -> Result<(), ApiError> {
+    let current = tables.copies_of(data).find(|copy| copy.node == node && !copy.is_outdated);
+    let users =
+        current.into_iter().flat_map(|copy| volume_jobs::users(tables, copy)).map(|user| user.service);
+    let waiting = tables.services.iter().filter(|service| {
+        current.is_some() && !service.removed && local_data(&service.spec().task.container).contains(data)
+    });
+    let running = tasks_using(tables, data, node).filter(|_| tables.nodes.get(node).is_some());
+    let running = running.filter_map(|task| tables.services.get(task.service));
+    let reason = if let Some(service) = users.chain(waiting).chain(running).next() {
+        match service.removed {
+            true => format!("a task of {} is still stopping", service.name()),
+            false => format!("the service {} uses it", service.name()),
+        }
+    } else if tables
+        .copies_of(data)
+        .any(|copy| copy.active_job().is_some_and(|job| [job.target, copy.node].contains(&node)))
+    {
+        "it is being copied".into()
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::conflict(format!("cannot remove the {data} on {}: {reason}", tables.hostname_or_id(node))))
+}

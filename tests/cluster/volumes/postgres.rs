@@ -1,0 +1,146 @@
+//! Moves PostgreSQL under load, and compares the interruption with that of a stop, `tar` and a start.
+//!
+//! `SWARM_VOLUME_MEGABYTES` sets the size of the table.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use common::time::{Clock, Monotonic, SystemClock};
+use harness::run;
+use harness::sample::is_left_out;
+use harness::skip::skipped;
+use harness::wait::wait_until;
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Command;
+
+use super::LATER;
+use super::setup::VolumeCluster;
+
+/// IDs of the rows whose commit the server has confirmed, with the time of the confirmation.
+type Commits = RefCell<Vec<(String, Monotonic)>>;
+
+#[tokio::test]
+async fn postgres_under_load_loses_no_committed_row_in_a_move() {
+    const TEST: &str = "postgres_under_load_loses_no_committed_row_in_a_move";
+    if is_left_out(TEST) {
+        return;
+    }
+    if !Path::new("/usr/lib/postgresql").exists() {
+        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
+    }
+    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let megabytes: u32 = std::env::var("SWARM_VOLUME_MEGABYTES").map_or(100, |text| text.parse().unwrap());
+    let deadline = LATER * (1 + megabytes / 500);
+    // The container runs the programs of this machine.
+    let folders = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
+    let mounts =
+        folders.map(|path| json!({ "Type": "bind", "Source": path, "Target": path, "ReadOnly": true }));
+    let script = "echo db:x:70:70::/:/bin/sh >/etc/passwd; chown 70 /data; cd $(ls -d /usr/lib/postgresql/*/bin | tail -1)
+        user='/usr/bin/setpriv --reuid 70 --regid 70 --clear-groups'
+        [ -e /data/db ] || $user ./initdb -D /data/db -U postgres -A trust --locale=C
+        exec $user ./postgres -D /data/db -c listen_addresses= -k /shared";
+    test.cluster.client(0).create_service(&test.service(script, mounts.collect())).await.unwrap();
+    let target = test.other_worker(test.node_of_task().await);
+    wait_until("the database responds", LATER, async || sql(&test, "select").await).await.unwrap();
+    let fill = format!(
+        "create table rows (id serial, text text);
+         create table ballast as select repeat(md5(n::text), 30) from generate_series(1, {megabytes} * 1000) n; checkpoint"
+    );
+    tokio::time::timeout(deadline, sql(&test, &fill)).await.unwrap().unwrap();
+
+    let commits = Commits::default();
+    let compare = async {
+        let moved = interruption(&commits, async {
+            test.swarm(&format!("volume move data --detach --to {}", test.cluster.id(target)), true).await;
+            let has_moved = async || match test.swarm("volume ls", true).await {
+                list if list.contains("outdated") || list.contains("failed") => Ok(()),
+                list => {
+                    tokio::time::sleep(Duration::from_secs(2)).await; // each list measures the volumes
+                    Err(list)
+                }
+            };
+            wait_until("the end of the move", deadline, has_moved).await.unwrap();
+            assert_eq!(test.node_of_task().await, target);
+        });
+        let moved = moved.await;
+        let archived = interruption(&commits, async {
+            test.cluster.client(0).scale("db", 0).await.unwrap();
+            let lock = test.folder(target, "data").join("db/postmaster.pid");
+            wait_until("the stop", LATER, async || (!lock.exists()).then_some(()).ok_or(String::new()))
+                .await
+                .unwrap();
+            let mut tar = Command::new("sh");
+            tar.args(["-c", r#"tar -C "$0" -c . | tar -C "$1" -x && sync -f "$1""#]);
+            assert!(
+                tar.arg(test.folder(target, "data"))
+                    .arg(run::folder())
+                    .kill_on_drop(true)
+                    .status()
+                    .await
+                    .unwrap()
+                    .success()
+            );
+            test.cluster.client(0).scale("db", 1).await.unwrap();
+        });
+        (moved, archived.await)
+    };
+    let (moved, archived) = tokio::select! {
+        compared = tokio::time::timeout(deadline * 3, compare) => compared.unwrap(),
+        () = insert_rows(&test, &commits) => unreachable!(),
+    };
+    let stored = sql(&test, "select id from rows").await.unwrap();
+    let (stored, commits): (BTreeSet<&str>, _) = (stored.lines().collect(), commits.into_inner());
+    let confirmed: BTreeSet<&str> = commits.iter().map(|(id, _)| id.as_str()).collect();
+    assert!(confirmed.len() == commits.len() && confirmed.is_subset(&stored), "committed rows are lost");
+    println!(
+        "{megabytes} MB, {} rows: a move interrupts for {moved:.1?}, stop and tar for {archived:.1?}",
+        commits.len()
+    );
+}
+
+/// Returns the longest time without a commit around `operation`.
+async fn interruption(commits: &Commits, operation: impl Future<Output = ()>) -> Duration {
+    let more_commits = async || {
+        let wanted = commits.borrow().len() + 50;
+        let has_enough = async || (commits.borrow().len() > wanted).then_some(()).ok_or(String::new());
+        wait_until("further commits", LATER, has_enough).await.unwrap();
+        wanted
+    };
+    let first = more_commits().await;
+    operation.await;
+    more_commits().await;
+    commits.borrow()[first..].windows(2).map(|pair| pair[1].1.since(pair[0].1)).max().unwrap()
+}
+
+async fn insert_rows(test: &VolumeCluster, commits: &Commits) {
+    loop {
+        let mut client =
+            psql(test).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let insert = b"insert into rows (text) values (repeat('x', 500)) returning id \\watch 0.005\n";
+        let _ = client.stdin.take().unwrap().write_all(insert).await; // fails while the server is stopped
+        let mut lines = BufReader::new(client.stdout.take().unwrap()).lines();
+        while let Some(line) = lines.next_line().await.unwrap() {
+            if line.parse::<u64>().is_ok() {
+                commits.borrow_mut().push((line, SystemClock.monotonic()));
+            }
+        }
+        client.wait().await.unwrap();
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+async fn sql(test: &VolumeCluster, query: &str) -> Result<String, String> {
+    let output = psql(test).args(["-c", query]).output().await.unwrap();
+    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
+    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+}
+
+fn psql(test: &VolumeCluster) -> Command {
+    let mut command = Command::new("psql");
+    command.args(["-XAtq", "-U", "postgres", "-h"]).arg(&test.shared).kill_on_drop(true);
+    command
+}
