@@ -44,6 +44,7 @@ async fn database_waits_for_its_node_and_finds_its_data_again() {
             .env(&[&format!("STARTS={starts}")])
             .with("TaskTemplate.ContainerSpec.Mounts", mounts.clone())
             .with("TaskTemplate.RestartPolicy", json!({ "Condition": "none" }))
+            .with("TaskTemplate.Placement.Constraints", json!(["node.role==worker"]))
     };
     cluster.client(0).create_service(&service(1)).await.unwrap();
     let first = running(&cluster).await;
