@@ -19,7 +19,7 @@ clean_up() {
     ip netns pids "$namespace" | xargs -r kill -KILL
     ip netns delete "$namespace"
   done
-  awk '{ print $2 }' /proc/mounts | grep -F "$folder/" | xargs -r umount
+  awk -v folder="$folder/" 'index($2, folder) == 1 { print $2 }' /proc/mounts | xargs -r umount
   rm -rf "$folder"
 }
 trap clean_up EXIT
@@ -67,8 +67,8 @@ disown -a
 
 # measure NAME COLUMN OPTIONS...: prints a column of redis-benchmark's results for GET.
 measure() {
-  on "${1}1" redis-benchmark -h "${target[$1]}" -p 7000 --csv -t set -n 1 -c 1 -d "${size:-3}" >/dev/null 2>&1
-  on "${1}1" redis-benchmark -h "${target[$1]}" -p 7000 --csv -t get "${@:3}" 2>/dev/null |
+  on "${1}1" timeout 120 redis-benchmark -h "${target[$1]}" -p 7000 --csv -t set -n 1 -c 1 -d "${size:-3}" >/dev/null 2>&1
+  on "${1}1" timeout 120 redis-benchmark -h "${target[$1]}" -p 7000 --csv -t get "${@:3}" 2>/dev/null |
     awk -F'"' -v column="$2" '/GET/ { print $(2 * column) }'
 }
 
