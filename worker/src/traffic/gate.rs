@@ -51,7 +51,11 @@ impl TaskGates {
         if gate.borrow().ends.is_some() {
             return None;
         }
-        gate.send_modify(|gate| gate.open += 1);
+        // Each open connection waits for the gate to close. A notification would wake all of them.
+        gate.send_if_modified(|gate| {
+            gate.open += 1;
+            false
+        });
         Some(GatePass { gates: self.clone(), task, gate: gate.subscribe() })
     }
 
@@ -113,7 +117,10 @@ impl Drop for GatePass {
     fn drop(&mut self) {
         let mut gates = self.gates.lock();
         let Some(gate) = gates.get(&self.task) else { return };
-        gate.send_modify(|gate| gate.open = gate.open.saturating_sub(1));
+        gate.send_if_modified(|gate| {
+            gate.open = gate.open.saturating_sub(1);
+            gate.open == 0
+        });
         let left = *gate.borrow();
         // A closed gate must stay, because a new gate would accept connections again.
         if left.open == 0 && left.ends.is_none() {
@@ -169,6 +176,14 @@ mod tests {
         // A task without connections can stop immediately.
         assert_eq!(gates.drain(TaskId(2), SECOND).await, 0);
         assert_eq!(started.elapsed(), 2 * SECOND);
+    }
+
+    #[test]
+    fn new_and_ending_connections_wake_no_other_connection() {
+        let gates = TaskGates::default();
+        let open = gates.enter(TASK).unwrap();
+        drop(gates.enter(TASK).unwrap());
+        assert!(!open.gate.has_changed().unwrap());
     }
 
     #[test]
