@@ -24,8 +24,8 @@ const LARGE_WRITE_BYTES: usize = 16 << 10;
 const UNSENT_BYTES: usize = 128 << 10;
 /// Frames without data never wait. If the peer does not read them, the connection is closed at this number of bytes.
 const UNSENT_BYTES_MAX: usize = 16 << 20;
-/// Maximum number of unread bytes of all streams. Beyond it, a stream that has unread bytes and receives more is reset.
-const UNREAD_BYTES_MAX: usize = 256 << 20;
+/// Maximum number of unread bytes of all streams. Beyond it, the streams that have waited longest are reset.
+pub const UNREAD_BYTES_MAX: usize = 256 << 20;
 /// Maximum number of open streams. Further streams are reset.
 const STREAMS_MAX: usize = 65_536;
 
@@ -63,6 +63,8 @@ struct LaneState {
 #[derive(Default)]
 struct StreamState {
     unread: VecDeque<u8>,
+    /// The value of `received_frames` at which `unread` was last read or empty.
+    unread_since: u64,
     /// Bytes that the peer can still send.
     window: usize,
     /// Bytes that were read, and that the peer has not received as credit yet.
@@ -148,6 +150,7 @@ impl MuxState {
             stream.unread = VecDeque::new(); // idle streams need no memory
         }
         self.unread_bytes -= count;
+        stream.unread_since = self.received_frames;
         stream.uncredited += count;
         if stream.uncredited >= WINDOW_BYTES / 2 && !stream.has_received_end {
             stream.window += stream.uncredited;
@@ -226,13 +229,14 @@ impl MuxState {
             (FrameKind::Data, Some(stream)) => {
                 let left = stream.window.checked_sub(frame.body.len()).filter(|_| !stream.has_received_end);
                 stream.window = left.ok_or(FrameError("data exceeds the window of its stream"))?;
-                if self.unread_bytes > UNREAD_BYTES_MAX && !stream.unread.is_empty() {
-                    stream.reset();
-                    self.lanes[stream.lane as usize].send(id, FrameKind::Reset, 0);
-                } else if !frame.body.is_empty() {
-                    self.unread_bytes += frame.body.len();
-                    stream.unread.extend(frame.body);
-                    wake(&mut stream.reader);
+                if stream.unread.is_empty() {
+                    stream.unread_since = self.received_frames;
+                }
+                self.unread_bytes += frame.body.len();
+                stream.unread.extend(frame.body);
+                wake(&mut stream.reader);
+                if self.unread_bytes > UNREAD_BYTES_MAX {
+                    self.reset_stalled_streams();
                 }
             }
             (FrameKind::End, Some(stream)) => {
@@ -262,6 +266,22 @@ impl MuxState {
             }
         }
         Ok(())
+    }
+
+    /// Frees a quarter of `UNREAD_BYTES_MAX`, so that clients that do not read cannot harm the others.
+    fn reset_stalled_streams(&mut self) {
+        let mut stalled: Vec<_> =
+            self.streams.iter_mut().filter(|(_, stream)| !stream.unread.is_empty()).collect();
+        stalled.sort_unstable_by_key(|(_, stream)| stream.unread_since);
+        for (id, stream) in stalled {
+            if self.unread_bytes <= UNREAD_BYTES_MAX / 4 * 3 {
+                break;
+            }
+            self.unread_bytes -= std::mem::take(&mut stream.unread).len();
+            stream.has_received_end = false; // the data is no longer complete
+            stream.reset();
+            self.lanes[stream.lane as usize].send(*id, FrameKind::Reset, 0);
+        }
     }
 
     fn receive_open(&mut self, id: u32) -> Result<(), FrameError> {

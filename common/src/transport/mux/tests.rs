@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use tokio::io::duplex;
 use tokio::time::timeout;
 
-use super::frame::{FrameKind, write_header};
-use super::state::WINDOW_BYTES;
+use super::frame::{Frame, FrameKind, write_header};
+use super::state::{UNREAD_BYTES_MAX, WINDOW_BYTES};
 use super::*;
 use crate::shutdown::BackgroundTasks;
 
@@ -67,6 +67,22 @@ async fn slow_reader_stops_only_its_own_sender() {
     near.send.write_all(b"fast").await.unwrap();
     near.send.shutdown().await.unwrap();
     assert_eq!((rest(&mut far).await.unwrap(), started.elapsed()), (b"fast".to_vec(), Duration::ZERO));
+}
+
+#[test]
+fn too_much_unread_data_resets_the_stalled_streams() {
+    let (mut state, body) = (MuxState::new(MuxRole::Server), vec![7; WINDOW_BYTES]);
+    let last = 2 * (UNREAD_BYTES_MAX / WINDOW_BYTES) as u32 + 1;
+    for stream in (1..=last).step_by(2) {
+        for (kind, body) in [(FrameKind::Open, &[][..]), (FrameKind::Data, &body), (FrameKind::End, &[])] {
+            state.receive(&Frame { stream, kind, number: body.len(), body }).unwrap();
+        }
+    }
+    let mut is_readable = |stream| {
+        let read = state.poll_read(stream, &mut ReadBuf::new(&mut [0; 1]), std::task::Waker::noop());
+        matches!(read, Poll::Ready(Ok(())))
+    };
+    assert_eq!((is_readable(1), is_readable(last)), (false, true));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
