@@ -32,6 +32,8 @@ pub const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(5);
 const FALLBACK_AFTER: Duration = Duration::from_secs(1);
 /// Pause after a failed attempt to open a link.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// How long after a failed attempt clients use the connection of the daemons without waiting for the next attempt.
+const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 /// A link without clients is closed after one to two times this duration.
 const IDLE_TIME: Duration = Duration::from_secs(60);
 /// Number of consecutive failed attempts after which a node that responds over QUIC counts as blocked.
@@ -199,13 +201,14 @@ impl TrafficState {
         if opened.is_some() {
             return opened;
         }
+        let has_just_failed = outgoing.borrow().retry_at.is_some_and(|at| at.elapsed() < FAILURE_MEMORY);
         self.begin_link(node, thread);
         let mut outgoing = outgoing.subscribe();
-        let OutgoingLink { connecting_since, failures, .. } = outgoing.borrow().clone();
-        let wait = match (self.daemon.relay(), failures) {
+        let connecting_since = outgoing.borrow().connecting_since;
+        let wait = match (self.daemon.relay(), has_just_failed) {
             (None, _) => HANDSHAKE_TIME_MAX,
-            (Some(_), 0) => FALLBACK_AFTER,
-            (Some(_), _) => Duration::ZERO,
+            (Some(_), false) => FALLBACK_AFTER,
+            (Some(_), true) => Duration::ZERO,
         };
         let deadline = connecting_since.unwrap_or_else(Instant::now) + wait;
         let state = timeout_at(deadline, outgoing.wait_for(|state| state.connecting_since.is_none())).await;
