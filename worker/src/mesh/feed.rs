@@ -30,7 +30,8 @@ pub(super) struct OrderFeed {
     containers: (watch::Receiver<u64>, BTreeMap<TaskId, Vec<IpAddr>>),
     locations: (watch::Receiver<BTreeMap<TaskId, TaskLocation>>, BTreeMap<TaskId, TaskLocation>),
     listeners: (watch::Receiver<ListenerFiles>, ListenerFiles),
-    has_sent_tasks: bool,
+    /// Whether a manager had responded when all tasks were last sent. `None` before they were sent.
+    sent_tasks: Option<bool>,
 }
 
 impl OrderFeed {
@@ -42,7 +43,7 @@ impl OrderFeed {
             containers: (inner.containers.changed(), BTreeMap::new()),
             locations: (inner.locations.subscribe(), BTreeMap::new()),
             listeners: (inner.listeners.subscribe(), open),
-            has_sent_tasks: false,
+            sent_tasks: None,
         }
     }
 
@@ -129,9 +130,11 @@ impl OrderFeed {
     }
 
     fn add_tasks(&mut self, inner: &MeshState, orders: &mut Vec<TrafficOrder>) {
-        let is_whole = !std::mem::replace(&mut self.has_sent_tasks, true);
+        // If the journal was lost, the daemon does not know the running tasks until a manager responds.
+        let is_known = self.table.1.is_some();
+        let is_whole = self.sent_tasks.replace(is_known) != Some(is_known);
         let tasks = inner.agent.take_mesh_tasks(is_whole);
-        if is_whole {
+        if is_whole && is_known {
             orders
                 .push(TrafficOrder::KeepTasks(tasks.iter().map(|(task, _)| *task).collect::<BTreeSet<_>>()));
         }

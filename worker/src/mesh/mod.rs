@@ -117,6 +117,7 @@ struct MeshState {
     table: watch::Receiver<Arc<MeshTable>>,
     nodes: watch::Sender<KnownNodes>,
     containers: Arc<TaskDirectory>,
+    processes: Arc<TaskDirectory>,
     /// The tasks that can receive connections. `feed` adds and removes them, and `survey` finds their locations.
     locations: watch::Sender<BTreeMap<TaskId, TaskLocation>>,
     listeners: Listeners,
@@ -148,6 +149,7 @@ impl Mesh {
             tasks: tasks.child(),
             nodes: watch::Sender::new(KnownNodes { identity: Some(identity), ..KnownNodes::default() }),
             containers: local_tasks.containers.clone(),
+            processes: local_tasks.processes.clone(),
             locations: watch::Sender::default(),
             listeners: Listeners::default(),
             problems: ProblemTracker::default(),

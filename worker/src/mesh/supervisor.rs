@@ -3,6 +3,7 @@
 //! A daemon first adopts the process of its predecessor. If this process runs another program, the daemon starts a new
 //! one with the same listeners, and the old one finishes its connections. A process that ends or hangs is replaced.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::object::TaskId;
 use common::transport::mux::{Mux, MuxLane, MuxRole};
 use nix::fcntl::OFlag;
 use nix::sys::signal::{Signal, kill};
@@ -32,6 +34,8 @@ use crate::traffic::process::{self, SOCKET_NAME};
 const TRAFFIC_WAIT: Duration = Duration::from_secs(10);
 /// Minimum time between two starts of a traffic process.
 const START_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum time for which an upgrade waits for the addresses of tasks. A task that does not start never gets one.
+const CALLERS_WAIT: Duration = Duration::from_secs(60);
 /// Interval at which the daemon checks that the traffic process responds.
 const CHECK_PERIOD: Duration = Duration::from_secs(2);
 /// Number of consecutive checks without a response after which the traffic process is killed.
@@ -83,10 +87,13 @@ pub(super) async fn supervise(
     }
     let mut feed = OrderFeed::new(&inner, adopted);
     let mut retired: Vec<TrafficProcess> = Vec::new();
-    let mut next_start = Instant::now();
+    let began = Instant::now();
+    let mut next_start = began;
     loop {
-        // A new process would know no services until a manager responds, so an outdated one continues until then.
-        if current.as_ref().is_none_or(|process| process.is_outdated && inner.agent.knows_mesh()) {
+        // An outdated process continues until the daemon could give a new one the same information.
+        let is_informed =
+            || inner.agent.knows_mesh() && (knows_callers(&inner) || began.elapsed() > CALLERS_WAIT);
+        if current.as_ref().is_none_or(|process| process.is_outdated && is_informed()) {
             sleep_until(next_start).await;
             next_start = Instant::now() + START_PAUSE;
             let started = start(&inner).await;
@@ -113,7 +120,7 @@ pub(super) async fn supervise(
         inner.agent.shared.traffic().set(Some(relays.collect()));
         tokio::select! {
             () = feed.changed(&inner) => {}
-            () = sleep_until(next_start), if process.is_outdated && inner.agent.knows_mesh() => {}
+            () = sleep(START_PAUSE), if process.is_outdated => {}
             () = process.relay.closed() => {
                 warn!(pid = process.pid, "traffic process ended, starting a new one");
                 process.kill(&inner);
@@ -121,6 +128,13 @@ pub(super) async fn supervise(
             }
         }
     }
+}
+
+/// Returns `true` if the runtimes have reported the addresses of all tasks on cluster networks.
+fn knows_callers(inner: &MeshState) -> bool {
+    let addresses = inner.containers.all().into_iter().chain(inner.processes.all());
+    let known: BTreeSet<TaskId> = addresses.map(|(_, task)| task).collect();
+    inner.agent.task_networks().iter().all(|(task, networks)| networks.is_empty() || known.contains(task))
 }
 
 /// Regularly checks that the traffic process responds, and reports the nodes that it cannot reach.

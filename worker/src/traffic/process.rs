@@ -89,6 +89,8 @@ pub fn main(
         runtime.worker_threads(settings.threads);
     }
     let daemon = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    // The daemon must notice when this process closes the socket.
+    nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
     runtime.enable_all().build()?.block_on(async {
         super::run(settings, UnixStream::from_std(daemon)?, BackgroundTasks::new()).await;
         Ok(())
