@@ -77,6 +77,11 @@ async fn session(cluster: &TestCluster) -> TcpStream {
     opening.await.unwrap()
 }
 
+async fn expect_reset(open: &mut TcpStream) {
+    let closed = timeout(SOON, open.read(&mut [0; 1])).await.expect("the connection ends");
+    assert_eq!(closed.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+}
+
 async fn wait_for_processes(cluster: &TestCluster, index: usize, count: usize) -> Vec<i32> {
     let what = format!("the node has {count} traffic processes");
     let waiting = cluster.wait_until(&what, SOON, async || {
@@ -145,6 +150,7 @@ async fn killed_traffic_process_is_replaced_and_removed_node_loses_its_links() {
     let task =
         cluster.wait_until("the web server responds", SOON, async || get(door, "/").await).await.unwrap();
     for index in [ENTRY, WITH_TASKS] {
+        let mut open = session(&cluster).await;
         let killed = wait_for_processes(&cluster, index, 1).await;
         kill(Pid::from_raw(killed[0]), Signal::SIGKILL).unwrap();
         let started = Instant::now();
@@ -154,6 +160,7 @@ async fn killed_traffic_process_is_replaced_and_removed_node_loses_its_links() {
         // The daemon keeps the listener open, so this connection waits for the new process.
         assert_eq!(get(door, "/").await.as_ref(), Ok(&task));
         eprintln!("a request succeeded {:?} after the traffic process was killed", started.elapsed());
+        expect_reset(&mut open).await;
     }
 
     // The removed node has no daemon, so only the other side can close the link.
@@ -163,8 +170,7 @@ async fn killed_traffic_process_is_replaced_and_removed_node_loses_its_links() {
     let removed =
         run_swarm(&cluster.nodes[0], &["node", "rm", "--force", cluster.id(ENTRY)], "").await.unwrap();
     assert_eq!(removed.code, Some(0), "{removed:?}");
-    let closed = timeout(SOON, open.read(&mut [0; 1])).await.expect("the connection ends");
-    assert_eq!(closed.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    expect_reset(&mut open).await;
 }
 
 #[tokio::test]

@@ -158,6 +158,7 @@ async fn serve_client(
     let Some(outlet) = inner.connect(way, addr, arrived, &share).await else {
         return reject(&client, "no task accepted the connection");
     };
+    reset_unless_finished(&client);
     let (recv, send) = client.split();
     let mut side = ConnectionSide { recv: rest.as_slice().chain(recv), send };
     let result = match outlet.end {
@@ -171,11 +172,19 @@ async fn serve_client(
         }
         ConnectedTask::Local(DialedTask::Udp(..)) => Err(io::ErrorKind::Unsupported.into()), // not possible for a TCP request
     };
-    if result.is_err() {
-        let _ = client.set_zero_linger(); // resets the connection, so that the client detects the failure
-    }
     drop(outlet.busy);
-    result
+    result.inspect(|()| finish(&client))
+}
+
+/// Makes the kernel reset the connection when the socket is closed, even if this process is killed. The peer then does
+/// not mistake truncated data for complete data.
+fn reset_unless_finished(socket: &TcpStream) {
+    let _ = socket.set_zero_linger(); // fails only if the connection has already ended
+}
+
+/// Lets the socket deliver its remaining data when it is closed.
+fn finish(socket: &TcpStream) {
+    let _ = rustix::net::sockopt::set_socket_linger(socket, None);
 }
 
 /// Resets a connection, so that the client does not mistake it for an empty response. Always returns an error, which
@@ -197,10 +206,8 @@ where
     R: AsyncRead + StreamHalf + Unpin,
     W: AsyncWrite + StreamHalf + Unpin,
 {
+    reset_unless_finished(&task);
     let (recv, send) = task.split();
     let result = forward_connection(client, &mut ConnectionSide { recv, send }, pass, tally).await;
-    if result.is_err() {
-        let _ = task.set_zero_linger();
-    }
-    result
+    result.inspect(|()| finish(&task))
 }
