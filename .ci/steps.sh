@@ -2,9 +2,9 @@
 #
 # A step writes to a file instead of a pipe, because the reader of a pipe waits for every process that has inherited it.
 
-# Time limits for one step and for the whole run. Both are about three times the usual duration on two cores.
-step_seconds_max=${CI_STEP_SECONDS_MAX:-2400}
-run_seconds_max=${CI_RUN_SECONDS_MAX:-4800}
+# Time limits for one step and for the whole run. They only end a run that hangs, not one on a slow machine.
+step_seconds_max=${CI_STEP_SECONDS_MAX:-3600}
+run_seconds_max=${CI_RUN_SECONDS_MAX:-5300}
 
 summary=()
 logs=$(mktemp -d)
