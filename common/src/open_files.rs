@@ -16,7 +16,7 @@ const OPEN_FILES_WANTED: u64 = 65_536;
 /// other connections need one on each node. Further connections are rejected. The value is lower than
 /// `STREAMS_PER_BULK_CONNECTION_MAX`, so that these connections never use up the streams to a node.
 const MESH_SOCKETS_MAX: usize = 32_000;
-/// Maximum number of kernel pipes for `splice`. The daemon copies the data of further connections itself.
+/// Maximum number of kernel pipes for `splice`. The data of further connections is copied.
 const MESH_PIPES_MAX: usize = 512;
 
 /// Number of files that a process can open. The process can raise its soft limit up to the hard limit.

@@ -81,7 +81,7 @@ const PROTO_SOURCE: u16 = 2;
 const PROTO_DESTINATION: u16 = 3;
 
 /// Creates the netlink request for the conntrack entry of a UDP client. `from` is the client's address, and `at` is the
-/// address at which the daemon received the datagram. The request identifies the entry by the reply direction, from
+/// address at which the mesh received the datagram. The request identifies the entry by the reply direction, from
 /// `at` to `from`.
 fn question(from: SocketAddrV4, at: SocketAddrV4) -> Vec<u8> {
     let addresses =
