@@ -244,10 +244,11 @@ async fn updates_complete_pause_and_roll_back() {
                 0,
                 "[C=3] [] map[] [] [] [] [] [] map[]",
             ),
+            // Docker's command adds a line if the rollback completes before the command's own waiting time ends.
             row(
                 "docker service rollback web",
                 0,
-                "web\n*rolling back update: *3 out of 3 tasks*verify: Service web converged",
+                "web\n*rolling back update: *3 out of 3 tasks*verify: Service web converged*",
             ),
             row(
                 "docker service inspect --format '{{len .Spec.TaskTemplate.ContainerSpec.Env}} \
