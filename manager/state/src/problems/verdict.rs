@@ -12,6 +12,7 @@ use common::time::Timestamp;
 
 use super::causes::{CauseFinder, ServiceFindings};
 use super::slots::ServiceSlot;
+use crate::decide::is_up_to_date;
 use crate::decide::place::could_run;
 use crate::store::Tables;
 
@@ -49,7 +50,10 @@ fn verdict(
     now: Timestamp,
 ) -> ServiceVerdict {
     let unstable = stable_in(service, &found.slots, now);
-    let state = state(service, found, unstable);
+    let state = match state(service, found, unstable) {
+        ServiceState::Works if is_update_unplanned(tables, service, &found.slots) => ServiceState::Updating,
+        state => state,
+    };
     let causes = found.causes.iter().map(|cause| cause.problem.clone()).collect();
     let all_serve = found.slots.iter().all(|slot| slot.wanted.is_some_and(Task::is_serving));
     let is_verifying = state == ServiceState::Starting && all_serve && !found.slots.is_empty();
@@ -67,6 +71,17 @@ fn verdict(
         },
         stable_in_ms: if is_verifying { unstable.as_millis() as u64 } else { 0 },
     }
+}
+
+/// Returns `true` between a change of the spec and the leader's decision that begins the update.
+fn is_update_unplanned(tables: &Tables, service: &Service, slots: &[ServiceSlot<'_>]) -> bool {
+    let is_outdated = |task: &Task| {
+        let node = task.node.and_then(|node| tables.nodes.get(node));
+        service.spec_at(task.spec).is_some() && !is_up_to_date(service, task, node.map(|node| &**node))
+    };
+    service.update.is_none()
+        && service.job.is_none()
+        && slots.iter().filter_map(|slot| slot.wanted).any(is_outdated)
 }
 
 /// Returns `true` if a new task waits for a node although no node could ever run it, and no deadline ends the update.

@@ -23,6 +23,12 @@ fn verdict_of_a_service() {
     let replicas = |replicas| World::new().spec(|spec| spec.mode = ServiceMode::Replicated { replicas });
     let global = || World::new().spec(|spec| spec.mode = ServiceMode::Global);
     let up = || World::new().running(1..=4);
+    let replaced = |mut world: World, variables: &[&str]| {
+        let mut spec = ServiceSpec::clone(world.service.spec());
+        spec.task.container.env = variables.iter().map(ToString::to_string).collect();
+        world.service.replace_spec(Arc::new(spec), ago(1));
+        world
+    };
     let user = "update paused by alice";
     #[rustfmt::skip]
     let cases = [
@@ -41,6 +47,8 @@ fn verdict_of_a_service() {
         (replicas(1).after_failures(1, Running, 1, 3, 10, exit),                 "failing 10; 1 of 1 task keeps failing: non-zero exit (78)"),
         (once(replicas(1)).task(1, Failed, 5, exit),                             "failing! 5; 1 of 1 task has failed and is not restarted: non-zero exit (78)"),
         (once(replicas(1)).task(1, Complete, 5, ""),                             "finished 5"),
+        (replaced(up(), &["A=1"]),                                               "updating 1"), // not planned yet
+        (replaced(up(), &[]),                                                    "works 1"),
         (up().update(UpdateState::Updating, ""),                                 "updating 50"),
         (up().update(UpdateState::Completed, ""),                                "works 100"),
         (up().update(UpdateState::Paused, user),                                 "paused! 40; Update paused by alice"),
