@@ -93,7 +93,6 @@ PYTHON
 
 for name in "${names[@]}"; do
   retry on "${name}1" redis-cli -e -h "${target[$name]}" -p 7000 ping
-  memory "$name" >"$folder/$name.memory"
 done
 for _ in $(seq "$rounds"); do
   for name in "${names[@]}"; do
@@ -103,6 +102,7 @@ for _ in $(seq "$rounds"); do
     measure "$name" 2 -c 1 -n 10000 | awk '{ print 1e6 / $1 }' >>"$folder/$name.latency"
   done
 done
+for name in "${names[@]}"; do memory "$name" >"$folder/$name.memory"; done
 
 echo '| | requests/s | MiB/s | new connections/s | one request, µs | 10,000 connections, MiB |'
 echo '|---|---:|---:|---:|---:|---:|'
