@@ -25,6 +25,8 @@ const PROOF_LEAD: Duration = Duration::from_secs(120);
 const STREAMS_PER_BULK_CONNECTION_MAX: u32 = 32_768;
 /// How long a node waits to open a stream while the peer allows no further streams.
 const STREAM_OPEN_WAIT: Duration = Duration::from_secs(1);
+/// Interval at which `responds` checks for a response.
+const RESPONSE_CHECK_PERIOD: Duration = Duration::from_millis(2);
 
 /// First byte of a datagram with a payload.
 const PAYLOAD: u8 = 1;
@@ -343,6 +345,21 @@ impl PeerLink {
             self.set_aside();
         }
         self.probing.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns `true` as soon as the peer responds to a probe. Otherwise, stops using the connection for new streams.
+    pub async fn responds(&self, silence: Duration) -> bool {
+        let received = self.received();
+        self.send_probe();
+        let response = async {
+            while self.is_open() && self.received() == received {
+                tokio::time::sleep(RESPONSE_CHECK_PERIOD).await;
+            }
+        };
+        if timeout(silence.max(3 * self.connection.rtt()), response).await.is_err() {
+            self.set_aside();
+        }
+        self.is_usable()
     }
 
     /// Returns the number of packets that were received on this connection.

@@ -247,7 +247,15 @@ impl Drop for QuicTransport {
 impl Transport for QuicTransport {
     fn open(&self, peer: Peer, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, TransportError>> {
         Box::pin(async move {
-            let link = self.shared.link_for(peer, kind).await?;
+            let mut link = self.shared.link_for(peer, kind).await?;
+            // An unused connection can lead to a process that was killed, and a failed transfer is not repeated.
+            let is_transfer = matches!(kind, StreamKind::VolumeTransfer | StreamKind::ImageTransfer);
+            if is_transfer
+                && !link.has_streams()
+                && !link.responds(self.shared.settings.suspect_silence).await
+            {
+                link = self.shared.link_for(peer, kind).await?;
+            }
             match link.open(kind).await {
                 Ok(stream) => Ok(stream),
                 Err(lost) if link.is_open() => Err(lost.into_error(peer)),

@@ -87,6 +87,20 @@ async fn restarted_peer_that_had_connected_is_reachable_after_suspicion() {
     a.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_transfer_to_a_restarted_peer_succeeds() {
+    let root = authority();
+    let a = EchoNode::start(identity(&root, 10, NodeRole::Worker));
+    let victim_identity = identity(&root, 20, NodeRole::Worker);
+    let mut victim = KillableNode::start("127.0.0.1:0".parse().unwrap(), victim_identity.clone()).await;
+    let peer = victim.node().peer;
+    ask(&a.transport, peer, StreamKind::VolumeTransfer).await.unwrap();
+    victim.kill();
+    let _restarted = KillableNode::start(peer.addr, victim_identity).await;
+    ask(&a.transport, peer, StreamKind::VolumeTransfer).await.unwrap();
+    a.stop().await;
+}
+
 #[tokio::test]
 async fn new_connection_of_a_peer_replaces_the_old_one() {
     let (_root, a, b) = two_managers();
