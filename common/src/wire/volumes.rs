@@ -41,6 +41,11 @@ pub enum VolumeOrder {
         names: Vec<String>,
     },
     Proceed,
+    /// Report `Done` if the volume is an unchanged state of this `VolumeCopy::history`.
+    Verify {
+        name: String,
+        history: u64,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,9 +2,11 @@
 
 use std::fs;
 
+use harness::commands::run_swarm;
 use harness::disk::{self, SmallDisk};
 use harness::sample::is_left_out;
 use harness::services::{TestSpec, TestTask};
+use harness::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::setup::VolumeCluster;
@@ -82,6 +84,12 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
         fs::read_to_string(test.folder(second, "data").join("time")).unwrap().trim().parse().unwrap();
     assert!(newest + 1 >= announced.since(Default::default()).as_secs(), "{newest} {standby}");
     test.swarm("volume ls", true).await;
+    // A copy that has lost its files is only used on request.
+    let (data, moved) = (test.folder(second, "data"), test.folder(second, "data").with_file_name("moved"));
+    fs::rename(&data, &moved).unwrap();
+    fs::create_dir(&data).unwrap();
+    assert!(test.swarm("volume recover data", false).await.contains("has changed since it was copied"));
+    fs::rename(&moved, &data).unwrap();
     assert!(test.swarm("volume recover data", true).await.contains(" ago, at "));
     let runs =
         |tasks: &[TestTask]| tasks.iter().any(|task| task.runs() && task.node == test.cluster.id(second));
@@ -91,6 +99,11 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
     let refused =
         |copy: &Value| copy["Job"]["Phase"] == "failed" && copy["Job"]["Error"].to_string().contains("lacks");
     test.wait_for_copy("the old copy is not overwritten", refused).await;
+    let reported = async || {
+        let problems = run_swarm(&test.cluster.nodes[0], &["doctor"], "").await.unwrap().stdout;
+        problems.contains("the standby copy of the volume data was not updated").then_some(()).ok_or(problems)
+    };
+    wait_until("doctor reports the failed copy", LATER, reported).await.unwrap();
     let marker = test.folder(first, "data").with_file_name("swarm-paused");
     test.wait_for_copy("the container has continued", |_| !marker.exists()).await;
     assert_eq!(test.node_of_task().await, second);

@@ -115,6 +115,7 @@ impl VolumeExchange {
             VolumeOrder::Receive(transfer) => self.receive(&transfer, &mut stream).await,
             VolumeOrder::Remove { name } => self.remove(&name, &mut stream).await,
             VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
+            VolumeOrder::Verify { name, history } => self.verify(&name, history).await,
             VolumeOrder::Proceed => return,
         };
         let last = match result {
@@ -179,6 +180,15 @@ impl VolumeExchange {
             report(&mut order.send, &VolumeReport::Size(size.map(|found| found.disk_bytes))).await?;
         }
         Ok(())
+    }
+
+    async fn verify(&self, name: &str, history: u64) -> OrderResult {
+        let volume = self.engine.find(name).await?;
+        let folder = folder_of(&volume.ok_or_else(|| refused(format!("the volume {name} was deleted")))?)?;
+        match blocking(move || folder.is_sealed(history)).await? {
+            true => Ok(()),
+            false => Err(refused(format!("the volume {name} has changed since it was copied"))),
+        }
     }
 
     /// Continues the containers that a transfer has paused, and removes incomplete copies.

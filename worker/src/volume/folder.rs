@@ -34,7 +34,11 @@ impl VolumeFolder {
     /// Returns `true` if nothing is lost when a copy with this history replaces the data: the volume is empty, or
     /// contains an earlier state of the same data that has not changed since it was sealed.
     pub fn is_replaceable(&self, history: u64) -> io::Result<bool> {
-        Ok(self.is_empty()? || self.seals()?.contains(&seal(history, survey(&self.data)?.fingerprint)))
+        Ok(self.is_empty()? || self.is_sealed(history)?)
+    }
+
+    pub fn is_sealed(&self, history: u64) -> io::Result<bool> {
+        Ok(self.seals()?.contains(&seal(history, survey(&self.data)?.fingerprint)))
     }
 
     /// Records that the data is a state of this history, for as long as it does not change.

@@ -20,12 +20,14 @@ use common::object::{
     LocalData, NodeId, NodeState, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId, closest_word,
 };
 use common::random::{Random, SystemRandom};
+use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
 pub(crate) use self::jobs::{cancel, inspect_job, start_clone, start_move};
 pub(crate) use self::list::list;
 pub use self::order::NodeOrder;
 pub(crate) use self::remove::remove;
 use crate::context::{ApiCall, ApiContext, change};
+use crate::host::ClusterControl;
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 use crate::http::response::{self, ApiResult};
@@ -52,30 +54,53 @@ pub(crate) async fn release(context: &ApiContext, mut call: ApiCall) -> ApiResul
 pub(crate) async fn recover(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
     let control = context.control()?;
+    if request.node.is_empty() {
+        let standby =
+            change(&*control, |tables| Ok((Vec::new(), copies_to_recover(tables, &request)?))).await?;
+        for copy in standby {
+            verify(&*control, &copy).await?;
+        }
+    }
     let recovered = change(&*control, |tables| {
-        let data = find(tables, &request.name)?;
-        let node = match request.node.as_str() {
-            "" => standby_node(tables, &data)?,
-            name => lookup::node(tables, name)?.id,
-        };
-        let chosen = copies(tables, &data).into_iter().find(|copy| copy.node == node);
-        let chosen = chosen.unwrap_or_else(|| new_copy(&data, node));
-        // Volumes that were copied together are only consistent with each other.
-        let together = tables.volume_copies.iter().filter(|copy| {
-            copy.node == node
-                && copy.data != data
-                && copy.copied_at.is_some()
-                && copy.copied_at == chosen.copied_at
-        });
-        let all: Vec<&VolumeCopy> = [&chosen].into_iter().chain(together.map(|copy| &**copy)).collect();
+        let all = copies_to_recover(tables, &request)?;
         let mut changes = Vec::new();
         for copy in &all {
             changes.extend(make_current(tables, copy)?);
         }
-        Ok((changes, all.into_iter().map(|copy| list::summary(tables, copy)).collect::<Vec<_>>()))
+        Ok((changes, all.iter().map(|copy| list::summary(tables, copy)).collect::<Vec<_>>()))
     })
     .await?;
     response::json(&recovered)
+}
+
+fn copies_to_recover(tables: &Tables, request: &VolumeRequest) -> Result<Vec<VolumeCopy>, ApiError> {
+    let data = find(tables, &request.name)?;
+    let node = match request.node.as_str() {
+        "" => standby_node(tables, &data)?,
+        name => lookup::node(tables, name)?.id,
+    };
+    let chosen = copies(tables, &data).into_iter().find(|copy| copy.node == node);
+    let chosen = chosen.unwrap_or_else(|| new_copy(&data, node));
+    // Volumes that were copied together are only consistent with each other.
+    let copied_at = chosen.copied_at;
+    let together = tables.volume_copies.iter().filter(|copy| {
+        copy.node == node && copy.data != data && copy.copied_at.is_some() && copy.copied_at == copied_at
+    });
+    Ok([chosen].into_iter().chain(together.map(|copy| VolumeCopy::clone(copy))).collect())
+}
+
+/// Checks that the node still has a standby copy. Docker regards the copy as unused, so a user may have pruned it.
+async fn verify(control: &dyn ClusterControl, copy: &VolumeCopy) -> Result<(), ApiError> {
+    let order = VolumeOrder::Verify { name: copy.data.name().into(), history: copy.history() };
+    let check = async {
+        NodeOrder::send(control, copy.node, &order).await?.expect(VolumeReport::Done, VOLUME_STALL_MAX).await
+    };
+    check.await.map_err(|reason| {
+        let node = copy.node;
+        ApiError::conflict(format!(
+            "cannot use the standby copy: {reason}. To use it anyway, add --node {node}"
+        ))
+    })
 }
 
 fn make_current(tables: &Tables, chosen: &VolumeCopy) -> Result<Vec<ProposedChange>, ApiError> {

@@ -1,13 +1,16 @@
-//! Services whose data is on a node that cannot run tasks: the node is down, drained or removed.
+//! Services whose data is on a node that cannot run tasks: the node is down, drained or removed. Standby copies that
+//! are not updated.
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::object::node::is_safe_in_shell;
-use common::object::{LocalData, NodeId, NodeState, Service, ServiceId, Task};
+use common::object::volume::copy_interval;
+use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use common::object::{LocalData, NodeId, NodeState, Service, ServiceId, Task, VolumeCopy};
 use common::time::Timestamp;
 
 use super::advice::command;
 use super::causes::problem;
-use super::words;
+use super::{ProblemView, words};
 use crate::decide::place;
 use crate::store::Tables;
 
@@ -52,6 +55,23 @@ pub(super) fn missing_data(
         tasks: waiting.len() as u64,
         ..problem(service, "data-unavailable", ProblemSeverity::Error, first.since)
     })
+}
+
+/// Returns a problem for each volume whose last update of the standby copy has failed.
+pub(super) fn failed_standby_copies(view: &ProblemView<'_>) -> Vec<Problem> {
+    let failure = |copy: &VolumeCopy| {
+        let job = copy.job.as_ref().filter(|job| job.kind == VolumeJobKind::Standby && !copy.is_outdated)?;
+        let VolumeJobPhase::Failed { reason } = &job.phase else { return None };
+        let mut services = copy.users.keys().filter_map(|name| view.tables.service_by_name(name));
+        let service = services.find(|service| copy_interval(service.spec(), &copy.data).is_some())?;
+        Some(Problem {
+            summary: format!("the standby copy of the {} was not updated: {reason}", copy.data),
+            effect: format!("If {} is lost, the changes since the last update are lost.", copy.hostname),
+            command: command("Inspect", "swarm volume ls".into()),
+            ..problem(service, "standby-failed", ProblemSeverity::Warning, job.since)
+        })
+    };
+    view.tables.volume_copies.iter().filter_map(|copy| failure(copy)).collect()
 }
 
 #[cfg(test)]

@@ -51,7 +51,7 @@ pub struct ProblemView<'a> {
 /// Returns all problems: the most severe first, then the newest. A lost quorum precedes all others, because most of them
 /// can only be solved with a quorum.
 pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
-    let parts = [cluster::problems, nodes::problems, services::problems];
+    let parts = [cluster::problems, nodes::problems, services::problems, data::failed_standby_copies];
     let mut problems = parts.map(|part| part(view)).concat();
     for Problem { object, summary, effect, .. } in &mut problems {
         [&mut object.name, summary, effect].into_iter().for_each(make_printable);
