@@ -5,6 +5,7 @@
 
 mod control;
 mod images;
+mod leases;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -42,6 +43,7 @@ use crate::ca::known::{is_not_manager, role_by_recorded_key};
 use crate::ca::serve::{CertificateRequestOutcome, serve_join, serve_renew};
 use crate::control::leader::ControlLoop;
 use crate::decide::allocate;
+use crate::decide::leases::LeaseTable;
 use crate::dispatch::{Sessions, attach};
 use crate::forward::{Forward, ForwardError};
 use crate::images::ImageDistributor;
@@ -90,6 +92,7 @@ pub struct ManagerHandle {
     unlock_key_version: Arc<AtomicU64>,
     join_tokens: Arc<Mutex<TokenCheck>>,
     images: ImageDistributor,
+    leases: Arc<Mutex<LeaseTable>>,
     /// Time since which this manager knows no leader. `None` while it knows one.
     no_leader_since: Arc<Mutex<Option<Timestamp>>>,
 }
@@ -148,6 +151,7 @@ impl ManagerHandle {
                 unlock_key_version: Arc::default(),
                 join_tokens: Arc::default(),
                 images: ImageDistributor::default(),
+                leases: Arc::default(),
                 no_leader_since: Arc::default(),
             };
             let control = ControlLoop {
@@ -230,6 +234,7 @@ impl ManagerHandle {
                 (StreamKind::Attach, Some(from)) => {
                     attach::serve(&self.forward, from.node, &mut stream).await
                 }
+                (StreamKind::Lease, Some(from)) => self.serve_lease(from.node, &mut stream).await,
                 (StreamKind::Manager, Some(_)) => self.forward.serve(stream).await,
                 (StreamKind::Raft | StreamKind::RaftAppend | StreamKind::RaftSnapshot, Some(from)) => {
                     self.forward.raft.serve(IncomingStream { from: Some(from), kind, stream, addr }).await;
@@ -269,6 +274,7 @@ impl ManagerHandle {
             | StreamKind::Renew
             | StreamKind::Session
             | StreamKind::Attach
+            | StreamKind::Lease
             | StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
@@ -505,11 +511,17 @@ impl ManagerHandle {
         unanswered.or(failed)
     }
 
-    /// Records since when this manager knows no leader.
+    /// Records since when this manager knows no leader, and since when it is the leader.
     async fn follow_leadership(self) {
         let mut leadership = self.forward.raft.watch_leadership();
         loop {
-            let has_leader = leadership.borrow_and_update().leader_raft_id.is_some();
+            let (has_leader, own_term) = {
+                let current = leadership.borrow_and_update();
+                (current.leader_raft_id.is_some(), current.is_me.then_some(current.term))
+            };
+            if let Some(term) = own_term {
+                self.leases.lock().expect("no holder panics").lead(term, self.forward.clock.monotonic());
+            }
             let now = self.forward.clock.now();
             let update = |since: &mut Option<Timestamp>| *since = (!has_leader).then(|| since.unwrap_or(now));
             update(&mut self.no_leader_since.lock().expect("no holder panics"));

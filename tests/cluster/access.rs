@@ -637,6 +637,7 @@ async fn worker_certificate_opens_only_streams_for_workers() {
             StreamKind::Session
                 | StreamKind::Renew
                 | StreamKind::Attach
+                | StreamKind::Lease
                 | StreamKind::ImageRequest
                 | StreamKind::ImageTransfer
                 | StreamKind::VolumeTransfer

@@ -1,6 +1,7 @@
 //! Tasks with volumes on nodes with separate engines: they stay with their data.
 
 mod copies;
+mod leases;
 mod postgres;
 mod setup;
 

@@ -19,7 +19,7 @@ mod updates_test;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use common::disk::DiskError;
@@ -40,6 +40,7 @@ use tokio::sync::{Notify, Semaphore, watch};
 use tracing::{info, warn};
 
 use crate::disk::TaskJournal;
+use crate::lease::Leases;
 use crate::load::TaskProcess;
 use crate::mesh::port_owner::PortOwners;
 use crate::mesh::relay::TrafficRelays;
@@ -103,6 +104,8 @@ pub struct AgentState {
     traffic: TrafficRelays,
     port_owners: PortOwners,
     pub(crate) log_streams: Semaphore,
+    /// Not set until the node can open streams to managers.
+    pub(crate) leases: OnceLock<Arc<Leases>>,
 }
 
 /// Progress of the journal writer.
@@ -136,6 +139,7 @@ impl Agent {
             traffic: TrafficRelays::default(),
             port_owners: PortOwners::default(),
             log_streams: Semaphore::new(LOG_STREAMS_MAX),
+            leases: OnceLock::new(),
         });
         let orders = restored_tasks(restored);
         if !orders.is_empty() {
@@ -159,6 +163,12 @@ impl AgentHandle {
     /// Applies an update of the assignments. After an error, the managers must send all assignments again.
     pub fn update(&self, update: AssignmentUpdate) -> Result<(), AssignmentError> {
         self.shared.update(update)
+    }
+
+    /// Starts to request and renew leases. Must be called once.
+    pub fn start_leases(&self, leases: Leases) {
+        let leases = self.shared.leases.get_or_init(|| Arc::new(leases)).clone();
+        self.shared.tasks.spawn_until_stopped(leases.renew_all(self.clone()));
     }
 
     /// Prepares for a new session: queues a report for every accepted task, and expects a complete set of assignments.

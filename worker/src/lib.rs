@@ -9,7 +9,7 @@
 //!   tasks.
 //! - `mesh`: the routing mesh, which connects any node to a task and resolves service names. `traffic`: the process
 //!   that forwards its connections.
-//! - `volume`: copies volumes between nodes.
+//! - `volume`: copies volumes between nodes. `lease`: kills tasks that may no longer write to shared data.
 //! - `load`: measures the load of this node and its tasks.
 //! - `payloads`: secrets and configs that tasks of this node use. They are kept in memory only.
 //! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
@@ -19,6 +19,7 @@ pub mod agent;
 pub mod describe;
 pub mod disk;
 mod keyed_locks;
+pub mod lease;
 pub mod load;
 pub mod logs;
 pub mod mesh;

@@ -92,6 +92,7 @@ pub fn run_child_process() -> Option<ExitCode> {
     match arguments.next()? {
         entry if entry == process::ENTRY => Some(process::supervisor_main(arguments)),
         entry if entry == worker::traffic::process::ENTRY => Some(mesh::traffic_main(arguments)),
+        entry if entry == worker::lease::guard::ENTRY => Some(worker::lease::guard::main()),
         _ => None,
     }
 }

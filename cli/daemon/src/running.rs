@@ -225,6 +225,7 @@ impl RunningNode {
             images.connect(image_nodes(&running));
         }
         running.connect_volumes();
+        running.start_leases();
         let router = running.clone();
         tasks.spawn_until_stopped(async move {
             while let Some(incoming) = streams.recv().await {

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use super::dependency::{AFTER_LABEL, ServiceDependency};
+use super::lease::WRITERS_LABEL;
 use super::ports::{
     ACCEPT_PROXY_LABEL, AFFINITY_LABEL, Affinity, BALANCE_LABEL, Balance, HOST_IP_LABEL,
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
@@ -60,7 +61,7 @@ pub struct ConfigLabel {
     is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 10] = [
+pub const SERVICE_LABELS: [ConfigLabel; 11] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -116,6 +117,13 @@ pub const SERVICE_LABELS: [ConfigLabel; 10] = [
         values: "v1 or v2",
         help: "sends the address of the client to tasks with the PROXY protocol",
         is_valid: parses::<ProxyProtocol>,
+    },
+    ConfigLabel {
+        name: WRITERS_LABEL,
+        has_port_suffix: false,
+        values: "one or many",
+        help: "determines whether only one task at a time may write to shared storage. Also valid for volumes",
+        is_valid: |value| matches!(value, "one" | "many"),
     },
     ConfigLabel {
         name: LOST_LABEL,

@@ -11,6 +11,7 @@ pub mod dependency;
 pub mod id;
 pub mod image;
 pub mod labels;
+pub mod lease;
 pub mod level;
 pub mod network;
 pub mod node;

@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
+use super::lease::leased_data;
 use super::node::{NodeDescription, Platform};
 use super::template::{TemplateValues, expand_templates};
 use super::volume_job::{COPY_LABEL, VolumeJob, parse_copy_interval};
@@ -188,7 +189,16 @@ pub fn local_data(spec: &ContainerSpec) -> BTreeSet<LocalData> {
 /// The node of the task is not known yet. If a name depends on the node, the name in the result is the template itself.
 /// Data whose name depends on the ID of the task is new for each task, and therefore left out.
 pub fn local_data_of_slot(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeSet<LocalData> {
-    let data = local_data(&spec.task.container);
+    names_in_slot(local_data(&spec.task.container), spec, service, slot)
+}
+
+/// Expands the templates in the names of the data, as `local_data_of_slot` describes.
+pub fn names_in_slot(
+    data: BTreeSet<LocalData>,
+    spec: &ServiceSpec,
+    service: ServiceId,
+    slot: u64,
+) -> BTreeSet<LocalData> {
     if !data.iter().any(|data| data.name().contains("{{")) {
         return data;
     }
@@ -235,7 +245,8 @@ pub fn has_single_writer(spec: &ServiceSpec) -> bool {
         ServiceMode::Global | ServiceMode::GlobalJob => true,
         ServiceMode::ReplicatedJob { .. } => false,
     };
-    !data.is_empty() && (has_one_task || data.iter().any(|data| data.name().contains("{{")))
+    let owns_data = !data.is_empty() && (has_one_task || data.iter().any(|data| data.name().contains("{{")));
+    owns_data || !leased_data(&spec.task.container, &spec.labels).is_empty()
 }
 
 /// Returns `true` if the label of the volume lets tasks start without its data.

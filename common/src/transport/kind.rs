@@ -46,6 +46,8 @@ pub enum StreamKind {
     VolumeOrder = 20,
     /// Stream on which a node sends volumes to the node that a manager has told to receive them.
     VolumeTransfer = 21,
+    /// Stream on which a node requests the lease of a task from the leader.
+    Lease = 24,
 }
 
 /// Selects one of the two connections to a peer. Bulk transfers have a separate connection, so that they never delay a
@@ -57,7 +59,7 @@ pub enum Lane {
 }
 
 impl StreamKind {
-    pub const ALL: [StreamKind; 17] = [
+    pub const ALL: [StreamKind; 18] = [
         StreamKind::Join,
         StreamKind::Raft,
         StreamKind::RaftAppend,
@@ -68,6 +70,7 @@ impl StreamKind {
         StreamKind::Logs,
         StreamKind::Mesh,
         StreamKind::Attach,
+        StreamKind::Lease,
         StreamKind::Engine,
         StreamKind::ImageRequest,
         StreamKind::ImageSend,
@@ -99,6 +102,7 @@ impl StreamKind {
             | StreamKind::Session
             | StreamKind::Renew
             | StreamKind::Attach
+            | StreamKind::Lease
             | StreamKind::ImageRequest
             | StreamKind::VolumeOrder
             | StreamKind::ImageSend => Lane::Control,
@@ -114,6 +118,7 @@ impl StreamKind {
             | StreamKind::Renew
             | StreamKind::Mesh
             | StreamKind::Attach
+            | StreamKind::Lease
             | StreamKind::ImageRequest
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
@@ -151,6 +156,7 @@ impl StreamKind {
             | StreamKind::Session
             | StreamKind::Renew
             | StreamKind::Attach
+            | StreamKind::Lease
             | StreamKind::ImageRequest
             | StreamKind::Api => role == NodeRole::Manager,
         }
@@ -172,6 +178,7 @@ impl StreamKind {
             StreamKind::Manager
             | StreamKind::Renew
             | StreamKind::Attach
+            | StreamKind::Lease
             | StreamKind::ImageRequest
             | StreamKind::VolumeOrder
             | StreamKind::ImageSend => 1,

@@ -7,6 +7,7 @@ mod element_count;
 pub mod frame;
 pub mod images;
 pub mod join;
+pub mod lease;
 pub mod load;
 pub mod logs;
 pub mod mesh;

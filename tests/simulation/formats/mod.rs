@@ -22,6 +22,7 @@ use common::wire::images::{
     ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart,
 };
 use common::wire::join::{NodeJoinRequest, NodeJoinResponse, RenewRequest};
+use common::wire::lease::{LeaseRequest, LeaseResponse};
 use common::wire::logs::{LogMessage, LogRequest};
 use common::wire::mesh::{MeshRequest, MeshResponse};
 use common::wire::session::{ManagerMessage, NodeMessage};
@@ -72,7 +73,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         ImageRequest ImageResponse ImageSendOrder ImageSendResult ImageTransferStart
         ManagerRequest ManagerResponse
         RaftRequest SnapshotOffer AppendReply StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
-        TrialRecord TrialMessage
+        TrialRecord TrialMessage LeaseRequest LeaseResponse
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));

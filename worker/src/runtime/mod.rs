@@ -203,6 +203,11 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// Starts a prepared task. Returns when the task is running, whether it is healthy or not.
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>>;
 
+    /// Returns the name by which `lease::guard` finds the processes of a prepared task.
+    fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
+        Box::pin(std::future::ready(Ok(task.to_string())))
+    }
+
     /// Returns the current state of a task.
     fn look(&self, task: TaskId) -> BoxFuture<'_, Result<ObservedTask, RunError>>;
 

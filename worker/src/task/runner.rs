@@ -4,7 +4,9 @@
 //! completion, so that no work is left half done. A failing task does not delay other tasks, except while its steps
 //! hold one of the permits that limit parallel steps (`slots`).
 //!
-//! Long because all steps share the state of the runner.
+//! Long because all steps share the state of the runner. `writers` contains the steps that prevent two writers.
+
+mod writers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -273,11 +275,14 @@ impl TaskRunner {
         }
     }
 
-    /// Deletes the task's secrets and configs from the runtime and from memory. If the runtime is unavailable, they are
-    /// deleted when the task is removed.
+    /// Releases the task's lease, and deletes its secrets and configs from the runtime and from memory. If the runtime is
+    /// unavailable, they are deleted when the task is removed.
     async fn release(&mut self) {
         self.are_files_deleted = true;
         self.set_up();
+        if let Some(leases) = self.leases() {
+            leases.release(self.task).await;
+        }
         let Some(runtime) = &self.runtime else { return };
         if !has_files(&self.desired.spec.task.container) {
             return;
@@ -311,6 +316,9 @@ impl TaskRunner {
             (TaskStep::Prepare, Ok(setup)) => self.prepare(&*runtime, &self.with_addresses(&setup)?).await,
             (TaskStep::Start, Ok(_)) if self.waited_for_writer().await => Ok(StepOutcome::Dropped),
             (TaskStep::Start, Ok(setup)) => {
+                if self.waited_for_lease(&*runtime).await? {
+                    return Ok(StepOutcome::Dropped);
+                }
                 // Wait until the journal contains the task's state `Starting`. Otherwise, the daemon could start the task
                 // a second time after a restart.
                 self.shared.wait_until_written(self.written_at).await.map_err(RunError::Temporary)?;
@@ -356,19 +364,6 @@ impl TaskRunner {
                 _,
             ) => Ok(StepOutcome::Dropped),
         }
-    }
-
-    /// Waits until the earlier task of the slot has stopped, if it writes to the same local data. Two databases on the same
-    /// files would destroy them. Returns `false` without waiting if there is no such task.
-    async fn waited_for_writer(&mut self) -> bool {
-        let Some(mut other) = self.shared.other_writer(self.task) else { return false };
-        info!(task.id = %self.task, "waiting until the previous task has stopped writing to the same data");
-        let intent = self.desired.intent();
-        tokio::select! {
-            _ = other.wait_for(|status| status.state.is_final()) => {}
-            () = intent_changed(&mut self.desired_updates, intent) => {}
-        }
-        true
     }
 
     async fn look(&mut self, runtime: &dyn TaskRuntime) -> Result<StepOutcome, RunError> {
@@ -557,10 +552,11 @@ impl TaskRunner {
             return debug!(task.id = %self.task, from = %before, to = %change.state, "ignored earlier task state");
         }
         self.succeeded_step = None;
+        let error = self.with_expired_lease(change);
         let status = &mut self.status;
         status.state = change.state;
         status.message = truncated(change.message.clone());
-        status.error = truncated_error(change.error.clone());
+        status.error = truncated_error(error);
         status.ready = change.ready;
         if let Some(container) = &change.container {
             status.container = Some(Box::new(container.clone()));

@@ -10,6 +10,7 @@ use common::transport::{
 use manager::api::TaskContainerServer;
 use manager::manager::OpenLocalStream;
 use worker::agent::AgentHandle;
+use worker::lease::Leases;
 use worker::mesh::{Mesh, MeshSender};
 use worker::runtime::docker::ImageExchange;
 use worker::session::StreamOpener;
@@ -111,6 +112,17 @@ impl RunningNode {
                 transport.open(peer, StreamKind::VolumeTransfer).await
             })
         }));
+    }
+
+    pub(super) fn start_leases(self: &Arc<Self>) {
+        let running = Arc::downgrade(self);
+        let leader = move || {
+            let running = running.upgrade()?;
+            let leader = running.session.borrow().leader?;
+            running.managers().into_iter().find(|manager| manager.node == leader)
+        };
+        let folder = self.setup.folder.path().join("leases");
+        self.agent.start_leases(Leases { folder, open: self.opener(), leader: Box::new(leader) });
     }
 
     fn task_streams(&self) -> TaskStreams {

@@ -437,6 +437,7 @@ fn is_open_to_key_only(kind: StreamKind) -> bool {
         | StreamKind::Logs
         | StreamKind::Mesh
         | StreamKind::Attach
+        | StreamKind::Lease
         | StreamKind::Engine
         | StreamKind::ImageRequest
         | StreamKind::ImageSend

@@ -34,6 +34,7 @@ mod dirty;
 mod draft;
 mod enforce;
 pub mod health;
+pub mod leases;
 pub mod liveness;
 mod mode;
 pub mod nodes;

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::object::container::ContainerSpec;
+use common::object::lease::leased_data;
 use common::object::slot_order::SlotOrder;
 use common::object::{Node, Service, ServiceSpec, Task};
 
@@ -105,6 +106,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.resources == b.resources
         && a.networks == b.networks
         && a.log_driver == b.log_driver
+        && leased_data(&a.container, &earlier.labels) == leased_data(&b.container, &current.labels)
         && a.trial == b.trial
         && a.force_update == b.force_update
         && earlier.endpoint.clone().unwrap_or_default() == current.endpoint.clone().unwrap_or_default();

@@ -266,6 +266,15 @@ impl TaskRuntime for DockerRuntime {
         })
     }
 
+    fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
+        Box::pin(async move {
+            if !nix::unistd::geteuid().is_root() {
+                return Err(RunError::Fatal("only a daemon that runs as root can enforce a lease".into()));
+            }
+            Ok(self.container_of(task).await?.id.unwrap_or_default())
+        })
+    }
+
     fn look(&self, task: TaskId) -> BoxFuture<'_, Result<ObservedTask, RunError>> {
         Box::pin(async move {
             // A cancelled `prepare` may still be creating the container of this task. Wait until this is finished.

@@ -12,6 +12,7 @@ async fn only_managers_can_accept_the_streams_that_a_node_obeys() {
         StreamKind::Session,
         StreamKind::Renew,
         StreamKind::Attach,
+        StreamKind::Lease,
         StreamKind::Manager,
         StreamKind::Raft,
         StreamKind::RaftAppend,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use common::limits::SERVICE_SPEC_BYTES_MAX;
 use common::object::container::{ContainerSpec, Mount, MountKind};
 use common::object::labels::check_labels;
+use common::object::lease::WRITERS_LABEL;
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::service::RuntimeKind;
@@ -130,6 +131,9 @@ fn format_like_go(value: f64) -> String {
 fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
     let mut targets = BTreeSet::new();
     for Mount { kind, target, volume, .. } in &container.mounts {
+        if let Some(value) = volume.as_ref().and_then(|options| options.labels.get(WRITERS_LABEL)) {
+            check_labels(&[(WRITERS_LABEL.into(), value.clone())].into()).map_err(ApiError::invalid)?;
+        }
         // With an invalid value, the user would rely on a standby copy that does not exist.
         if let Some((label, value)) =
             volume.as_ref().and_then(|options| options.labels.get_key_value(COPY_LABEL))

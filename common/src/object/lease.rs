@@ -1,0 +1,62 @@
+//! Data that several nodes can reach, but that only one task at a time may write to. Pure.
+//!
+//! Not here: the protocol (`wire::lease`), and data that only one node has (`volume`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::LocalData;
+use super::container::{ContainerSpec, Mount, MountKind};
+
+/// Label of a volume or a service. With the value `one`, a task needs a lease to use the data.
+pub const WRITERS_LABEL: &str = "swarm.volume.writers";
+
+/// Returns the volumes and folders for which tasks need a lease. Names can still contain templates. The label of a
+/// volume takes precedence over the label in `service_labels`.
+pub fn leased_data(spec: &ContainerSpec, service_labels: &BTreeMap<String, String>) -> BTreeSet<LocalData> {
+    let has_one_writer = |mount: &&Mount| {
+        let own = mount.volume.as_ref().and_then(|options| options.labels.get(WRITERS_LABEL));
+        !mount.read_only && own.or(service_labels.get(WRITERS_LABEL)).is_some_and(|value| value == "one")
+    };
+    let shared_data = |mount: &Mount| match LocalData::of_mount(mount) {
+        // A local volume cannot get a writer on another node. A folder can be on a network file system.
+        Some(LocalData::Volume(_)) => None,
+        Some(folder) => Some(folder),
+        None => (mount.kind == MountKind::Volume && !mount.source.is_empty())
+            .then(|| LocalData::Volume(mount.source.clone())),
+    };
+    spec.mounts.iter().filter(has_one_writer).filter_map(shared_data).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::container::{DriverConfig, VolumeOptions};
+
+    #[test]
+    fn only_labelled_data_that_other_nodes_can_reach_needs_a_lease() {
+        use MountKind::{Bind, Volume};
+        #[rustfmt::skip]
+        let cases = [ // kind, source, driver, read-only, label of the volume, label of the service, needs a lease
+            (Volume, "data",      "rclone", false, "one",  "",    true),
+            (Volume, "data",      "rclone", false, "",     "one", true),
+            (Volume, "data",      "rclone", false, "many", "one", false),
+            (Volume, "data",      "rclone", false, "",     "",    false),
+            (Volume, "data",      "rclone", true,  "one",  "",    false),
+            (Volume, "data",      "local",  false, "one",  "",    false),
+            (Volume, "",          "rclone", false, "one",  "",    false),
+            (Bind,   "/mnt/nfs",  "",       false, "",     "one", true),
+            (Bind,   "/run/x",    "",       false, "",     "one", false),
+        ];
+        let labels = |value: &str| -> BTreeMap<String, String> {
+            [(WRITERS_LABEL.into(), value.into())].into_iter().filter(|_| !value.is_empty()).collect()
+        };
+        for (kind, source, driver, read_only, of_volume, of_service, expected) in cases {
+            let driver = Some(DriverConfig { name: driver.into(), options: BTreeMap::new() });
+            let volume =
+                Some(VolumeOptions { driver, labels: labels(of_volume), ..VolumeOptions::default() });
+            let mounts = vec![Mount { kind, source: source.into(), read_only, volume, ..Mount::default() }];
+            let spec = ContainerSpec { mounts, ..ContainerSpec::default() };
+            assert_eq!(!leased_data(&spec, &labels(of_service)).is_empty(), expected, "{:?}", spec.mounts);
+        }
+    }
+}

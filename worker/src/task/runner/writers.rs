@@ -1,0 +1,75 @@
+//! Delays the start of a task while another task may write to the same data.
+
+use std::sync::Arc;
+
+use common::limits::LOOK_TIME_MAX;
+use common::object::TaskState;
+use common::object::lease::leased_data;
+use common::object::task_error::{TaskCause, TaskError};
+use tokio::time::timeout;
+use tracing::info;
+
+use super::{TaskRunner, truncated_error, with_timeout};
+use crate::lease::{Leases, RENEWAL_PAUSE};
+use crate::runtime::{RunError, TaskRuntime};
+use crate::task::next_step::StatusChange;
+use crate::task::order::intent_changed;
+
+impl TaskRunner {
+    /// Waits until the earlier task of the slot has stopped, if it writes to the same local data. Two databases on the same
+    /// files would destroy them. Returns `false` without waiting if there is no such task.
+    pub(super) async fn waited_for_writer(&mut self) -> bool {
+        let Some(mut other) = self.shared.other_writer(self.task) else { return false };
+        info!(task.id = %self.task, "waiting until the previous task has stopped writing to the same data");
+        let intent = self.desired.intent();
+        tokio::select! {
+            _ = other.wait_for(|status| status.state.is_final()) => {}
+            () = intent_changed(&mut self.desired_updates, intent) => {}
+        }
+        true
+    }
+
+    /// Requests the lease of the task's data. If the task does not get it, reports the reason, waits before the next
+    /// attempt and returns `true`.
+    pub(super) async fn waited_for_lease(&mut self, runtime: &dyn TaskRuntime) -> Result<bool, RunError> {
+        if !self.needs_lease() {
+            return Ok(false);
+        }
+        let leases = self.leases().ok_or_else(|| RunError::Temporary("the node is starting".into()))?;
+        let group = with_timeout(LOOK_TIME_MAX, "look", runtime.process_group(self.task)).await?;
+        let reason = leases.acquire(self.task, &group).await.err().unwrap_or_default();
+        let error = truncated_error(TaskError::new(TaskCause::WaitingForData, reason));
+        if error != self.status.error {
+            self.status.error = error;
+            self.publish();
+        }
+        let must_wait = !self.status.error.is_empty();
+        if must_wait {
+            let _ = timeout(RENEWAL_PAUSE, intent_changed(&mut self.desired_updates, self.desired.intent()))
+                .await;
+        }
+        Ok(must_wait)
+    }
+
+    /// Returns the error of a change. Adds the reason if the task was killed because of its lease.
+    pub(super) fn with_expired_lease(&self, change: &StatusChange) -> TaskError {
+        let error = change.error.clone();
+        match change.state == TaskState::Failed
+            && self.leases().is_some_and(|leases| leases.has_expired(self.task))
+        {
+            true => error.describe(|text| {
+                format!("{text}: killed, because the node could not renew the lease of its data")
+            }),
+            false => error,
+        }
+    }
+
+    /// Returns the leases of the node if the task needs one.
+    pub(super) fn leases(&self) -> Option<Arc<Leases>> {
+        self.shared.leases.get().filter(|_| self.needs_lease()).cloned()
+    }
+
+    fn needs_lease(&self) -> bool {
+        !leased_data(&self.desired.spec.task.container, &self.desired.spec.service_labels).is_empty()
+    }
+}
