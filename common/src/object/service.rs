@@ -353,6 +353,10 @@ pub struct UpdateStatus {
     /// `true` if the update was started by the rotation of a secret or config. If such an update fails, it is rolled
     /// back, whatever the failure action is.
     pub started_by_rotation: bool,
+    /// Services of the same deployment whose new version may have changed data, so that the update was paused instead of
+    /// rolled back.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub irreversible: Vec<String>,
 }
 
 impl UpdateStatus {
@@ -368,6 +372,7 @@ impl UpdateStatus {
             failed: 0,
             progress_at: now,
             started_by_rotation: false,
+            irreversible: Vec::new(),
         }
     }
 
@@ -421,6 +426,8 @@ pub enum UpdateCause {
     FailedTask { task: TaskId, error: TaskError },
     /// No slot was updated for this number of seconds.
     NoProgress { seconds: u64 },
+    /// The update of the service with this name has failed in the same deployment of a stack.
+    OtherService(String),
 }
 
 impl fmt::Display for UpdateCause {
@@ -431,6 +438,7 @@ impl fmt::Display for UpdateCause {
                 let separator = if error.is_empty() { "" } else { ": " };
                 write!(f, "failure or early termination of task {task}{separator}{error}")
             }
+            Self::OtherService(name) => write!(f, "the failed update of {name} in the same deployment"),
             Self::NoProgress { seconds } => write!(f, "no progress for {seconds} s"),
         }
     }

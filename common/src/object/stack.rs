@@ -9,7 +9,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::network::NetworkSpec;
-use super::{ObjectMeta, PayloadKind, ServiceSpec, StackRevisionId};
+use super::{ObjectMeta, PayloadKind, ServiceId, ServiceSpec, StackRevisionId};
+use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// Label with the name of the stack, on each of its objects.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -33,6 +35,18 @@ pub struct StackRevision {
     pub payloads: Vec<StackPayload>,
     /// Specs of the services. They refer to networks by name.
     pub services: Vec<Arc<ServiceSpec>>,
+    /// Services that the deployment has created or changed. They are rolled back together.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deployed: Vec<DeployedSpec>,
+}
+
+/// The spec that a deployment has given to a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeployedSpec {
+    pub service: ServiceId,
+    pub number: u64,
+    /// `ServiceSpecVersion::at`, which changes if a user returns to the same spec later.
+    pub at: Timestamp,
 }
 
 /// A secret or config of a revision, without its data.

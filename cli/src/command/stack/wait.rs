@@ -108,6 +108,8 @@ struct StackWait<'a> {
     flags: &'a WaitFlags,
     stack: &'a str,
     services: Vec<AwaitedService>,
+    /// Services that have converged. The managers may roll them back if another service is rolled back.
+    converged: Vec<AwaitedService>,
     polling: StatePolling,
     display: ProgressDisplay<Stderr>,
     failures: Vec<(Service, ConvergenceFailure)>,
@@ -129,6 +131,7 @@ impl<'a> StackWait<'a> {
             flags,
             stack,
             services,
+            converged: Vec::new(),
             polling: StatePolling::new(flags.timeout()),
             display,
             failures: Vec::new(),
@@ -200,10 +203,17 @@ impl<'a> StackWait<'a> {
                 self.services.push(awaited);
                 is_progressing
             }
-            Some(Ok(())) => false,
-            Some(Err(failure)) => {
-                self.failures.push((observed.service, failure));
+            Some(Ok(())) => {
+                self.converged.extend(self.failures.is_empty().then_some(awaited));
                 false
+            }
+            Some(Err(failure)) => {
+                let checks_again = failure.exit == ExitReason::RolledBack && !self.converged.is_empty();
+                if checks_again {
+                    self.services.append(&mut self.converged);
+                }
+                self.failures.push((observed.service, failure));
+                checks_again
             }
         }
     }

@@ -10,6 +10,7 @@ use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use common::engine_api::stack::StackResult;
 use common::limits::STACK_REVISIONS_MAX;
+use common::object::stack::DeployedSpec;
 use common::object::{ObjectMeta, StackRevision, StackRevisionId, Version};
 
 pub use super::content::StackContent;
@@ -201,7 +202,15 @@ impl StackDraft<'_> {
     /// request does not contain but that keep running, so that a later rollback to this revision does not remove them.
     fn revision(&mut self, members: &StackMembers, restored: Option<u64>) -> StackRevision {
         let specs = members.services.iter().map(|service| portable(&self.after, service.spec()).into());
+        let is_changed = |name: &str| {
+            let mut changes = self.result.changes.iter().filter(|change| change.fields != [AUTH_CHANGED]);
+            changes.any(|change| change.kind == "service" && change.name == name)
+        };
+        let deployed = members.services.iter().filter(|service| is_changed(service.name())).map(|service| {
+            DeployedSpec { service: service.id, number: service.current.number, at: service.current.at }
+        });
         StackRevision {
+            deployed: deployed.collect(),
             id: StackRevisionId::generate(self.context.random),
             meta: ObjectMeta::default(),
             stack: self.stack.into(),

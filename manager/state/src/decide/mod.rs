@@ -18,7 +18,7 @@
 //! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
-//!   of each slot.
+//!   of each slot. `deployment`: which services of a stack are rolled back together.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
 //! - `reap`: which tasks, services and old specs to delete.
 //! - `volumes`: records which nodes have the data of tasks. `volume_jobs`: moves and copies this data.
@@ -30,6 +30,7 @@
 
 pub mod allocate;
 mod attachment;
+mod deployment;
 mod dirty;
 mod draft;
 mod enforce;

@@ -338,6 +338,7 @@ impl Planner {
         if context.service.removed {
             return remove(pass, &mut context);
         }
+        super::deployment::follow_rollback(pass, &mut context);
         self.ordered.extend(context.slot_order().map(|_| id));
         if context.service.waiting.is_some()
             && let Some(unmet) = start_order::check(pass, &mut context)

@@ -14,12 +14,12 @@ use common::object::policy::{FailureAction, RestartCondition, UpdateConfig, Upda
 use common::object::ports::PublishMode;
 use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
 use common::object::volume::{has_single_writer, local_data};
-use common::object::{Service, Task, TaskSlot, TaskState};
+use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
-use super::{slot, slot_order};
+use super::{deployment, slot, slot_order};
 use crate::store::Tables;
 use crate::store::network_sharing::check_spec;
 
@@ -288,9 +288,10 @@ fn failure_action(context: &ServiceContext) -> FailureAction {
 }
 
 /// Applies the failure action to a failed update: continues it, pauses it or rolls it back. Pauses it instead of
-/// rolling it back if the update already is a rollback, or if there is no spec to return to.
+/// rolling it back if the update already is a rollback, if there is no spec to return to, or if its deployment may have
+/// changed data.
 fn apply_failure_action(pass: &mut PlanningPass, context: &mut ServiceContext, cause: UpdateCause) {
-    let (now, rolling_back) = (pass.now, is_rolling_back(context));
+    let rolling_back = is_rolling_back(context);
     let action = failure_action(context);
     let target = rollback_target(pass.tables(), &context.service);
     let text = match (action, rolling_back, target) {
@@ -306,20 +307,44 @@ fn apply_failure_action(pass: &mut PlanningPass, context: &mut ServiceContext, c
             text
         }
         (FailureAction::Rollback, false, Some(number)) => {
-            let text = format!("update rolled back due to {cause}");
-            pass.draft.edit_service(context.service.id, |service| {
-                service.restore_spec(number, now);
-                // `restore_spec` has made the failed spec the previous one. A later rollback must not return to it.
-                service.previous = None;
-                let update = started(UpdateState::RollbackStarted, &text, now, 0);
-                service.update = Some(UpdateStatus { cause: Some(cause), ..update });
-            });
-            text
+            let irreversible = deployment::irreversible(pass.tables(), &context.service);
+            if irreversible.is_empty() {
+                deployment::recheck_members(pass, &context.service);
+                roll_back(pass, context.service.id, number, cause)
+            } else {
+                let text = format!("update paused due to {cause}");
+                pause_update(pass, context, UpdateState::Paused, &text, cause);
+                pass.draft.edit_service(context.service.id, |service| {
+                    service
+                        .update
+                        .iter_mut()
+                        .for_each(|update| update.irreversible.clone_from(&irreversible));
+                });
+                text
+            }
         }
     };
     context.refresh(&pass.draft);
     pass.because(context.service.id, None, text);
     pass.whole_services.insert(context.service.id);
+}
+
+/// Starts an automatic rollback to the spec `number`, and returns its message.
+pub(super) fn roll_back(
+    pass: &mut PlanningPass,
+    service: ServiceId,
+    number: u64,
+    cause: UpdateCause,
+) -> String {
+    let (now, text) = (pass.now, format!("update rolled back due to {cause}"));
+    pass.draft.edit_service(service, |service| {
+        service.restore_spec(number, now);
+        // `restore_spec` has made the failed spec the previous one. A later rollback must not return to it.
+        service.previous = None;
+        let update = started(UpdateState::RollbackStarted, &text, now, 0);
+        service.update = Some(UpdateStatus { cause: Some(cause), ..update });
+    });
+    text
 }
 
 fn pause_update(
@@ -341,13 +366,18 @@ fn pause_update(
 /// Returns the number of the spec for an automatic rollback: the last spec that worked, or else the previous one.
 /// Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks.
 fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
-    let may_use_networks =
-        |version: &ServiceSpecVersion| check_spec(tables, Some(service), service, version).is_ok();
-    let previous = || {
-        let previous = service.earlier.get(&service.previous?);
-        previous.filter(|version| !version.rollback_forbidden && may_use_networks(version))
-    };
-    service.last_working_version_if(may_use_networks).or_else(previous).map(|version| version.number)
+    let working = service.last_working_version_if(|version| is_allowed(tables, service, version));
+    working.map(|version| version.number).or_else(|| allowed_previous_spec(tables, service))
+}
+
+pub(super) fn allowed_previous_spec(tables: &Tables, service: &Service) -> Option<u64> {
+    service.previous.filter(|number| {
+        service.earlier.get(number).is_some_and(|version| is_allowed(tables, service, version))
+    })
+}
+
+fn is_allowed(tables: &Tables, service: &Service, version: &ServiceSpecVersion) -> bool {
+    !version.rollback_forbidden && check_spec(tables, Some(service), service, version).is_ok()
 }
 
 /// Completes the update when no slot is outdated or in progress and the newest task has run for the monitoring period.
@@ -389,7 +419,7 @@ fn complete(pass: &mut PlanningPass, context: &mut ServiceContext, roll: &Replac
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::{ServiceId, ServiceSpec};
+    use common::object::ServiceSpec;
     use common::time::Timestamp;
 
     #[test]

@@ -66,7 +66,7 @@ pub(super) fn stopped_update(
                 }
             };
             let problem = Problem {
-                summary: format!("{name} paused{reason}"),
+                summary: format!("{name} paused{reason}{}", why_not_rolled_back(update)),
                 effect: format!(
                     "{} Running with the new specification: {updated}.",
                     words::running(running, total)
@@ -141,6 +141,15 @@ pub(super) fn roll_back(service: &Service) -> ProblemCommand {
 
 fn resume(service: &Service) -> ProblemCommand {
     command("Resume", format!("swarm rollout resume {}", service.name()))
+}
+
+fn why_not_rolled_back(update: &UpdateStatus) -> String {
+    match update.irreversible.join(", ") {
+        names if names.is_empty() => names,
+        names => {
+            format!(". Nothing was rolled back, because the new version of {names} may have changed data")
+        }
+    }
 }
 
 /// Returns `true` if the last rollback of the service was automatic. An automatic rollback clears `previous`. A

@@ -102,6 +102,7 @@ prop_compose! {
             networks: vec![network.spec],
             payloads: vec![StackPayload { kind: PayloadKind::Config, name: payload, version: number }],
             services: vec![Arc::new(ServiceSpec { name: service, ..ServiceSpec::default() })],
+            deployed: Vec::new(),
         }
     }
 }

@@ -3,6 +3,7 @@
 mod deploy;
 mod random;
 mod rollback;
+mod unit;
 
 use std::sync::Arc;
 

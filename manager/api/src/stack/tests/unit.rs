@@ -1,0 +1,83 @@
+//! A deployment fails as a unit. The real planner decides, and the test reports the states of tasks.
+
+use std::time::Duration;
+
+use cluster_state::decide::{Ctx, Planner};
+use common::object::service::UpdateState;
+use common::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
+
+use super::*;
+
+fn stack(tag: &str, other: &Value) -> Value {
+    let mut services =
+        [service("shop_web", &format!("web:{tag}")), service("shop_other", &format!("other:{tag}"))];
+    services[0]["Spec"]["UpdateConfig"] = json!({ "Parallelism": 1, "FailureAction": "rollback" });
+    services[1]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = other["Mounts"].clone();
+    services[1]["Spec"]["Mode"] = other["Mode"].clone();
+    request("YQ==", &services)
+}
+
+impl StackFixture {
+    /// Lets the planner and the node work. Tasks with the image `web:2` fail after all others have started.
+    fn settle(&mut self) {
+        for round in 0..30 {
+            self.now = self.now.plus(Duration::from_millis(100));
+            let context = Ctx { now: self.now, random: &mut self.random, tasks_max: 100 };
+            for changes in Planner::new().decide(&self.store.snapshot(), context).proposals {
+                self.write(changes);
+            }
+            let tables = self.store.snapshot();
+            for task in tables.tasks.iter().filter(|task| task.is_on_node()) {
+                let spec = tables.services.get(task.service).and_then(|service| service.spec_at(task.spec));
+                let fails = spec.is_some_and(|spec| spec.task.container.image == "web:2");
+                let mut next = Task::clone(task);
+                next.status.state = match task.desired {
+                    TaskState::Running if fails && round < 10 => TaskState::Starting,
+                    TaskState::Running if fails => TaskState::Failed,
+                    desired => desired.min(TaskState::Shutdown),
+                };
+                (next.status.ready, next.status.applied_at) = (true, self.now);
+                if next.status.state != task.status.state {
+                    self.write(vec![ProposedChange::Task(ObjectWrite::update(next))]);
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
+    let volume = |labels| json!([{ "Type": "volume", "Source": "data", "Target": "/data", "VolumeOptions": { "Labels": labels } }]);
+    #[rustfmt::skip]
+    let cases = [ // settings of the other service, is rolled back
+        (json!({}),                                                    true),
+        (json!({ "Mounts": volume(json!({ "swarm.volume.lost": "empty" })) }), true),
+        (json!({ "Mounts": volume(json!({})) }),                       false),
+        (json!({ "Mode": { "ReplicatedJob": {} } }),                   false),
+    ];
+    for (other, is_rolled_back) in cases {
+        let mut fixture = StackFixture::new();
+        let mut node = Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active);
+        node.description =
+            Some(NodeDescription { runtimes: vec!["docker".into()], ..NodeDescription::default() });
+        node.status.state = NodeState::Ready;
+        fixture.write(vec![ProposedChange::Node(ObjectWrite::create(node))]);
+        for tag in ["1", "2"] {
+            fixture.deploy(stack(tag, &other)).unwrap();
+            fixture.settle();
+        }
+        let image = |fixture: &StackFixture, name| fixture.service(name).spec().task.container.image.clone();
+        let expected = if is_rolled_back { ["web:1", "other:1"] } else { ["web:2", "other:2"] };
+        assert_eq!([image(&fixture, "shop_web"), image(&fixture, "shop_other")], expected, "{other}");
+        if !is_rolled_back {
+            let update = fixture.service("shop_web").update.unwrap();
+            assert_eq!((update.state, update.irreversible), (UpdateState::Paused, vec!["shop_other".into()]));
+            continue;
+        }
+        assert!(fixture.service("shop_other").update.unwrap().message.contains("failed update of shop_web"));
+        // A user can return to the new version of one service.
+        fixture.edit_service("shop_other", |service| assert!(service.restore_spec(2, fixture.now)));
+        fixture.settle();
+        assert_eq!(image(&fixture, "shop_other"), "other:2");
+    }
+}

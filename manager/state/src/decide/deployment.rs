@@ -1,0 +1,111 @@
+//! Rolls back the services of one deployment of a stack together.
+//!
+//! Pure. Each service is written in a proposal of its own, so the other services derive their rollback from the stored
+//! state of the failed one. A service leaves the deployment as soon as it gets another spec.
+
+use std::sync::Arc;
+
+use common::object::container::MountKind;
+use common::object::service::{ServiceSpecVersion, UpdateCause};
+use common::object::stack::{DeployedSpec, STACK_LABEL};
+use common::object::task::TaskMilestone;
+use common::object::volume::{LostDataPolicy, lost_data_policy};
+use common::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
+
+use super::pass::PlanningPass;
+use super::up_to_date::{ServiceContext, SpecComparison, compare};
+use super::update;
+use crate::store::Tables;
+
+/// Returns the services that prevent a rollback of the deployment to which the current spec of `service` belongs.
+pub(super) fn irreversible(tables: &Tables, service: &Service) -> Vec<String> {
+    let members = members(tables, service).filter(|member| is_irreversible(tables, member));
+    members.map(|member| member.name().to_owned()).collect()
+}
+
+/// Makes the planner check the other services of the deployment, because `service` is being rolled back.
+pub(super) fn recheck_members(pass: &mut PlanningPass, service: &Service) {
+    let members: Vec<_> = members(pass.tables(), service).map(|member| member.id).collect();
+    pass.whole_services.extend(members);
+}
+
+/// Rolls a service back if another service of its deployment has failed and was rolled back.
+pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceContext) {
+    let (tables, service) = (pass.tables(), &context.service);
+    if service.previous.is_none() {
+        return; // the deployment has created the service
+    }
+    let Some(revision) = revision_of(tables, service) else { return };
+    let Some(failed) = revision.deployed.iter().find_map(|deployed| failed_service(tables, deployed)) else {
+        return;
+    };
+    let cause = UpdateCause::OtherService(failed.name().into());
+    if !is_irreversible(tables, service)
+        && let Some(number) = update::allowed_previous_spec(tables, service)
+    {
+        let text = update::roll_back(pass, service.id, number, cause);
+        pass.because(service.id, None, text);
+        context.refresh(&pass.draft);
+    }
+}
+
+/// Returns the newest revision of the service's stack, if it has set the current spec of the service.
+fn revision_of<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<StackRevision>> {
+    let revision = tables.revisions_of_stack(service.spec().labels.get(STACK_LABEL)?).pop()?;
+    let mut own = revision.deployed.iter().filter(|deployed| deployed.service == service.id);
+    own.any(|deployed| is_version(&service.current, deployed)).then_some(revision)
+}
+
+/// Returns the services that still have their spec from the same deployment as `service`, including this one.
+fn members<'a>(tables: &'a Tables, service: &Service) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
+    let deployed = revision_of(tables, service).into_iter().flat_map(|revision| &revision.deployed);
+    deployed.filter_map(|deployed| {
+        let member = tables.services.get(deployed.service);
+        member.filter(|member| !member.removed && is_version(&member.current, deployed))
+    })
+}
+
+/// Returns the service if the update to this spec has failed, was rolled back automatically, and was the last update.
+fn failed_service<'a>(tables: &'a Tables, deployed: &DeployedSpec) -> Option<&'a Arc<Service>> {
+    let service = tables.services.get(deployed.service)?;
+    let update = service.update.as_ref().filter(|update| update.state.is_rollback())?;
+    let has_failed =
+        matches!(update.cause, Some(UpdateCause::FailedTask { .. } | UpdateCause::NoProgress { .. }));
+    let is_last = service.current.number < deployed.number
+        && service.earlier.values().next_back().is_some_and(|newest| is_version(newest, deployed));
+    (has_failed && is_last && service.previous.is_none()).then_some(service)
+}
+
+fn is_version(version: &ServiceSpecVersion, deployed: &DeployedSpec) -> bool {
+    (version.number, version.at) == (deployed.number, deployed.at)
+}
+
+/// Returns `true` if the current spec may have migrated data, which the old program could then destroy.
+fn is_irreversible(tables: &Tables, service: &Service) -> bool {
+    if service.job.is_some() {
+        return true; // a job starts without a further decision
+    }
+    let previous = service.previous.and_then(|number| service.spec_at(number));
+    let runs_the_same =
+        previous.is_none_or(|previous| compare(previous, service.spec()) != SpecComparison::Different);
+    let mut new_tasks =
+        tables.tasks_of_service(service.id).filter(|task| task.spec == service.current.number);
+    !runs_the_same && has_data(service.spec()) && new_tasks.any(|task| may_have_started(task))
+}
+
+/// Returns `true` if tasks write to a volume or folder that is not a cache.
+fn has_data(spec: &ServiceSpec) -> bool {
+    spec.task.container.mounts.iter().filter(|mount| !mount.read_only).any(|mount| match LocalData::of_mount(
+        mount,
+    ) {
+        Some(data) => lost_data_policy(spec, &data) == LostDataPolicy::Wait,
+        None => mount.kind == MountKind::Volume && !mount.source.is_empty(),
+    })
+}
+
+/// A node reports the start of a task with a delay, so each task counts that its node is allowed to start.
+fn may_have_started(task: &Task) -> bool {
+    let has_started =
+        task.reached_at(TaskMilestone::Started).is_some() || task.status.state == TaskState::Failed;
+    has_started || (task.desired == TaskState::Running && task.is_on_node())
+}
