@@ -1,11 +1,12 @@
 //! Example applications as Compose files: each is deployed, reached on every node, scaled, updated under load, rolled
 //! back and removed.
 //!
-//! `atomic`: deployments during which the leader is killed, and unchanged stacks.
+//! `atomic`: deployments during which the leader is killed, and unchanged stacks. `socket`: tasks that use the API.
 //!
 //! Not here: which Compose files load (`cli/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
 mod atomic;
+mod socket;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

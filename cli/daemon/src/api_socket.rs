@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use common::object::AccessRole;
 use listenfd::ListenFd;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
@@ -97,6 +98,29 @@ impl ApiSocket {
             let _ = std::fs::remove_file(&self.path); // if this fails, the next start replaces the socket
         }
     }
+}
+
+/// Listens on one socket for each role that tasks can have. Every user in a container can use a mounted socket, so the
+/// folder protects the sockets on the node. An error is only logged, because most nodes have no such tasks.
+pub fn listen_for_tasks(
+    folder: &Path,
+    stored: &mut StoredListeners,
+) -> Vec<(AccessRole, ApiSocket, UnixListener)> {
+    let listen = |role: AccessRole| {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        let found = std::fs::symlink_metadata(folder)?;
+        let is_private =
+            found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o077 == 0;
+        anyhow::ensure!(is_private, "other users can access {}", folder.display());
+        let (socket, listener) = ApiSocket::listen(&folder.join(role.as_str()), None, stored)?;
+        std::fs::set_permissions(socket.path(), std::fs::Permissions::from_mode(0o666))?;
+        Ok((role, socket, listener))
+    };
+    let roles = [AccessRole::Viewer, AccessRole::Operator, AccessRole::Admin];
+    roles.into_iter().map(listen).collect::<anyhow::Result<_>>().unwrap_or_else(|error| {
+        warn!(error = format!("{error:#}"), "could not create the sockets for tasks");
+        Vec::new()
+    })
 }
 
 /// Deletes the socket of a program that no longer runs.

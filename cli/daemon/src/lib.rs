@@ -148,6 +148,10 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     let _lock = lock::lock(folder.path(), &folder.lock_file())?;
     let (socket, listener) = ApiSocket::listen(args.host().socket(), args.group.as_deref(), &mut stored)?;
     let cluster = if args.no_cluster_socket { None } else { listen_cluster(&args, &mut stored) };
+    let task_folder = std::path::absolute(args.host().socket().with_extension("tasks"))?;
+    let has_engine = engine_socket(&args.engine).is_some();
+    let for_tasks =
+        if has_engine { api_socket::listen_for_tasks(&task_folder, &mut stored) } else { Vec::new() };
     stored.forget_unused();
     let tcp = match &args.api_addr {
         Some(addr) => Some(port::listen_tcp(addr).await.context("cannot serve the API (--api-addr)")?),
@@ -175,6 +179,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         runtimes,
         start_traffic: mesh::traffic_starter(&args),
         files: TaskFiles::new(args.secrets_dir()),
+        task_sockets: task_folder.clone(),
         clock: Arc::new(SystemClock),
         audit: audit.clone(),
         api_streams,
@@ -192,6 +197,11 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         api.spawn(served.clone().serve_cluster_socket(listener));
         socket
     });
+    let mut task_sockets = Vec::new();
+    for (role, socket, listener) in for_tasks {
+        api.spawn(served.clone().serve_task_socket(listener, role));
+        task_sockets.push(socket);
+    }
     if let Some(tcp) = tcp {
         info!(addr = %tcp.local_addr()?, "started API listener on TCP, which accepts client certificates while this node is a manager");
         api.spawn(served.serve_tcp(tcp, api_names(&args.api_names)));
@@ -225,7 +235,8 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     if tokio::time::timeout(STOP_WAIT, stop).await.is_err() {
         warn!("shutdown timed out");
     }
-    [Some(socket), cluster_socket].into_iter().flatten().for_each(ApiSocket::close);
+    [Some(socket), cluster_socket].into_iter().flatten().chain(task_sockets).for_each(ApiSocket::close);
+    let _ = std::fs::remove_dir(task_folder); // the sockets can stay for the next daemon
     info!("stopped");
     Ok(())
 }

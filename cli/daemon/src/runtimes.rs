@@ -61,6 +61,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                     prefer_offline: prefers_offline(),
                     files: setup.files.clone(),
                     names: attached.containers.clone(),
+                    api_sockets: setup.task_sockets.clone(),
                 };
                 let docker = DockerRuntime::new(settings, tasks);
                 attached.bridge = docker.bridge();

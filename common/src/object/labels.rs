@@ -13,6 +13,7 @@ use super::ports::{
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
 };
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
+use super::task_socket::DOCKER_SOCKET_LABEL;
 use super::volume::{LOST_LABEL, LostDataPolicy};
 use super::volume_job::{COPY_LABEL, parse_copy_interval};
 use super::{AccessRole, closest_word};
@@ -61,7 +62,7 @@ pub struct ConfigLabel {
     is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 11] = [
+pub const SERVICE_LABELS: [ConfigLabel; 12] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -89,6 +90,13 @@ pub const SERVICE_LABELS: [ConfigLabel; 11] = [
         values: "any or local",
         help: "selects the tasks that receive connections: on any node, or preferably on the same node",
         is_valid: parses::<Balance>,
+    },
+    ConfigLabel {
+        name: DOCKER_SOCKET_LABEL,
+        has_port_suffix: false,
+        values: "cluster or engine",
+        help: "determines whether /var/run/docker.sock in a stack is the socket of the cluster or of the node's engine",
+        is_valid: |value| matches!(value, "cluster" | "engine"),
     },
     ConfigLabel {
         name: HOST_IP_LABEL,

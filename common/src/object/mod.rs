@@ -28,6 +28,7 @@ pub mod slot_order;
 pub mod stack;
 pub mod task;
 pub mod task_error;
+pub mod task_socket;
 pub mod task_state;
 pub mod template;
 pub mod trial;

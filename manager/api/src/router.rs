@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use cluster_state::store::Tables;
 use common::error_chain::Report;
 use common::limits::{API_REQUEST_TIME_MAX, CLIENT_CERTIFICATES_MAX, NODE_API_REQUESTS_MAX};
-use common::object::{ClientSerial, NodeId};
+use common::object::{AccessRole, ClientSerial, NodeId};
 use common::random::{Random, SystemRandom};
 use common::rate_limit::RateLimiter;
 use common::time::{Clock, SystemClock};
@@ -59,6 +59,8 @@ pub(crate) enum CallerGroup {
     Client(ClientSerial),
     /// Another node and all of its users.
     Node(NodeId),
+    /// The tasks of this node that have this role.
+    Tasks(AccessRole),
     /// Users of the local socket, and callers whose certificate belongs neither to a client nor to a node. The requests
     /// of the latter are always rejected.
     Other,
@@ -68,7 +70,10 @@ impl CallerGroup {
     fn of(caller: &ApiCaller) -> Self {
         match &caller.who {
             CallerIdentity::Client { serial, .. } => Self::Client(*serial),
-            CallerIdentity::NodeUser { node, .. } => Self::Node(*node),
+            CallerIdentity::NodeUser { node, .. } | CallerIdentity::Task { node: Some(node), .. } => {
+                Self::Node(*node)
+            }
+            CallerIdentity::Task { role, node: None } => Self::Tasks(*role),
             CallerIdentity::Other { name } => {
                 let node = name.strip_prefix("node ").and_then(|id| id.parse().ok());
                 node.map_or(Self::Other, Self::Node)
@@ -200,7 +205,8 @@ impl Router {
                 ),
             ));
         }
-        require_role(caller, routes::least_role(route), &format!("{method} /{}", shortened(&path.join("/"))))
+        let least = routes::least_role_of(caller, route, method, path);
+        require_role(caller, least, &format!("{method} /{}", shortened(&path.join("/"))))
     }
 
     /// Checks that the caller has access to the API. Access is given to every user of the local socket, to clients with
@@ -269,8 +275,6 @@ fn is_refusal(status: StatusCode) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use common::object::AccessRole;
-
     use super::*;
 
     #[test]

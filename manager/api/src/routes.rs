@@ -10,6 +10,7 @@
 use common::object::AccessRole;
 use futures_util::future::BoxFuture;
 
+use super::access::caller::ApiCaller;
 use super::cluster::{backup, client_certs, load, membership, nodes, registries, status, system, upgrade};
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
@@ -203,6 +204,19 @@ pub(crate) fn find(method: &str, path: &[String]) -> Option<(&'static Route, Str
 /// Returns the least privileged role that may send a request. Requests without a route require the role `admin`.
 pub(crate) fn least_role(route: Option<&Route>) -> AccessRole {
     route.map_or(AccessRole::Admin, |route| route.role)
+}
+
+/// Like `least_role`, but tasks with any role can list containers, images and volumes. These lists contain no
+/// environment variables.
+pub(crate) fn least_role_of(
+    caller: &ApiCaller,
+    route: Option<&Route>,
+    method: &str,
+    path: &[String],
+) -> AccessRole {
+    let is_list = method == "GET"
+        && (path == ["containers", "json"] || path == ["images", "json"] || path == ["volumes"]);
+    if is_list && caller.is_task() { AccessRole::Viewer } else { least_role(route) }
 }
 
 /// Returns `true` if the audit log records the request even if it is accepted.

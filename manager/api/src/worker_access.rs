@@ -5,6 +5,8 @@
 //! user for the audit log. The manager reads the role from its own store, so a compromised worker cannot get more
 //! access than the admin has permitted. A manager never forwards such a request to another manager, so requests cannot
 //! circulate.
+//!
+//! The requests of tasks take the same way. The manager checks that a task of the worker has the role.
 
 use std::sync::Arc;
 
@@ -29,12 +31,15 @@ const NODE_API_OPEN_WAIT: Duration = Duration::from_secs(5);
 
 /// Header with the IDs of the local user, group and process: `1000,1000,4711`. An unknown ID is empty.
 const USER_HEADER: HeaderName = HeaderName::from_static("swarm-user");
+/// Header with the role of the socket on which a task has sent the request.
+const TASK_HEADER: HeaderName = HeaderName::from_static("swarm-task-role");
 
-/// Returns `true` if this node is a worker whose users have access to the cluster, and the caller is one of them.
+/// Returns `true` if this node is a worker, and the caller is one of its tasks, or one of its users while they have access
+/// to the cluster.
 pub(crate) fn has_access(context: &ApiContext, caller: &ApiCaller) -> bool {
     context.host.manager().is_none()
-        && caller.is_local_user()
-        && context.host.cluster_access().is_some()
+        && !caller.is_on_other_node()
+        && (caller.is_task() || caller.is_local_user() && context.host.cluster_access().is_some())
         && context.host.status().role == Some(NodeRole::Worker)
 }
 
@@ -48,6 +53,9 @@ pub(crate) async fn forward_to_manager(context: &ApiContext, mut call: ApiCall) 
     let stream = opened.unwrap_or_else(|_| Err("no manager responded in time".into())).map_err(failed)?;
     let headers = call.request.headers_mut();
     headers.insert(USER_HEADER, user_header(&call.caller.who));
+    if let CallerIdentity::Task { role, .. } = call.caller.who {
+        headers.insert(TASK_HEADER, HeaderValue::from_static(role.as_str()));
+    }
     if call.connection.scope == SocketScope::Cluster {
         mark_cluster_view(headers);
     }
@@ -67,11 +75,16 @@ pub(crate) fn apply_headers(
 ) -> Arc<ApiCaller> {
     let is_cluster_view = unmark_cluster_view(request.headers_mut());
     let user = take_user(request.headers_mut());
+    let task_role =
+        request.headers_mut().remove(TASK_HEADER).and_then(|role| role.to_str().ok()?.parse().ok());
     let CallerIdentity::NodeUser { node, role, .. } = caller.who else { return caller };
     if is_cluster_view {
         connection.scope = SocketScope::Cluster;
     }
-    let who = CallerIdentity::NodeUser { node, role, user };
+    let who = match task_role {
+        Some(role) => CallerIdentity::Task { role, node: Some(node) },
+        None => CallerIdentity::NodeUser { node, role, user },
+    };
     Arc::new(ApiCaller { from: caller.from.clone(), who })
 }
 

@@ -85,6 +85,7 @@ impl DockerTestNode {
             prefer_offline: false,
             files: files.clone(),
             names: names.clone(),
+            api_sockets: "/nonexistent".into(),
         };
         let runtime = Arc::new(DockerRuntime::new(settings, &tasks));
         let (bridge, images) = (runtime.bridge(), runtime.image_exchange());

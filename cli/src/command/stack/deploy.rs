@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 
 use common::engine_api::stack::StackResult;
+use common::object::AccessRole;
 
 use super::files::FileFlags;
 use super::images::StackImageFlags;
-use super::{build, changes, images, path, wait};
+use super::{build, changes, grant, images, path, wait};
 use crate::client::ApiClient;
 use crate::command::service::flags::wait::WaitFlags;
 use crate::output::note;
@@ -54,6 +55,10 @@ pub struct StackContentFlags {
     #[arg(long)]
     pub prune: bool,
 
+    /// Role of the tasks that mount /var/run/docker.sock: viewer, operator or admin
+    #[arg(long, value_name = "ROLE")]
+    pub grant: Option<AccessRole>,
+
     #[command(flatten)]
     pub images: StackImageFlags,
 }
@@ -89,6 +94,7 @@ pub async fn send(
         note(&format!("warning: {warning}"));
     }
     let mut request = converted.request;
+    grant::apply(&mut request.services, content.grant)?;
     let built = match options {
         SendOptions { build: true, dry_run: false } => {
             build::run(client, &converted.builds, &mut request.services).await?
@@ -142,6 +148,7 @@ mod tests {
         let content = StackContentFlags {
             files: FileFlags { files: vec![file], ..FileFlags::default() },
             prune: false,
+            grant: None,
             images: StackImageFlags { resolve_image: ResolveImage::Never, with_registry_auth: false },
         };
         let client = ApiClient::new(DaemonSocket::from_socket(&socket));

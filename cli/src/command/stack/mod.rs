@@ -9,6 +9,7 @@ mod config;
 mod deploy;
 mod diff;
 mod files;
+mod grant;
 mod history;
 mod images;
 mod logs;

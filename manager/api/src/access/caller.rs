@@ -47,6 +47,12 @@ pub(crate) enum CallerIdentity {
         /// The local user, as reported by the node. Only for the audit log.
         user: ReportedUser,
     },
+    /// A task that has mounted the socket with this role.
+    Task {
+        role: AccessRole,
+        /// The node that has forwarded the request, or `None` if the task runs on this node.
+        node: Option<NodeId>,
+    },
     /// Owner of a certificate that is not a client certificate, such as a node. Such callers may not use the API.
     Other {
         name: String,
@@ -88,7 +94,7 @@ impl ApiCaller {
     pub fn role(&self) -> Option<AccessRole> {
         match &self.who {
             CallerIdentity::User { .. } => Some(AccessRole::Admin),
-            CallerIdentity::Client { role, .. } => Some(*role),
+            CallerIdentity::Client { role, .. } | CallerIdentity::Task { role, .. } => Some(*role),
             CallerIdentity::NodeUser { role, .. } => *role,
             CallerIdentity::Other { .. } => None,
         }
@@ -97,15 +103,20 @@ impl ApiCaller {
     pub fn serial(&self) -> Option<ClientSerial> {
         match &self.who {
             CallerIdentity::Client { serial, .. } => Some(*serial),
-            CallerIdentity::User { .. } | CallerIdentity::NodeUser { .. } | CallerIdentity::Other { .. } => {
-                None
-            }
+            CallerIdentity::User { .. }
+            | CallerIdentity::NodeUser { .. }
+            | CallerIdentity::Task { .. }
+            | CallerIdentity::Other { .. } => None,
         }
     }
 
     /// Returns `true` if another node has forwarded the request.
     pub fn is_on_other_node(&self) -> bool {
-        matches!(self.who, CallerIdentity::NodeUser { .. })
+        matches!(self.who, CallerIdentity::NodeUser { .. } | CallerIdentity::Task { node: Some(_), .. })
+    }
+
+    pub fn is_task(&self) -> bool {
+        matches!(self.who, CallerIdentity::Task { .. })
     }
 
     /// Returns `true` for a user of this node's local socket. All requests of such a user arrive on this node, while
@@ -136,7 +147,13 @@ impl ApiCaller {
     pub fn check(&self, tables: Option<&Tables>, now: Timestamp) -> Result<(), ApiError> {
         let refused = |reason: String| Err(ApiError::new(StatusCode::FORBIDDEN, reason));
         let (serial, name, role) = match &self.who {
-            CallerIdentity::User { .. } => return Ok(()),
+            CallerIdentity::User { .. } | CallerIdentity::Task { node: None, .. } => return Ok(()),
+            CallerIdentity::Task { role, node: Some(node) } => {
+                if granted_on_node(tables.ok_or_else(ApiError::manager_not_ready)?, *node) >= Some(*role) {
+                    return Ok(());
+                }
+                return refused(format!("no task on node {node} has the role {role}"));
+            }
             CallerIdentity::NodeUser { node, role, .. } => {
                 let tables = tables.ok_or_else(ApiError::manager_not_ready)?;
                 if role.is_some() && access_of_node(tables, *node) >= *role {
@@ -216,6 +233,12 @@ impl ApiCaller {
                 pid: user.pid,
                 ..AuditWho::default()
             },
+            CallerIdentity::Task { role, node } => AuditWho {
+                kind: "task".into(),
+                name: node.map(|node| node.to_string()).unwrap_or_default(),
+                role: role.to_string(),
+                ..AuditWho::default()
+            },
             CallerIdentity::Other { name } => match name.strip_prefix("node ") {
                 Some(node) => AuditWho { kind: "node".into(), name: node.into(), ..AuditWho::default() },
                 None => AuditWho { kind: "stranger".into(), name: name.clone(), ..AuditWho::default() },
@@ -229,6 +252,16 @@ pub(crate) fn access_of_node(tables: &Tables, node: NodeId) -> Option<AccessRole
     node_access(&tables.nodes.get(node)?.spec.labels)
 }
 
+/// Returns the highest role that a task of the node has on its socket.
+fn granted_on_node(tables: &Tables, node: NodeId) -> Option<AccessRole> {
+    let tasks = tables.tasks_on_node(node).filter(|task| task.is_on_node());
+    tasks
+        .filter_map(|task| {
+            tables.services.get(task.service)?.spec_at(task.spec)?.task.container.granted_role()
+        })
+        .max()
+}
+
 /// Returns an error if the caller does not have at least the role `least`. `what` names the request in the error.
 pub(crate) fn require_role(caller: &ApiCaller, least: AccessRole, what: &str) -> Result<(), ApiError> {
     let role = match caller.role() {
@@ -239,6 +272,9 @@ pub(crate) fn require_role(caller: &ApiCaller, least: AccessRole, what: &str) ->
         CallerIdentity::NodeUser { node, .. } => format!(
             "the role of the users of node {node} is {role}. An admin can change it on a manager: `swarm node update --label-add {ACCESS_LABEL}={least} {node}`"
         ),
+        CallerIdentity::Task { .. } => {
+            format!("the role of this task is {role}. Deploy its stack with --grant {least}")
+        }
         CallerIdentity::User { .. } | CallerIdentity::Client { .. } | CallerIdentity::Other { .. } => {
             format!("the role of this certificate is {role}. Ask an admin of the cluster")
         }
@@ -301,6 +337,7 @@ mod tests {
             (client(2, "alice", Operator), "was revoked at"),
             (client(3, "alice", Operator), "has expired"),
             (ApiCaller { from: String::new(), who: CallerIdentity::Other { name: "node x".into() } }, "is not a client certificate"),
+            (ApiCaller { from: String::new(), who: CallerIdentity::Task { role: Admin, node: Some(NodeId(1)) } }, "no task on node"),
             (ApiCaller { from: String::new(), who: CallerIdentity::User { uid: None, gid: None, pid: None } }, ""),
         ];
         for (caller, expected) in cases {

@@ -81,7 +81,10 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
     changes.iter_mut().try_for_each(|change| match change {
         ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
             let current = tables.services.get(next.id).map(|current| &**current.spec());
-            let check = |spec: &ServiceSpec| if is_limited { check_spec(current, spec) } else { Ok(()) };
+            let check = |spec: &ServiceSpec| {
+                check_grant(role, current, spec)?;
+                if is_limited { check_spec(current, spec) } else { Ok(()) }
+            };
             check(next.spec())?;
             let next = Arc::make_mut(next);
             next.current.privileged = privileged_setting(&next.current.spec.task).is_some();
@@ -132,6 +135,18 @@ pub fn authorize_connection(role: AccessRole, tables: &Tables, task: &Task) -> R
 fn is_limited(role: AccessRole, tables: &Tables) -> bool {
     let allowed = tables.cluster().is_some_and(|cluster| cluster.spec.privileged_operators);
     role < AccessRole::Admin && !allowed
+}
+
+/// Rejects a new program whose tasks would have a higher role on their socket than the caller.
+fn check_grant(role: AccessRole, current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
+    match next.task.container.granted_role() {
+        Some(granted) if granted > role && !current.is_some_and(|current| runs_the_same(current, next)) => {
+            Err(ApiError::needs_role(format!(
+                "granting the role {granted} to tasks needs the role {granted}. Use --grant {role}, or ask an admin"
+            )))
+        }
+        Some(_) | None => Ok(()),
+    }
 }
 
 fn check_spec(current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
@@ -355,6 +370,7 @@ fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
 /// disk, for example `type=none,o=bind,device=/etc`.
 fn opens_host(mount: &Mount) -> bool {
     match mount.kind {
+        MountKind::Bind if mount.granted_role().is_some_and(|role| role < AccessRole::Admin) => false,
         MountKind::Bind | MountKind::NamedPipe | MountKind::Cluster => true,
         MountKind::Volume => {
             let driver = mount.volume.as_ref().and_then(|volume| volume.driver.as_ref());

@@ -118,6 +118,9 @@ async fn container(context: &ApiContext, engines: &NodeEngines, mut call: ApiCal
     mark_cluster_view(call.request.headers_mut());
     let control = engines.control();
     if let Some(found) = TaskContainerRequest::find(&control.local_tables(), &call.target)? {
+        if call.caller.is_task() {
+            found.check_unchanged(&control.local_tables(), call.method(), &call.target)?;
+        }
         return forward_labelled(context, control, found, call).await;
     }
     let [collection, name, ..] = call.target.segments.as_slice() else {

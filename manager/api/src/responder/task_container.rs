@@ -10,6 +10,7 @@ use std::sync::Arc;
 use cluster_state::store::Tables;
 use common::object::service::RuntimeKind;
 use common::object::{Node, Task, TaskId};
+use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::container_id::{is_container_id, split_exec_id};
@@ -54,6 +55,36 @@ impl TaskContainerRequest {
     pub fn new(target: &RequestTarget, node: Arc<Node>, container: String, exec: Option<&str>) -> Self {
         let uri = engine_uri(target, exec.unwrap_or(&container));
         Self { node, container, process: None, uri }
+    }
+
+    /// Rejects a request that changes the container. Programs for a single host, such as those that update containers,
+    /// would work against the managers.
+    pub fn check_unchanged(
+        &self,
+        tables: &Tables,
+        method: &Method,
+        target: &RequestTarget,
+    ) -> Result<(), ApiError> {
+        let has_container = |task: &&Arc<Task>| {
+            self.process == Some(task.id)
+                || task.status.container.as_ref().is_some_and(|own| own.id == self.container)
+        };
+        let service = tables
+            .tasks_on_node(self.node.id)
+            .find(has_container)
+            .and_then(|task| tables.services.get(task.service));
+        let name = service.map_or("SERVICE", |service| service.name());
+        let command = match target.segments.get(2).map(String::as_str) {
+            _ if target.segments[0] != "containers" => return Ok(()),
+            None if method == Method::DELETE => format!("scale {name}=0"),
+            Some("stop" | "pause") => format!("scale {name}=0"),
+            Some("start" | "unpause" | "restart" | "kill") => format!("update --force {name}"),
+            Some("update" | "rename") => format!("update {name}"),
+            _ => return Ok(()),
+        };
+        Err(ApiError::conflict(format!(
+            "the container belongs to the service {name}: use `docker service {command}`"
+        )))
     }
 }
 

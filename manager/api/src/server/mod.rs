@@ -13,6 +13,7 @@ use std::time::Duration;
 use common::error_chain::Report;
 use common::identity::ApiServerNames;
 use common::limits::{API_HEAD_TIME_MAX, API_WRITE_STALL_MAX};
+use common::object::AccessRole;
 use common::open_files::FileShares;
 use common::shutdown::BackgroundTasks;
 use common::transport::IncomingStream;
@@ -29,7 +30,7 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tracing::{debug, warn};
 
-use crate::access::caller::ApiCaller;
+use crate::access::caller::{ApiCaller, CallerIdentity};
 use crate::audit::Audit;
 use crate::context::ApiContext;
 use crate::engine::proxy::EngineSettings;
@@ -45,6 +46,8 @@ use crate::server::tcp::TcpApiServer;
 /// Maximum number of clients of the local socket that get an error response at the same time because too many
 /// connections are open. Further connections are closed without a response.
 const API_REFUSALS_MAX: usize = 64;
+/// Maximum number of connections of all tasks with the same role. Further ones get an error.
+const TASK_CONNECTIONS_MAX: usize = 64;
 /// Maximum size of the request line and the headers of an API request. The value is large because `docker build`
 /// sends its build arguments there.
 const API_HEAD_BYTES_MAX: usize = 256 << 10;
@@ -75,6 +78,11 @@ impl ApiServer {
         self.serve_socket_with(listener, SocketScope::Cluster)
     }
 
+    /// Serves the tasks of this node that have this role, with the same view as on `cluster.sock`.
+    pub fn serve_task_socket(self, listener: UnixListener, role: AccessRole) -> BoxFuture<'static, ()> {
+        Box::pin(accept(listener, SocketScope::Cluster, Some(role), self.router, self.tasks))
+    }
+
     fn serve_socket_with(self, listener: UnixListener, scope: SocketScope) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let Self { router, tasks } = self;
@@ -82,7 +90,7 @@ impl ApiServer {
                 () = tasks.stopping() => return,
                 () = router.query_engine_version() => {}
             }
-            accept(listener, scope, router, tasks).await;
+            accept(listener, scope, None, router, tasks).await;
         })
     }
 
@@ -109,11 +117,17 @@ pub async fn serve(
     ApiServer::new(host, engine, Audit::default(), tasks).serve_socket(listener).await;
 }
 
-async fn accept(listener: UnixListener, scope: SocketScope, router: Arc<Router>, tasks: BackgroundTasks) {
+async fn accept(
+    listener: UnixListener,
+    scope: SocketScope,
+    task_role: Option<AccessRole>,
+    router: Arc<Router>,
+    tasks: BackgroundTasks,
+) {
     let path =
         listener.local_addr().ok().and_then(|addr| addr.as_pathname().map(|path| path.display().to_string()));
     let path = path.map_or_else(|| "unix".into(), |path| format!("unix://{path}"));
-    let connections_max = FileShares::current().api_connections;
+    let connections_max = task_role.map_or(FileShares::current().api_connections, |_| TASK_CONNECTIONS_MAX);
     let permits = Arc::new(Semaphore::new(connections_max));
     let refusals = Arc::new(Semaphore::new(API_REFUSALS_MAX));
     loop {
@@ -130,7 +144,10 @@ async fn accept(listener: UnixListener, scope: SocketScope, router: Arc<Router>,
                 }
             },
         };
-        let caller = ApiCaller::of_socket(&path, &stream);
+        let caller = match task_role {
+            Some(role) => ApiCaller { from: path.clone(), who: CallerIdentity::Task { role, node: None } },
+            None => ApiCaller::of_socket(&path, &stream),
+        };
         if let Some(admitted) = ApiClientConnection::admit(&permits) {
             let admitted = ApiClientConnection { scope, ..admitted };
             tasks.spawn(connection(stream, router.clone(), admitted, Arc::new(caller), tasks.clone()));

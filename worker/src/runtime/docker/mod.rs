@@ -97,6 +97,8 @@ pub struct DockerSettings {
     /// Registers the addresses of containers with this node's DNS server, and returns the address of this server for
     /// containers on cluster networks.
     pub names: Arc<TaskDirectory>,
+    /// Folder with one socket of the API for each role, which tasks can mount.
+    pub api_sockets: PathBuf,
 }
 
 /// Returns the value of `DockerSettings::prefer_offline` according to the environment variable [`PREFER_OFFLINE`].
@@ -114,6 +116,7 @@ pub struct DockerRuntime {
     names: Arc<TaskDirectory>,
     tasks: BackgroundTasks,
     steps: DetachedSteps,
+    api_sockets: PathBuf,
 }
 
 impl DockerRuntime {
@@ -133,6 +136,7 @@ impl DockerRuntime {
             network,
             files: settings.files,
             names: settings.names,
+            api_sockets: settings.api_sockets,
             tasks: tasks.clone(),
             steps: DetachedSteps::new(tasks.clone()),
         }
@@ -222,6 +226,7 @@ impl TaskRuntime for DockerRuntime {
             if self.containers.find_by_name(setup).await?.is_some() {
                 return Ok(());
             }
+            let setup = &mounts::with_api_sockets(setup, &self.api_sockets);
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
             container::container(setup, &mounts, None)?;

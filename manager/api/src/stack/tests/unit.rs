@@ -22,8 +22,9 @@ impl StackFixture {
     fn settle(&mut self) {
         for round in 0..30 {
             self.now = self.now.plus(Duration::from_millis(100));
-            let context = Ctx { now: self.now, random: &mut self.random, tasks_max: 100 };
-            for changes in Planner::new().decide(&self.store.snapshot(), context).proposals {
+            let (tables, mut context) =
+                (self.store.snapshot(), Ctx { now: self.now, random: &mut self.random, tasks_max: 100 });
+            for changes in Planner::new(&tables).decide(&tables, &mut context).proposals {
                 self.write(changes);
             }
             let tables = self.store.snapshot();

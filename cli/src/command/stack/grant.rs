@@ -1,0 +1,33 @@
+//! Replaces the socket of the Docker Engine in the services of a stack with a socket of the cluster.
+
+use common::engine_api::stack::StackService;
+use common::object::AccessRole;
+use common::object::task_socket::{DOCKER_SOCKET_LABEL, socket_source};
+
+use crate::exit::{CommandFailure, ExitReason};
+
+const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
+
+/// Gives `role` to the services that mount the socket. Returns an error if there is such a service, but no role.
+pub fn apply(services: &mut [StackService], role: Option<AccessRole>) -> Result<(), CommandFailure> {
+    for StackService { spec, .. } in services {
+        if spec.labels.get(DOCKER_SOCKET_LABEL).is_some_and(|value| value == "engine") {
+            continue;
+        }
+        let mounts = spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);
+        for mount in
+            mounts.filter(|mount| mount.kind == "bind" && ENGINE_SOCKETS.contains(&mount.source.as_str()))
+        {
+            let Some(role) = role else {
+                let text = format!(
+                    "service {} mounts {}, which gives its tasks access to the cluster. Select their role with --grant \
+                     viewer, operator or admin. Reverse proxies and monitoring usually need viewer",
+                    spec.name, mount.source
+                );
+                return Err(CommandFailure::new(ExitReason::Usage, text));
+            };
+            (mount.source, mount.bind_options) = (socket_source(role), None);
+        }
+    }
+    Ok(())
+}

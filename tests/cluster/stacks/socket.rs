@@ -1,0 +1,71 @@
+//! Tasks of a stack that mount `/var/run/docker.sock` use the cluster, on managers and on workers.
+
+use harness::commands::{eventually, row, start_session};
+use harness::run;
+use harness::services::{IMAGE, TEST_LABEL};
+
+#[tokio::test]
+async fn tasks_use_the_cluster_with_their_granted_role() {
+    let Some((_cluster, mut shell)) = start_session("tasks_use_the_cluster_with_their_granted_role").await
+    else {
+        return;
+    };
+    let service = |role: &str| {
+        format!(
+            "  {role}:
+    image: {IMAGE}
+    command: sleep 1000
+    stop_signal: KILL
+    labels: {{{TEST_LABEL}: '{}'}}
+    volumes: ['/var/run/docker.sock:/docker.sock:ro']
+    deploy: {{placement: {{constraints: [node.role == {role}]}}, update_config: {{monitor: 100ms}}}}
+",
+            run::label()
+        )
+    };
+    let file = run::folder().join("socket.yaml");
+    std::fs::write(&file, format!("services:\n{}{}", service("manager"), service("worker"))).unwrap();
+    shell.set("deploy", &format!("stack deploy --resolve-image never -c {} tools", file.display()));
+    shell.table([row("swarm $deploy", 64, "*--grant*")]).await;
+    for grant in ["viewer", "admin"] {
+        let deployed = shell.run(&format!("swarm $deploy --grant {grant}")).await.unwrap();
+        assert_eq!(deployed.code, Some(0), "{deployed:?}");
+        for service in ["manager", "worker"] {
+            // The test uses the socket that the container sees.
+            let pid =
+                shell.run(&format!("docker inspect -f {{{{.State.Pid}}}} tools_{service}.1")).await.unwrap();
+            let mut task = shell.clone();
+            task.set(
+                "docker",
+                &format!(
+                    "env -u DOCKER_CONTEXT docker -H unix:///proc/{}/root/docker.sock",
+                    pid.stdout.trim()
+                ),
+            );
+            task.table([
+                eventually("sh $docker service ls --format '{{.Name}}'", 0, "tools_manager\ntools_worker"),
+                eventually("sh $docker ps --format '{{.Names}}'", 0, "*tools_worker.1.*"),
+            ])
+            .await;
+            task.table(match grant {
+                "viewer" => [
+                    row(
+                        "sh $docker service rm tools_worker",
+                        1,
+                        "*the role of this task is viewer*--grant operator*",
+                    ),
+                    row("sh $docker container inspect tools_worker.1", 1, "*needs the role admin*"),
+                ],
+                _ => [
+                    row("sh $docker exec tools_manager.1 echo works", 0, "works"),
+                    row(
+                        "sh $docker restart tools_worker.1",
+                        1,
+                        "*docker service update --force tools_worker*",
+                    ),
+                ],
+            })
+            .await;
+        }
+    }
+}
