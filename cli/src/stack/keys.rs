@@ -192,7 +192,7 @@ pub const SERVICE: &[KeyRule] = &[
     warning("mac_address", Text, CLUSTER_ADDRESS),
     warning("annotations", Pairs, "use `labels`"),
     warning("external_links", Texts, "attach both services to the same external network"),
-    error("pre_start", Free, HOOK),
+    applied("pre_start", Free),
     error("post_start", Free, HOOK),
     error("pre_stop", Free, "set the command with `swarm service update --pre-stop`"),
     error("provider", Free, "run the provider yourself, and pass its address in `environment`"),

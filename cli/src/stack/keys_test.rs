@@ -16,7 +16,8 @@ warning: pull_policy pull_refresh_after
 warning: cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime blkio_config
 warning: storage_opt oom_kill_disable domainname mac_address annotations external_links
 error: device_cgroup_rules runtime pid ipc uts cgroup cgroupns_mode userns_mode
-error: use_api_socket pre_start post_start pre_stop provider models volumes_from volume_driver
+applied: pre_start
+error: use_api_socket post_start pre_stop provider models volumes_from volume_driver
 ";
 
 const FILE: &str = "

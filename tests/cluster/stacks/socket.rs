@@ -17,6 +17,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
     command: sleep 1000
     stop_signal: KILL
     labels: {{{TEST_LABEL}: '{}'}}
+    pre_start: [{{command: 'test -S /docker.sock'}}]
     volumes: ['/var/run/docker.sock:/docker.sock:ro']
     deploy: {{placement: {{constraints: [node.role == {role}]}}, update_config: {{monitor: 100ms}}}}
 ",
@@ -26,7 +27,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
     let file = run::folder().join("socket.yaml");
     std::fs::write(&file, format!("services:\n{}{}", service("manager"), service("worker"))).unwrap();
     shell.set("deploy", &format!("stack deploy --resolve-image never -c {} tools", file.display()));
-    shell.table([row("swarm $deploy", 64, "*--grant*")]).await;
+    shell.table([row("swarm $deploy", 125, "*--grant*")]).await;
     for grant in ["viewer", "admin"] {
         let deployed = shell.run(&format!("swarm $deploy --grant {grant}")).await.unwrap();
         assert_eq!(deployed.code, Some(0), "{deployed:?}");
@@ -43,7 +44,11 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
                 ),
             );
             task.table([
-                eventually("sh $docker service ls --format '{{.Name}}'", 0, "tools_manager\ntools_worker"),
+                eventually(
+                    "sh $docker service ls --format '{{.Name}}'",
+                    0,
+                    "tools_manager\n*tools_worker-pre-start-1",
+                ),
                 eventually("sh $docker ps --format '{{.Names}}'", 0, "*tools_worker.1.*"),
             ])
             .await;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use super::value::StackValue;
-use super::{StackContext, service_key};
+use super::{StackContext, pre_start, service_key};
 use crate::stack::normalize::{absolute, is_remote_context};
 
 /// An image that is built for one or several services of the stack.
@@ -44,17 +44,20 @@ pub fn builds(stack: &StackContext<'_>) -> Vec<ImageBuild> {
             continue;
         }
         let (image, name) = (image(stack, key, service), stack.service_name(key));
+        let steps = pre_start::jobs_with_same_image(stack, key, service);
         match builds.iter_mut().find(|(other, _)| other.image == image) {
             None => {
                 let mut variables = variables(stack, build);
                 let arguments = arguments(stack, service, build, &variables);
                 variables.retain(|name, _| !configures_docker(name));
                 let dockerfile = dockerfile(build);
-                let build_image =
-                    ImageBuild { image, services: vec![name], arguments, variables, dockerfile };
+                let services = [name].into_iter().chain(steps).collect();
+                let build_image = ImageBuild { image, services, arguments, variables, dockerfile };
                 builds.push((build_image, build));
             }
-            Some((other, same)) if same.is_same(build) => other.services.push(name),
+            Some((other, same)) if same.is_same(build) => {
+                other.services.extend([name].into_iter().chain(steps))
+            }
             Some((other, _)) => {
                 let first = &other.services[0];
                 let text = format!(

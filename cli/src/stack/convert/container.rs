@@ -53,7 +53,7 @@ pub fn spec(stack: &StackContext<'_>, service: StackValue<'_>, image: String) ->
 
 /// Returns the words of `entrypoint` or `command`. The Compose file contains a list of words, or a command line that is
 /// split into words.
-fn command(service: StackValue<'_>, key: &str) -> Vec<String> {
+pub fn command(service: StackValue<'_>, key: &str) -> Vec<String> {
     match service.get(key).and_then(YamlNode::as_text) {
         Some(_) => service.parsed(key, str::parse::<ShellWords>).unwrap_or_default().0,
         None => service.texts(key),
@@ -61,7 +61,7 @@ fn command(service: StackValue<'_>, key: &str) -> Vec<String> {
 }
 
 /// Returns variables in the form `NAME=VALUE`. A name without a value removes the variable that the image defines.
-fn variables(service: StackValue<'_>) -> Vec<String> {
+pub fn variables(service: StackValue<'_>) -> Vec<String> {
     let variables = service.get("environment").and_then(YamlNode::as_map).into_iter().flatten();
     let variable = |(name, value): (&String, &YamlNode)| match value.as_text() {
         Some(value) => format!("{name}={value}"),

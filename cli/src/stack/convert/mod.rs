@@ -6,7 +6,7 @@
 //!
 //! `section` reads values of the file, and `service` converts a service. Each other module converts one part of it:
 //! `container`, `build`, `security`, `mounts`, `resources`, `policy` (restarts and updates), `ports`, `networks`,
-//! `payloads` (secrets and configs), and `dependencies`.
+//! `payloads` (secrets and configs), `dependencies`, and `pre_start`.
 
 mod build;
 mod container;
@@ -16,6 +16,7 @@ mod networks;
 mod payloads;
 mod policy;
 mod ports;
+mod pre_start;
 mod resources;
 mod security;
 mod service;

@@ -8,16 +8,17 @@ use common::engine_api::task::{Placement, Preference, Spread, TaskSpec};
 use common::object::stack::STACK_IMAGE_LABEL;
 
 use super::value::StackValue;
-use super::{StackContext, build, container, dependencies, networks, policy, ports, resources};
+use super::{StackContext, build, container, dependencies, networks, policy, ports, pre_start, resources};
 
 pub fn services(stack: &StackContext<'_>) -> Vec<StackService> {
     let services = stack.file.section("services").members();
     let awaited = dependencies::awaited_completions(&services);
     let spec = |(key, service): &(&str, StackValue<'_>)| {
-        let spec = spec(stack, key, *service, awaited.contains(key));
-        StackService { spec, registry_auth: None }
+        let mut spec = spec(stack, key, *service, awaited.contains(key));
+        let steps = pre_start::jobs(stack, key, *service, &mut spec);
+        [spec].into_iter().chain(steps).map(|spec| StackService { spec, registry_auth: None })
     };
-    services.iter().map(spec).collect()
+    services.iter().flat_map(spec).collect()
 }
 
 /// Converts one service. `is_awaited` means that another service starts only after this one has completed.
