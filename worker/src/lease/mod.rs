@@ -57,8 +57,9 @@ impl Leases {
         }
     }
 
-    pub(crate) fn has_expired(&self, task: TaskId) -> bool {
-        self.file(task).remaining().is_ok_and(|remaining| remaining.is_zero())
+    /// Returns `true` if the task has a lease that expires within this time, or has expired.
+    pub(crate) fn expires_within(&self, task: TaskId, time: Duration) -> bool {
+        self.file(task).remaining().is_ok_and(|remaining| remaining <= time)
     }
 
     /// Renews the leases of all tasks that have not ended. Never returns.

@@ -323,7 +323,7 @@ impl TaskRunner {
                 // a second time after a restart.
                 self.shared.wait_until_written(self.written_at).await.map_err(RunError::Temporary)?;
                 let slots = self.slots.clone();
-                let start = with_timeout(START_TIME_MAX, "start", runtime.start(&setup));
+                let start = with_timeout(START_TIME_MAX, "start", self.start_with_lease(&*runtime, &setup));
                 with_permit(&slots.start, start).await.map(|()| self.observed = None)?;
                 Ok(StepOutcome::Success)
             }

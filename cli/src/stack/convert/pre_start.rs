@@ -4,6 +4,7 @@ use common::engine_api::container::{ContainerSpec, HealthCheck};
 use common::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
 use common::engine_api::task::RestartPolicy;
 use common::object::dependency::AFTER_LABEL;
+use common::object::lease::WRITERS_LABEL;
 use common::object::stack::{STACK_IMAGE_LABEL, STACK_LABEL};
 use common::object::task_socket::DOCKER_SOCKET_LABEL;
 
@@ -67,6 +68,14 @@ fn job(service: &ServiceSpec, name: String, step: StackValue<'_>) -> ServiceSpec
         (container.user, container.dir) = Default::default();
     } else if step.get("command").is_none() {
         step.error("", "a step of `pre_start` needs a `command` or an `image`");
+    }
+    let of_volumes = container.mounts.iter().filter_map(|mount| Some(&mount.volume_options.as_ref()?.labels));
+    if of_volumes.chain([&labels]).any(|labels| labels.get(WRITERS_LABEL).is_some_and(|value| value == "one"))
+    {
+        step.error(
+            "",
+            "a step would be a second writer of the data: run its command in the entrypoint of the image",
+        );
     }
     apply_step(container, step);
     let mode = Mode { replicated_job: Some(ReplicatedJob::default()), ..Mode::default() };

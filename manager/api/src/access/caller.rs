@@ -252,9 +252,10 @@ pub(crate) fn access_of_node(tables: &Tables, node: NodeId) -> Option<AccessRole
     node_access(&tables.nodes.get(node)?.spec.labels)
 }
 
-/// Returns the highest role that a task of the node has on its socket.
+/// Returns the highest role that a task of the node has on its socket. A node could delay the report that a task has
+/// ended, so the role ends when the task should stop.
 fn granted_on_node(tables: &Tables, node: NodeId) -> Option<AccessRole> {
-    let tasks = tables.tasks_on_node(node).filter(|task| task.is_on_node());
+    let tasks = tables.tasks_on_node(node).filter(|task| task.is_on_node() && task.should_run());
     tasks
         .filter_map(|task| {
             tables.services.get(task.service)?.spec_at(task.spec)?.task.container.granted_role()

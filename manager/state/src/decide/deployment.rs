@@ -17,15 +17,32 @@ use super::up_to_date::{ServiceContext, SpecComparison, compare};
 use super::update;
 use crate::store::Tables;
 
-/// Returns the services that prevent a rollback of the deployment to which the current spec of `service` belongs.
-pub(super) fn irreversible(tables: &Tables, service: &Service) -> Vec<String> {
-    let members = members(tables, service).filter(|member| is_irreversible(tables, member));
+/// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of
+/// earlier deployments that the rollback would also undo.
+pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> Vec<String> {
+    let Some(newest) = revision_of(tables, service) else { return Vec::new() };
+    let is_undone = |revision: &&Arc<StackRevision>| {
+        revision.id == newest.id
+            || revision
+                .deployed
+                .iter()
+                .any(|deployed| deployed.service == service.id && deployed.number > target)
+    };
+    let undone = tables.revisions_of_stack(&newest.stack).into_iter().filter(is_undone);
+    let members = undone
+        .flat_map(|revision| members(tables, revision))
+        .filter(|member| is_irreversible(tables, member));
     members.map(|member| member.name().to_owned()).collect()
 }
 
 /// Makes the planner check the other services of the deployment, because `service` is being rolled back.
 pub(super) fn recheck_members(pass: &mut PlanningPass, service: &Service) {
-    let members: Vec<_> = members(pass.tables(), service).map(|member| member.id).collect();
+    let revision = revision_of(pass.tables(), service);
+    let members: Vec<_> = revision
+        .into_iter()
+        .flat_map(|revision| members(pass.tables(), revision))
+        .map(|member| member.id)
+        .collect();
     pass.whole_services.extend(members);
 }
 
@@ -41,7 +58,7 @@ pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceCont
     };
     let cause = UpdateCause::OtherService(failed.name().into());
     if !is_irreversible(tables, service)
-        && let Some(number) = update::allowed_previous_spec(tables, service)
+        && let Some(number) = update::rollback_target(tables, service)
     {
         let text = update::roll_back(pass, service.id, number, cause);
         pass.because(service.id, None, text);
@@ -56,10 +73,9 @@ fn revision_of<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<Stac
     own.any(|deployed| is_version(&service.current, deployed)).then_some(revision)
 }
 
-/// Returns the services that still have their spec from the same deployment as `service`, including this one.
-fn members<'a>(tables: &'a Tables, service: &Service) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
-    let deployed = revision_of(tables, service).into_iter().flat_map(|revision| &revision.deployed);
-    deployed.filter_map(|deployed| {
+/// Returns the services that still have their spec from this deployment.
+fn members<'a>(tables: &'a Tables, revision: &'a StackRevision) -> impl Iterator<Item = &'a Arc<Service>> {
+    revision.deployed.iter().filter_map(|deployed| {
         let member = tables.services.get(deployed.service);
         member.filter(|member| !member.removed && is_version(&member.current, deployed))
     })
@@ -85,12 +101,15 @@ fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     if service.job.is_some() {
         return true; // a job starts without a further decision
     }
-    let previous = service.previous.and_then(|number| service.spec_at(number));
-    let runs_the_same =
-        previous.is_none_or(|previous| compare(previous, service.spec()) != SpecComparison::Different);
-    let mut new_tasks =
-        tables.tasks_of_service(service.id).filter(|task| task.spec == service.current.number);
-    !runs_the_same && has_data(service.spec()) && new_tasks.any(|task| may_have_started(task))
+    let Some(target) = update::rollback_target(tables, service).and_then(|number| service.version_at(number))
+    else {
+        return false;
+    };
+    tables.tasks_of_service(service.id).filter(|task| may_have_started(task)).any(|task| {
+        let is_newer = task.spec > target.number || task.spec == service.current.number;
+        let spec = service.spec_at(task.spec).filter(|_| is_newer);
+        spec.is_some_and(|spec| has_data(spec) && compare(&target.spec, spec) == SpecComparison::Different)
+    })
 }
 
 /// Returns `true` if tasks write to a volume or folder that is not a cache.

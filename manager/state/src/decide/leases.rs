@@ -56,7 +56,9 @@ impl LeaseTable {
         let spec = found.and_then(|found| tables.services.get(found.service)?.spec_at(found.spec));
         let (Some(found), Some(spec)) = (found, spec) else { return Err("the task was replaced".into()) };
         let data = leased_data(&spec.task.container, &spec.labels);
-        let data = names_in_slot(data, spec, found.service, found.slot.number());
+        let mut data = names_in_slot(data, spec, found.service, found.slot.number());
+        // The remaining templates depend on the node, so no other node uses these names.
+        data.retain(|data| !data.name().contains("{{"));
         for data in &data {
             match self.holders.get(data) {
                 Some(holder) if holder.task != task => {

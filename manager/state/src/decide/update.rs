@@ -307,7 +307,7 @@ fn apply_failure_action(pass: &mut PlanningPass, context: &mut ServiceContext, c
             text
         }
         (FailureAction::Rollback, false, Some(number)) => {
-            let irreversible = deployment::irreversible(pass.tables(), &context.service);
+            let irreversible = deployment::irreversible(pass.tables(), &context.service, number);
             if irreversible.is_empty() {
                 deployment::recheck_members(pass, &context.service);
                 roll_back(pass, context.service.id, number, cause)
@@ -365,19 +365,14 @@ fn pause_update(
 
 /// Returns the number of the spec for an automatic rollback: the last spec that worked, or else the previous one.
 /// Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks.
-fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
-    let working = service.last_working_version_if(|version| is_allowed(tables, service, version));
-    working.map(|version| version.number).or_else(|| allowed_previous_spec(tables, service))
-}
-
-pub(super) fn allowed_previous_spec(tables: &Tables, service: &Service) -> Option<u64> {
-    service.previous.filter(|number| {
-        service.earlier.get(number).is_some_and(|version| is_allowed(tables, service, version))
-    })
-}
-
-fn is_allowed(tables: &Tables, service: &Service, version: &ServiceSpecVersion) -> bool {
-    !version.rollback_forbidden && check_spec(tables, Some(service), service, version).is_ok()
+pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
+    let may_use_networks =
+        |version: &ServiceSpecVersion| check_spec(tables, Some(service), service, version).is_ok();
+    let previous = || {
+        let previous = service.earlier.get(&service.previous?);
+        previous.filter(|version| !version.rollback_forbidden && may_use_networks(version))
+    };
+    service.last_working_version_if(may_use_networks).or_else(previous).map(|version| version.number)
 }
 
 /// Completes the update when no slot is outdated or in progress and the newest task has run for the monitoring period.

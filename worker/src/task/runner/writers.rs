@@ -1,17 +1,19 @@
 //! Delays the start of a task while another task may write to the same data.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::limits::LOOK_TIME_MAX;
 use common::object::TaskState;
 use common::object::lease::leased_data;
 use common::object::task_error::{TaskCause, TaskError};
+use common::wire::lease::LEASE_TIME;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::{TaskRunner, truncated_error, with_timeout};
 use crate::lease::{Leases, RENEWAL_PAUSE};
-use crate::runtime::{RunError, TaskRuntime};
+use crate::runtime::{RunError, TaskRuntime, TaskSetup};
 use crate::task::next_step::StatusChange;
 use crate::task::order::intent_changed;
 
@@ -51,11 +53,23 @@ impl TaskRunner {
         Ok(must_wait)
     }
 
+    /// Starts the task, unless its lease was not renewed while the task was waiting for its turn.
+    pub(super) async fn start_with_lease(
+        &self,
+        runtime: &dyn TaskRuntime,
+        setup: &TaskSetup,
+    ) -> Result<(), RunError> {
+        if self.leases().is_some_and(|leases| leases.expires_within(self.task, LEASE_TIME / 2)) {
+            return Err(RunError::Temporary("the lease of its data was not renewed".into()));
+        }
+        runtime.start(setup).await
+    }
+
     /// Returns the error of a change. Adds the reason if the task was killed because of its lease.
     pub(super) fn with_expired_lease(&self, change: &StatusChange) -> TaskError {
         let error = change.error.clone();
         match change.state == TaskState::Failed
-            && self.leases().is_some_and(|leases| leases.has_expired(self.task))
+            && self.leases().is_some_and(|leases| leases.expires_within(self.task, Duration::ZERO))
         {
             true => error.describe(|text| {
                 format!("{text}: killed, because the node could not renew the lease of its data")

@@ -18,7 +18,7 @@ fn stack(tag: &str, other: &Value) -> Value {
 }
 
 impl StackFixture {
-    /// Lets the planner and the node work. Tasks with the image `web:2` fail after all others have started.
+    /// Lets the planner and the node work. Tasks of `shop_web` with a new image fail after all others have started.
     fn settle(&mut self) {
         for round in 0..30 {
             self.now = self.now.plus(Duration::from_millis(100));
@@ -30,7 +30,8 @@ impl StackFixture {
             let tables = self.store.snapshot();
             for task in tables.tasks.iter().filter(|task| task.is_on_node()) {
                 let spec = tables.services.get(task.service).and_then(|service| service.spec_at(task.spec));
-                let fails = spec.is_some_and(|spec| spec.task.container.image == "web:2");
+                let fails =
+                    spec.is_some_and(|spec| ["web:2", "web:3"].contains(&&*spec.task.container.image));
                 let mut next = Task::clone(task);
                 next.status.state = match task.desired {
                     TaskState::Running if fails && round < 10 => TaskState::Starting,
@@ -73,6 +74,12 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         if !is_rolled_back {
             let update = fixture.service("shop_web").update.unwrap();
             assert_eq!((update.state, update.irreversible), (UpdateState::Paused, vec!["shop_other".into()]));
+            // A correction that also fails does not return to the first version either.
+            let mut correction = stack("2", &other);
+            correction["Services"][0] = stack("3", &other)["Services"][0].clone();
+            fixture.deploy(correction).unwrap();
+            fixture.settle();
+            assert_eq!(image(&fixture, "shop_web"), "web:3");
             continue;
         }
         assert!(fixture.service("shop_other").update.unwrap().message.contains("failed update of shop_web"));
