@@ -1,5 +1,6 @@
 //! Replaces variables in values: `$NAME`, `${NAME}`, and `${NAME:-default}` with the operators `:-`, `-`, `:?`, `?`,
-//! `:+` and `+`. Defaults can contain variables. `$$` is a literal `$`.
+//! `:+` and `+`. Defaults can contain variables. `$$` is a literal `$`, and so is a `$` that starts no variable, as in
+//! `$(date)`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,9 +75,10 @@ impl<'a> Interpolation<'a> {
             } else {
                 let (name, after) = split_name(rest);
                 if name.is_empty() {
-                    return Err("`$` has no variable name. Write `$$` for a literal `$`".into());
+                    replaced.push('$');
+                } else {
+                    replaced.push_str(&self.value_or_empty(name));
                 }
-                replaced.push_str(&self.value_or_empty(name));
                 rest = after;
             }
             if replaced.len() > REPLACED_BYTES_MAX {
@@ -130,19 +132,17 @@ fn split_name(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
-/// Returns the position of the `}` that ends a variable. `text` starts after the `${` of this variable.
+/// Returns the position of the `}` that ends a variable. `text` starts after the `${` of this variable. A default can
+/// contain braces, such as the hash `{SHA}…`. If they are not balanced, the last `}` ends the variable, as in Compose.
 fn closing_brace(text: &str) -> Option<usize> {
     let mut open = 0_usize;
-    let mut previous = ' ';
     for (at, character) in text.char_indices() {
         match character {
-            '{' if previous == '$' => open += 1,
+            '{' => open += 1,
             '}' if open == 0 => return Some(at),
             '}' => open -= 1,
             _ => {}
         }
-        // `$$` is a literal `$`, so a `{` after it does not start a variable.
-        previous = if previous == '$' && character == '$' { ' ' } else { character };
     }
-    None
+    text.rfind('}')
 }

@@ -194,12 +194,15 @@ impl<'a> Loader<'a> {
         let mut file = self.parsed(&path, scope, at)?;
         self.extend_services(&path, &mut file, scope);
         including.push(path);
+        let mut merged = YamlMap::new();
         for entry in file.remove("include").iter().flat_map(include_entries) {
             let included = self.included(&entry, scope, including)?;
-            self.import(&mut file, included, entry.at);
+            self.import(&mut merged, included, entry.at);
         }
         including.pop();
-        Some(file)
+        // The file changes the objects that it includes, like a later file on the command line.
+        merge::merge(&mut merged, file, keys::FILE);
+        Some(merged)
     }
 
     /// Reads and parses one file, replaces its variables, and normalizes it.
@@ -340,8 +343,8 @@ impl<'a> Loader<'a> {
         Some(merged)
     }
 
-    /// Adds the services, networks and other objects of an included file to `file`. An object that the two files define
-    /// differently is an error, because it would not be clear which definition applies.
+    /// Adds the services, networks and other objects of an included file to `file`. An object that two included files
+    /// define differently is an error, because it would not be clear which definition applies.
     fn import(&mut self, file: &mut YamlMap, included: YamlMap, at: SourcePosition) {
         for (kind, section) in included {
             let YamlValue::Map(members) = section.value else { continue };
@@ -353,7 +356,7 @@ impl<'a> Loader<'a> {
             for (name, member) in members {
                 if own.get(&name).is_some_and(|own| *own != member) {
                     let text = format!(
-                        "`{kind}.{name}` is also defined in this file. Rename it, or change it in compose.override.yaml"
+                        "`{kind}.{name}` is also defined in another included file. Rename it in one of the files"
                     );
                     self.problems.error(at, text);
                 } else {

@@ -85,6 +85,10 @@ fn variables_are_replaced() {
         ("x${EMPTY+yes}${UNSET+no}",    "xyes"),
         ("${UNSET:-${EMPTY:-${A}}}",    "a"),
         ("${A:?required}",              "a"),
+        ("$(seq 1 60) $5 #$%^ $",       "$$(seq 1 60) $$5 #$$%^ $$"),
+        ("${UNSET:-$2y$10$.a/B}",       "$$2y$$10$$.a/B"),
+        ("${UNSET:-{SHA}x}${A:-{y}z}",  "{SHA}xa"),
+        ("${UNSET:-{x}",                "{x"),
     ];
     for (text, expected) in cases {
         let file = service(&format!("labels:\n  l: '{text}'"));
@@ -100,7 +104,6 @@ fn invalid_variables_are_errors() {
     let cases = [
         ("${UNSET:?set it in .env}", "the variable `UNSET` is required: set it in .env"),
         ("${UNSET?}", "the variable `UNSET` is required: not set"),
-        ("cost: $5", "`$` has no variable name. Write `$$` for a literal `$`"),
         ("${A", "`${` has no closing `}`"),
         ("${A!}", "invalid variable `${A!}`. Write `${A:-default}` for a default"),
     ];
@@ -135,6 +138,11 @@ fn short_forms_are_expanded() {
         (
             "volumes: ['/srv:/data:ro']",
             "volumes:\n  - read_only: true\n    source: /srv\n    target: /data\n    type: bind",
+        ),
+        (
+            "volumes: ['/a:/a:z', '/b:/b:Z']",
+            "volumes:\n  - bind:\n      selinux: z\n    source: /a\n    target: /a\n    type: bind\n  \
+             - bind:\n      selinux: Z\n    source: /b\n    target: /b\n    type: bind",
         ),
         ("volumes: [/cache]", "volumes:\n  - target: /cache\n    type: volume"),
         ("environment: [A=b=c, D]", "environment:\n  A: b=c\n  D:"),
@@ -211,10 +219,43 @@ fn included_files_have_their_own_variables_and_paths() {
 }
 
 #[test]
-fn an_included_file_must_not_redefine_objects() {
-    let file = "include: [other.yaml]\nservices: {web: {image: a}}";
-    let error = stack(&[("compose.yaml", file), ("other.yaml", &service(""))]).error();
-    assert!(error.starts_with("compose.yaml:1:11: `services.web` is also defined in this file."), "{error}");
+fn the_main_file_changes_included_services() {
+    let file = "include: [other.yaml]\nservices: {web: {user: b, environment: {B: 2}, dns: !reset []}}";
+    let other = service("user: a\nenvironment: {A: 1}\ndns: [1.1.1.1]");
+    let web = stack(&[("compose.yaml", file), ("other.yaml", &other)]).web();
+    assert_eq!(web, "environment:\n  A: \"1\"\n  B: \"2\"\nuser: b");
+}
+
+#[test]
+fn included_files_must_not_contradict_each_other() {
+    let (file, first, second) = ("include: [a.yaml, b.yaml]", service("user: a"), service("user: b"));
+    let error = stack(&[("compose.yaml", file), ("a.yaml", &first), ("b.yaml", &second)]).error();
+    assert!(error.starts_with("compose.yaml:1:19: `services.web` is also defined in another"), "{error}");
+}
+
+#[test]
+fn unknown_mount_options_cause_a_warning() {
+    let stack = stack(&[("compose.yaml", &service("volumes: ['/srv:/data:roz']"))]);
+    assert_eq!(stack.web(), "volumes:\n  - source: /srv\n    target: /data\n    type: bind");
+    let warnings = stack.load().unwrap().1.join("\n");
+    assert!(warnings.starts_with("compose.yaml:4:15: the unknown mount option `roz` has no"), "{warnings}");
+}
+
+#[test]
+fn fixed_addresses_are_errors_only_if_a_setting_uses_them() {
+    let db = "  db: {image: db, networks: {default: {ipv4_address: 10.1.0.2}}}\n";
+    #[rustfmt::skip]
+    let cases = [ // keys of the other service, whether they use the address
+        ("dns: [10.1.0.2]",                     true),
+        ("environment: ['DB=tcp://10.1.0.2:1']", true),
+        ("dns: [10.1.0.20, 110.1.0.2]",         false),
+    ];
+    for (keys, is_used) in cases {
+        match stack(&[("compose.yaml", &(service(keys) + db))]).load() {
+            Ok((_, warnings)) => assert!(!is_used && warnings[0].contains("`ipv4_address` has no"), "{keys}"),
+            Err(error) => assert!(is_used && error.to_string().contains("Use the name `db`"), "{error}"),
+        }
+    }
 }
 
 #[test]
@@ -266,11 +307,12 @@ lines\"
 E=a#b
 F=
 G: yaml
+H=x#$%^
 HOST
 UNSET
 ";
     let variables = stack(&[("compose.yaml", &service("env_file: v.env")), ("v.env", text)]).set("HOST", "h");
-    let expected = "environment:\n  A: \"1\"\n  B: \"x\\ty 1\"\n  C: $$A\n  D: \"two\\nlines\"\n  E: \"a#b\"\n  F: \"\"\n  G: yaml\n  HOST: h";
+    let expected = "environment:\n  A: \"1\"\n  B: \"x\\ty 1\"\n  C: $$A\n  D: \"two\\nlines\"\n  E: \"a#b\"\n  F: \"\"\n  G: yaml\n  H: \"x#$$%^\"\n  HOST: h";
     assert_eq!(variables.web(), expected);
 
     let raw = service(
@@ -312,6 +354,7 @@ compose.yaml:4:5: unknown key `prots`. Did you mean `ports`?
         ("ports: ['80:x']",           "4:13: invalid port `x`"),
         ("ports: ['1-2:80-82']",      "4:13: the ranges of `1-2:80-82` must have the same length"),
         ("volumes: ['a:b']",          "4:15: the target of the mount `a:b` must be an absolute path"),
+        ("volumes: ['/a:b']",         "4:15: the target of the mount `/a:b` must be an absolute path"),
         ("deploy: {replicas: many}",  "4:24: `replicas` must be a number, but is a string"),
         ("pid: host",                 "4:5: `pid` is not supported: "),
         ("network_mode: service:db",  "4:19: `network_mode: service:db` is not supported"),

@@ -321,7 +321,7 @@ fn items(key: &str, node: &mut YamlNode, rule: &keys::ItemRule, problems: &mut P
     };
     let mut expanded = Vec::with_capacity(items.len());
     for mut item in items.into_iter().flat_map(short_form::published_range) {
-        match item.as_text().map(|text| (rule.expand)(item.at, text)) {
+        match item.as_text().map(|text| (rule.expand)(item.at, text, problems)) {
             Some(Ok(items)) => expanded.extend(items),
             Some(Err(error)) => problems.error(item.at, error),
             None => {

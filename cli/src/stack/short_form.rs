@@ -2,9 +2,11 @@
 //! mappings, so that later steps only read one form.
 
 use super::node::{SourcePosition, YamlNode, YamlValue};
+use super::problem::Problems;
 
-/// Function that converts a short form into mappings. The error is a message for the user.
-pub type Expand = fn(SourcePosition, &str) -> Result<Vec<YamlNode>, String>;
+/// Function that converts a short form into mappings. The error is a message for the user. Warnings are
+/// added to the problems.
+pub type Expand = fn(SourcePosition, &str, &mut Problems) -> Result<Vec<YamlNode>, String>;
 
 /// Maximum number of ports in a range.
 const PORT_RANGE_MAX: u32 = 1_000;
@@ -12,7 +14,7 @@ const PORT_RANGE_MAX: u32 = 1_000;
 /// Parses `[[HOST_IP:]PUBLISHED:]TARGET[/PROTOCOL]` and returns a mapping for each port. `8000-8001:80-81` publishes
 /// each target port on the published port at the same position. `8000-8001:80` publishes the target port 80 on both
 /// published ports.
-pub fn port(at: SourcePosition, text: &str) -> Result<Vec<YamlNode>, String> {
+pub fn port(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<YamlNode>, String> {
     let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
     let (before, target) = ports.rsplit_once(':').unwrap_or(("", ports));
     let (host_ip, published) = before.rsplit_once(':').unwrap_or(("", before));
@@ -75,7 +77,7 @@ fn port_range(text: &str) -> Result<(u32, u32), String> {
 
 /// Parses `[SOURCE:]TARGET[:OPTIONS]`. If the source is a path, the result is a bind mount. Otherwise, the source is
 /// the name of a volume.
-pub fn mount(at: SourcePosition, text: &str) -> Result<Vec<YamlNode>, String> {
+pub fn mount(at: SourcePosition, text: &str, problems: &mut Problems) -> Result<Vec<YamlNode>, String> {
     let parts: Vec<&str> = text.split(':').collect();
     let (source, target, options) = match parts[..] {
         [target] => ("", target, ""),
@@ -106,16 +108,21 @@ pub fn mount(at: SourcePosition, text: &str) -> Result<Vec<YamlNode>, String> {
             "nocopy" => ("volume", YamlNode::map(at, [("nocopy", on())])),
             // Ignored for volumes, because the Docker Engine sets their SELinux labels itself.
             "z" | "Z" if !is_bind => continue,
-            "z" | "Z" => {
-                let selinux = if option == "z" { "shared" } else { "private" };
-                ("bind", YamlNode::map(at, [("selinux", YamlNode::text(at, selinux))]))
-            }
+            "z" | "Z" => ("bind", YamlNode::map(at, [("selinux", YamlNode::text(at, option))])),
             "shared" | "slave" | "private" | "rshared" | "rslave" | "rprivate" => {
                 ("bind", YamlNode::map(at, [("propagation", YamlNode::text(at, option))]))
             }
             // These options select the default, or only have an effect on Docker Desktop.
             "rw" | "cached" | "delegated" | "consistent" => continue,
-            _ => return Err(format!("unknown option `{option}` of the mount `{text}`. Use `ro` or `rw`")),
+            // In `/srv:data`, the second part is more likely a relative target than an option.
+            _ if parts.len() == 2 => {
+                return Err(format!("the target of the mount `{text}` must be an absolute path"));
+            }
+            _ => {
+                let instead = "Use `ro` or `rw`, and separate options with commas, as in `ro,z`";
+                problems.warning(at, format!("the unknown mount option `{option}` has no effect. {instead}"));
+                continue;
+            }
         };
         match (map.get_mut(key).and_then(YamlNode::as_map_mut), value.value) {
             (Some(earlier), YamlValue::Map(later)) => earlier.extend(later),
@@ -126,10 +133,10 @@ pub fn mount(at: SourcePosition, text: &str) -> Result<Vec<YamlNode>, String> {
 }
 
 /// Expands the short form of a secret or config, which consists only of its name.
-pub fn grant(at: SourcePosition, text: &str) -> Result<Vec<YamlNode>, String> {
+pub fn grant(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<YamlNode>, String> {
     Ok(vec![YamlNode::map(at, [("source", YamlNode::text(at, text))])])
 }
 
-pub fn env_file(at: SourcePosition, text: &str) -> Result<Vec<YamlNode>, String> {
+pub fn env_file(at: SourcePosition, text: &str, _: &mut Problems) -> Result<Vec<YamlNode>, String> {
     Ok(vec![YamlNode::map(at, [("path", YamlNode::text(at, text))])])
 }

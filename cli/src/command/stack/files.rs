@@ -21,7 +21,7 @@ const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 pub struct FileFlags {
     /// Compose file, or - for STDIN. Later files override earlier ones [default: compose.yaml and
     /// compose.override.yaml, or their other standard names]
-    #[arg(short = 'c', long = "compose-file", value_name = "FILE")]
+    #[arg(short = 'c', visible_short_alias = 'f', long = "compose-file", value_name = "FILE")]
     pub files: Vec<PathBuf>,
 
     /// File with variables, instead of .env
@@ -172,6 +172,15 @@ mod tests {
         for (stack, expected) in cases {
             assert_eq!(project_name(stack), expected, "{stack}");
         }
+    }
+
+    #[test]
+    fn options_c_and_f_select_files_in_their_order() {
+        use clap::{Args, FromArgMatches};
+        let command = FileFlags::augment_args(clap::Command::new("deploy"));
+        let matches = command.get_matches_from(["deploy", "-f", "a", "-c", "b", "-f", "c"]);
+        let flags = FileFlags::from_arg_matches(&matches).expect("valid options");
+        assert_eq!(flags.files, ["a", "b", "c"].map(PathBuf::from));
     }
 
     #[test]
