@@ -233,6 +233,19 @@ async fn built_image_reaches_all_nodes_without_a_registry() {
             assert!((size..size + more).contains(&received), "{received} of {size} bytes");
         }
     }
+    // A comparison detects changed source files, but the name of the image stays with the deployed version.
+    let diff = ["stack", "diff", "--build", "-c", file.as_str(), "shop"];
+    let named = async || engines[0].docker().run_successfully(&["images", "-q", "shop:1"]).await.unwrap();
+    let deployed = named().await;
+    for (top, expected) in
+        [(2, "Stack shop is up to date"), (9, "update service shop_web (replaces its tasks)")]
+    {
+        source.set_version(1, top);
+        let output = swarm(&cluster, 0, &diff).await;
+        assert!(output.contains(expected), "{output}");
+    }
+    assert_eq!(named().await, deployed);
+
     let services = cluster.nodes[0].socket();
     let services =
         engines[0].docker().with_socket(&services).run_successfully(&["service", "ls"]).await.unwrap();

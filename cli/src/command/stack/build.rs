@@ -1,4 +1,4 @@
-//! Builds the images of a stack with `docker build`, for `swarm stack deploy --build`.
+//! Builds the images of a stack with `docker build`, for the option `--build` of `swarm stack deploy` and `diff`.
 //!
 //! The builds run in the Docker Engine of the connected manager. Other nodes receive the images from the cluster.
 
@@ -24,13 +24,34 @@ use crate::parse::image;
 use crate::parse::members::member_or_null;
 use crate::stack::ImageBuild;
 
+/// What a command does with the images of services that have a `build` section.
+#[derive(Clone, Copy, PartialEq)]
+pub enum BuildMode {
+    Skip,
+    /// Only lists the images.
+    List,
+    /// Builds the images without their names, so that no service or container uses them. Only the builder can determine
+    /// which files affect an image, and its cache returns the same image if they have not changed.
+    Compare,
+    Build,
+}
+
 /// Builds the images in `builds`, and sets their new digests in the specs of the services that use them. Returns the
 /// full names of these services.
 pub async fn run(
     client: &ApiClient,
+    mode: BuildMode,
     builds: &[ImageBuild],
     services: &mut [StackService],
 ) -> anyhow::Result<BTreeSet<String>> {
+    match mode {
+        BuildMode::Skip => return Ok(BTreeSet::new()),
+        BuildMode::List => {
+            print_plan(builds);
+            return Ok(BTreeSet::new());
+        }
+        BuildMode::Compare | BuildMode::Build => {}
+    }
     if builds.is_empty() {
         note("no service has a `build` section, so there is nothing to build");
         return Ok(BTreeSet::new());
@@ -38,16 +59,16 @@ pub async fn run(
     let info: Value = client.get("/info").await?;
     if member_or_null(&info, &["Swarm", "ControlAvailable"]).as_bool() != Some(true) {
         let text = "cannot build images on this node, because it is not a manager, and managers would not find the \
-                    images. Run `swarm stack deploy --build` on a manager";
+                    images. Run the command on a manager";
         return Err(CommandFailure::new(ExitReason::NoManager, text).into());
     }
     for build in builds {
         let folder = TemporaryFolder::create()?;
         let id_file = folder.0.join("id");
-        build_image(client, build, &id_file)?;
+        build_image(client, mode, build, &id_file)?;
         let id = fs::read_to_string(&id_file)
             .with_context(|| format!("`docker build` returned no ID for {}", build.image))?;
-        let pinned = pinned(client, build, id.trim()).await?;
+        let pinned = pinned(client, mode, build, id.trim()).await?;
         for service in services.iter_mut().filter(|service| build.services.contains(&service.spec.name)) {
             images::pin(&mut service.spec, &pinned);
         }
@@ -56,24 +77,37 @@ pub async fn run(
 }
 
 /// Prints which images a deployment would build. Used for a dry run, which changes nothing, so it builds no images.
-pub fn print_plan(builds: &[ImageBuild]) {
+fn print_plan(builds: &[ImageBuild]) {
     for ImageBuild { image, services, .. } in builds {
         let services = services.join(", ");
         note(&format!(
-            "would build {image}. If this changes the image, the tasks of {services} are replaced"
+            "would build {image}. If this changes the image, the tasks of {services} are replaced. Check this with \
+             `swarm stack diff --build`"
         ));
     }
 }
 
+/// Returns the arguments of `docker build`. A comparison sets no names and exports no cache.
+fn arguments(mode: BuildMode, build: &ImageBuild) -> Vec<String> {
+    let publishes = |argument: &String| argument.starts_with("--tag=") || argument.starts_with("--cache-to=");
+    let all = [format!("--tag={}", build.image)].into_iter().chain(build.arguments.iter().cloned());
+    all.filter(|argument| mode == BuildMode::Build || !publishes(argument)).collect()
+}
+
 /// Runs `docker build`. Its output goes to standard error, because standard output is for the result of the deployment.
-fn build_image(client: &ApiClient, build: &ImageBuild, id_file: &Path) -> anyhow::Result<()> {
+fn build_image(
+    client: &ApiClient,
+    mode: BuildMode,
+    build: &ImageBuild,
+    id_file: &Path,
+) -> anyhow::Result<()> {
     note(&format!("building {} for {}", build.image, build.services.join(", ")));
     let mut command = Command::new("docker");
     command
         .args(client.endpoint().docker_options())
-        .args(["build", "--tag", &build.image, "--iidfile"])
+        .args(["build", "--iidfile"])
         .arg(id_file)
-        .args(&build.arguments)
+        .args(arguments(mode, build))
         .envs(&build.variables)
         // `docker` must build on the daemon that `docker_options` selects. These variables could select another daemon.
         .env_remove("DOCKER_HOST")
@@ -101,12 +135,17 @@ fn build_image(client: &ApiClient, build: &ImageBuild, id_file: &Path) -> anyhow
 }
 
 /// Returns the reference of a built image, with the image ID as its digest, and the platform of the image.
-async fn pinned(client: &ApiClient, build: &ImageBuild, id: &str) -> anyhow::Result<PinnedImage> {
+async fn pinned(
+    client: &ApiClient,
+    mode: BuildMode,
+    build: &ImageBuild,
+    id: &str,
+) -> anyhow::Result<PinnedImage> {
     let name = &build.image;
     let mut found = client.get(&format!("/images/{}/json", escape(id))).await;
-    if found.as_ref().is_err_and(|error| error.exit() == ExitReason::NotFound) {
+    if mode == BuildMode::Build && found.as_ref().is_err_and(|error| error.exit() == ExitReason::NotFound) {
         // Some builders return a digest that differs from the image ID in the engine. The engine then finds the image
-        // only by name.
+        // only by name. In a comparison, the name still belongs to the earlier image.
         found = client.get(&format!("/images/{}/json", escape(name))).await;
     }
     let built: EngineImage = found
@@ -140,5 +179,24 @@ impl TemporaryFolder {
 impl Drop for TemporaryFolder {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0); // the system deletes temporary files later
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comparison_publishes_nothing() {
+        let build = ImageBuild {
+            image: "shop:1".into(),
+            services: Vec::new(),
+            arguments: ["--tag=shop:new", "--cache-to=cache", "--target=web", "."].map(String::from).into(),
+            variables: Default::default(),
+            dockerfile: None,
+        };
+        assert_eq!(arguments(BuildMode::Compare, &build), ["--target=web", "."]);
+        let all = ["--tag=shop:1", "--tag=shop:new", "--cache-to=cache", "--target=web", "."];
+        assert_eq!(arguments(BuildMode::Build, &build), all);
     }
 }

@@ -1,10 +1,9 @@
 //! `swarm stack deploy`: deploys the services, networks, secrets and configs of Compose files with one request.
 
-use std::collections::BTreeSet;
-
 use common::engine_api::stack::StackResult;
 use common::object::AccessRole;
 
+use super::build::BuildMode;
 use super::files::FileFlags;
 use super::images::StackImageFlags;
 use super::{build, changes, grant, images, path, wait};
@@ -64,7 +63,12 @@ pub struct StackContentFlags {
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let options = SendOptions { dry_run: args.dry_run, build: args.build };
+    let build = match (args.build, args.dry_run) {
+        (false, _) => BuildMode::Skip,
+        (true, true) => BuildMode::List,
+        (true, false) => BuildMode::Build,
+    };
+    let options = SendOptions { dry_run: args.dry_run, build };
     let (stack, result) = send(client, &args.content, args.stack, options).await?;
     if args.dry_run {
         return Ok(changes::print_plan(&stack, &result)?);
@@ -77,8 +81,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 pub struct SendOptions {
     /// Only requests the changes that a deployment would make. The daemon does not apply them.
     pub dry_run: bool,
-    /// Builds the images of services with a `build` section. A dry run only lists them.
-    pub build: bool,
+    pub build: BuildMode,
 }
 
 /// Deploys the Compose files or, for a dry run, only requests the changes. Returns the name of the stack and the
@@ -95,16 +98,7 @@ pub async fn send(
     }
     let mut request = converted.request;
     grant::apply(&mut request.services, content.grant)?;
-    let built = match options {
-        SendOptions { build: true, dry_run: false } => {
-            build::run(client, &converted.builds, &mut request.services).await?
-        }
-        SendOptions { build: true, dry_run: true } => {
-            build::print_plan(&converted.builds);
-            BTreeSet::new()
-        }
-        SendOptions { build: false, .. } => BTreeSet::new(),
-    };
+    let built = build::run(client, options.build, &converted.builds, &mut request.services).await?;
     let missing = images::resolve(client, &stack, &content.images, &mut request.services, &built).await?;
     if !options.dry_run {
         images::check_builds(client, &converted.builds, &missing).await?;
@@ -152,7 +146,7 @@ mod tests {
             images: StackImageFlags { resolve_image: ResolveImage::Never, with_registry_auth: false },
         };
         let client = ApiClient::new(DaemonSocket::from_socket(&socket));
-        let options = SendOptions { dry_run: true, build: true };
+        let options = SendOptions { dry_run: true, build: BuildMode::List };
         let request = tokio::select! {
             request = first_request => request,
             sent = send(&client, &content, Some("shop".into()), options) => panic!("no request: {sent:?}"),

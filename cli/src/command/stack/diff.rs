@@ -1,5 +1,6 @@
 //! `swarm stack diff`: displays what a deployment would change.
 
+use super::build::BuildMode;
 use super::deploy::StackContentFlags;
 use super::{changes, deploy};
 use crate::client::ApiClient;
@@ -12,6 +13,7 @@ use crate::client::ApiClient;
 #[command(after_help = "\
 Examples:
   swarm stack diff
+  swarm stack diff --build                         # also detects changes in the source files of images
   swarm stack diff -c compose.yaml -c compose.prod.yaml --prune shop")]
 pub struct Args {
     /// Name of the stack [default: `name` in the Compose file, or the current directory]
@@ -19,10 +21,15 @@ pub struct Args {
 
     #[command(flatten)]
     pub content: StackContentFlags,
+
+    /// Detect changes in the source files of images, by building the images without their names
+    #[arg(long)]
+    pub build: bool,
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let options = deploy::SendOptions { dry_run: true, build: false };
+    let build = if args.build { BuildMode::Compare } else { BuildMode::Skip };
+    let options = deploy::SendOptions { dry_run: true, build };
     let (stack, result) = deploy::send(client, &args.content, args.stack, options).await?;
     Ok(changes::print_plan(&stack, &result)?)
 }
