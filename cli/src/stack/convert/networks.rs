@@ -41,10 +41,18 @@ fn request(stack: &StackContext<'_>, key: &str, network: StackValue<'_>) -> Crea
         gateway: pool.text("gateway"),
         auxiliary_addresses: pool.pairs("aux_addresses"),
     };
+    // The cluster would reject an IPv6 subnet, because the loader does not apply `enable_ipv6`.
+    let is_ipv4 = |pool: &StackValue<'_>| {
+        let is_ipv6 = pool.text("subnet").contains(':');
+        if is_ipv6 {
+            pool.warning("subnet", "an IPv6 subnet has no effect: networks forward connections over IPv4");
+        }
+        !is_ipv6
+    };
     let ipam = Ipam {
         driver: ipam.text("driver"),
         options: ipam.pairs("options"),
-        config: ipam.checked_items("config", &POOL_KEYS).map(config).collect(),
+        config: ipam.checked_items("config", &POOL_KEYS).filter(is_ipv4).map(config).collect(),
     };
     CreateRequest {
         name,

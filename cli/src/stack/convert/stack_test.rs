@@ -234,3 +234,12 @@ fn links_without_a_common_network_cause_a_warning() {
     let [warning] = &converted.warnings[..] else { panic!("{:?}", converted.warnings) };
     assert!(warning.starts_with("compose.yaml:1:58: `links` has no effect"), "{warning}");
 }
+
+#[test]
+fn ipv6_subnets_are_left_out_with_a_warning() {
+    let network = "networks: {default: {ipam: {config: [{subnet: 10.1.0.0/24}, {subnet: 'fd00::/64'}]}}}";
+    let files = TestFiles::new(&format!("services: {{web: {{image: nginx}}}}\n{network}"));
+    assert_eq!(files.request()["Networks"][0]["IPAM"]["Config"], json!([{"Subnet": "10.1.0.0/24"}]));
+    let warnings = files.convert("shop").expect("a valid file").warnings.join("\n");
+    assert!(warnings.contains("an IPv6 subnet has no effect"), "{warnings}");
+}
