@@ -1,7 +1,8 @@
 //! Loads the files in `cli/compose-corpus`, and compares the results with the tables in its `README.md`.
+//! `SWARM_REWRITE=1` writes the results to the tables instead.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use super::{StackFileError, StackRequest, Variables, load, to_request};
@@ -69,10 +70,6 @@ impl CorpusCase {
     }
 }
 
-fn readme() -> String {
-    std::fs::read_to_string(Path::new(CORPUS).join("README.md")).expect("the corpus has a README.md")
-}
-
 /// Adds the names of all files below `folder`, relative to the corpus.
 fn files_below(folder: &Path, found: &mut BTreeSet<PathBuf>) {
     for entry in std::fs::read_dir(folder).expect("the folder exists") {
@@ -85,16 +82,45 @@ fn files_below(folder: &Path, found: &mut BTreeSet<PathBuf>) {
     }
 }
 
+/// Returns the README with the actual results and totals.
+fn actual_readme(readme: &str, read_files: &RefCell<BTreeSet<PathBuf>>) -> String {
+    // For each section, whether its files load in Swarm and in Docker.
+    let mut results: BTreeMap<&str, Vec<(bool, bool)>> = BTreeMap::new();
+    let (mut section, mut actual) = ("", String::new());
+    for line in readme.lines() {
+        section = line.strip_prefix("## ").unwrap_or(section);
+        let totals = results.iter().find(|(name, _)| line.starts_with(&format!("| {name} |")));
+        if let Some((name, all)) = totals {
+            let swarm = all.iter().filter(|(swarm, _)| *swarm).count();
+            let docker = all.iter().filter(|(_, docker)| *docker).count();
+            let both = all.iter().filter(|(swarm, docker)| *swarm && *docker).count();
+            actual.push_str(&format!("| {name} | {} | {swarm} | {docker} | {both} |", all.len()));
+        } else if let Some(case) = CorpusCase::parse(line) {
+            let result = case.result(read_files);
+            results.entry(section).or_default().push((result == LOADS, case.docker == LOADS));
+            actual.push_str(&line.replacen(&format!(" | {} | ", case.swarm), &format!(" | {result} | "), 1));
+        } else {
+            actual.push_str(line);
+        }
+        actual.push('\n');
+    }
+    actual
+}
+
 #[test]
 fn corpus_files_have_the_documented_results() {
+    let path = Path::new(CORPUS).join("README.md");
+    let readme = std::fs::read_to_string(&path).expect("the corpus has a README.md");
     let read_files = RefCell::new(BTreeSet::from([PathBuf::from("README.md")]));
+    let actual = actual_readme(&readme, &read_files);
     let mut differences = Vec::new();
-    for case in readme().lines().filter_map(CorpusCase::parse) {
-        let result = case.result(&read_files);
-        if result != case.swarm {
-            let name = case.files[0].display();
-            differences.push(format!("{name}\n  documented: {}\n  actual:     {result}", case.swarm));
-        }
+    if std::env::var_os("SWARM_REWRITE").is_some() {
+        std::fs::write(&path, actual).expect("write the README.md");
+    } else {
+        let lines = readme.lines().zip(actual.lines()).filter(|(documented, actual)| documented != actual);
+        differences.extend(
+            lines.map(|(documented, actual)| format!("documented: {documented}\nactual:     {actual}")),
+        );
     }
     let mut files = BTreeSet::new();
     files_below(Path::new(CORPUS), &mut files);
@@ -102,28 +128,4 @@ fn corpus_files_have_the_documented_results() {
         differences.push(format!("{}: neither in a table nor used by a file in a table", file.display()));
     }
     assert!(differences.is_empty(), "{}", differences.join("\n"));
-}
-
-#[test]
-fn corpus_totals_are_correct() {
-    let readme = readme();
-    let mut rows = 0;
-    for section in readme.split("\n## ") {
-        let cases: Vec<CorpusCase> = section.lines().filter_map(CorpusCase::parse).collect();
-        if cases.is_empty() {
-            continue;
-        }
-        let count = |filter: &dyn Fn(&CorpusCase) -> bool| cases.iter().filter(|case| filter(case)).count();
-        let total = format!(
-            "| {} | {} | {} | {} | {} |",
-            section.lines().next().unwrap_or_default(),
-            cases.len(),
-            count(&|case| case.swarm == LOADS),
-            count(&|case| case.docker == LOADS),
-            count(&|case| case.swarm == LOADS && case.docker == LOADS),
-        );
-        assert!(readme.contains(&total), "the totals must contain: {total}");
-        rows += cases.len();
-    }
-    assert!(rows > 0, "the tables have no rows");
 }

@@ -1,0 +1,2 @@
+secrets:
+  chat__tables: {environment: TABLES_PASSWORD}
