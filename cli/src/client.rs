@@ -177,6 +177,10 @@ impl ApiClient {
         Self { options, ..self }
     }
 
+    pub fn with_request_timeout(self, request_timeout: Duration) -> Self {
+        Self { request_timeout, ..self }
+    }
+
     pub fn endpoint(&self) -> &DaemonEndpoint {
         &self.endpoint
     }

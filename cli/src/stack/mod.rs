@@ -35,7 +35,7 @@ mod load_test;
 
 use std::path::{Path, PathBuf};
 
-pub use convert::{ConvertedStack, ImageBuild, to_request};
+pub use convert::{ConvertedStack, ImageBuild, service_key, to_request};
 pub use interpolate::Variables;
 pub use print::to_yaml;
 

@@ -11,6 +11,7 @@ use crate::client::ApiClient;
 use crate::command::service::flags::wait::WaitFlags;
 use crate::output::note;
 use crate::progress::WaitPurpose;
+use crate::stack::ConvertedStack;
 
 /// Deploy a new stack or update an existing stack
 ///
@@ -96,6 +97,17 @@ pub async fn send(
     for warning in &converted.warnings {
         note(&format!("warning: {warning}"));
     }
+    send_converted(client, content, stack, converted, options).await
+}
+
+/// Continues `send` after the Compose files have been converted.
+pub async fn send_converted(
+    client: &ApiClient,
+    content: &StackContentFlags,
+    stack: String,
+    converted: ConvertedStack,
+    options: SendOptions,
+) -> anyhow::Result<(String, StackResult)> {
     let mut request = converted.request;
     grant::apply(&mut request.services, content.grant)?;
     let built = build::run(client, options.build, &converted.builds, &mut request.services).await?;

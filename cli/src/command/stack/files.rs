@@ -49,6 +49,11 @@ impl FileFlags {
         Ok((name, converted))
     }
 
+    /// Loads the Compose files with the same variables as `convert` for the stack `name`.
+    pub fn load_as(&self, name: &str) -> anyhow::Result<LoadedStack> {
+        StackInput::open(self, Some(name))?.load(self, true)
+    }
+
     pub fn load(&self, interpolate: bool) -> anyhow::Result<LoadedStack> {
         StackInput::open(self, None)?.load(self, interpolate)
     }

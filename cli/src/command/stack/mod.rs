@@ -12,6 +12,7 @@ mod files;
 mod grant;
 mod history;
 mod images;
+mod import;
 mod logs;
 mod ls;
 mod ps;
@@ -34,6 +35,7 @@ pub enum Command {
     #[command(visible_alias = "up")]
     Deploy(Box<deploy::Args>),
     Diff(diff::Args),
+    Import(import::Args),
     #[command(visible_alias = "list")]
     Ls(ls::Args),
     Ps(ps::Args),
@@ -50,6 +52,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
     match command {
         Command::Deploy(args) => deploy::run(*args, client).await,
         Command::Diff(args) => diff::run(args, client).await,
+        Command::Import(args) => import::run(args, client).await,
         Command::Ls(args) => ls::run(args, client).await,
         Command::Ps(args) => ps::run(args, client).await,
         Command::Services(args) => services::run(args, client).await,

@@ -34,6 +34,18 @@ pub async fn wait(
     result: &StackResult,
     purpose: WaitPurpose,
 ) -> anyhow::Result<()> {
+    wait_with_advice(client, flags, stack, result, purpose, &next_step(stack, result.revision, purpose)).await
+}
+
+/// Waits like `wait`, and prints `advice` after a service has failed.
+pub async fn wait_with_advice(
+    client: &ApiClient,
+    flags: &WaitFlags,
+    stack: &str,
+    result: &StackResult,
+    purpose: WaitPurpose,
+    advice: &str,
+) -> anyhow::Result<()> {
     let changed =
         result.changes.iter().filter(|change| change.kind == "service" && change.action != "remove");
     let unsettled = result.unsettled_services.iter().map(|service| (&service.id, &service.name, true));
@@ -67,7 +79,7 @@ pub async fn wait(
         Err(error) if !waiting.failures.is_empty() => note(&error.to_string()),
         outcome => outcome?,
     }
-    waiting.report_failures(&next_step(stack, result.revision, purpose)).await
+    waiting.report_failures(advice).await
 }
 
 /// Returns the advice that is printed after a service has failed. `revision` is the number of the revision that this

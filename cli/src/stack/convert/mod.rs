@@ -165,6 +165,6 @@ impl StackContext<'_> {
 /// Replaces the dots in the key of a service with `-`, so that the key can be a part of the service's name. Docker
 /// Compose permits dots in these keys, but the cluster does not permit them in names. The network alias of the service
 /// keeps the dots.
-fn service_key(key: &str) -> String {
+pub fn service_key(key: &str) -> String {
     key.replace('.', "-")
 }
