@@ -2,12 +2,13 @@
 //! back and removed.
 //!
 //! `atomic`: deployments during which the leader is killed, and unchanged stacks. `socket`: tasks that use the API.
-//! `import`: projects of Docker Compose.
+//! `import`: projects of Docker Compose. `project`: bind mounts.
 //!
 //! Not here: which Compose files load (`cli/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
 mod atomic;
 mod import;
+mod project;
 mod socket;
 
 use std::path::{Path, PathBuf};

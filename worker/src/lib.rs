@@ -10,6 +10,7 @@
 //! - `mesh`: the routing mesh, which connects any node to a task and resolves service names. `traffic`: the process
 //!   that forwards its connections.
 //! - `volume`: copies volumes between nodes. `lease`: kills tasks that may no longer write to shared data.
+//! - `project`: unpacks the project files of stacks.
 //! - `load`: measures the load of this node and its tasks.
 //! - `payloads`: secrets and configs that tasks of this node use. They are kept in memory only.
 //! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
@@ -24,6 +25,7 @@ pub mod load;
 pub mod logs;
 pub mod mesh;
 pub mod payloads;
+pub mod project;
 pub mod ready;
 pub mod runtime;
 pub mod session;

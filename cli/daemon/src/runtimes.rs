@@ -60,6 +60,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                     node,
                     prefer_offline: prefers_offline(),
                     files: setup.files.clone(),
+                    projects: setup.folder.projects_folder(),
                     names: attached.containers.clone(),
                     api_sockets: setup.task_sockets.clone(),
                 };

@@ -64,6 +64,11 @@ impl StateFolder {
         self.0.join("processes")
     }
 
+    /// Returns the folder with the project files of tasks. Changed files are data, so they remain if the node leaves.
+    pub fn projects_folder(&self) -> PathBuf {
+        self.0.join("projects")
+    }
+
     /// Returns the directory of the audit log. The audit log stays on disk when the node leaves its cluster.
     pub fn audit_folder(&self) -> PathBuf {
         self.0.join("audit")

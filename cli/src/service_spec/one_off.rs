@@ -3,6 +3,7 @@
 use common::engine_api::container::{ContainerSpec, HealthCheck};
 use common::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
 use common::engine_api::task::{NetworkAttachment, RestartPolicy, TaskSpec};
+use common::object::project::ProjectFolderName;
 
 use super::{container, new_spec};
 
@@ -47,6 +48,13 @@ pub fn one_off_like(name: &str, original: &ServiceSpec) -> ServiceSpec {
         pre_stop: Vec::new(),
         ..std::mem::take(container)
     };
+    // Services share no project folder, so the task gets its own copy of the project files.
+    for mount in container.mounts.iter_mut().filter(|mount| mount.kind == "project") {
+        if let Some(mut folder) = ProjectFolderName::parse(&mount.source) {
+            folder.service = name.into();
+            mount.source = folder.to_string();
+        }
+    }
     spec
 }
 

@@ -1,7 +1,6 @@
 //! Checks a merged file: reports keys and values that Swarm does not support, and references to missing objects.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use super::keys::{self, KeyRule, Shape, Treatment};
 use super::load::NOWHERE;
@@ -9,14 +8,14 @@ use super::members;
 use super::node::{YamlMap, YamlNode, YamlValue};
 use super::problem::Problems;
 
-pub fn check(file: &YamlMap, folder: &Path, problems: &mut Problems) {
+pub fn check(file: &YamlMap, problems: &mut Problems) {
     section(file, keys::FILE, problems);
     if members(file, "services").next().is_none() {
         let text = "the stack has no services. Add `services` to the Compose file, or activate a profile";
         problems.error(NOWHERE, text);
     }
     for (name, service) in members(file, "services") {
-        check_service(name, service, folder, problems);
+        check_service(name, service, problems);
         check_references(name, service, file, problems);
     }
     for (name, network) in members(file, "networks") {
@@ -116,7 +115,7 @@ fn section(map: &YamlMap, rules: &[KeyRule], problems: &mut Problems) {
     }
 }
 
-fn check_service(name: &str, service: &YamlNode, folder: &Path, problems: &mut Problems) {
+fn check_service(name: &str, service: &YamlNode, problems: &mut Problems) {
     if ["image", "build", "provider"].iter().all(|key| service.get(key).is_none()) {
         let text = format!("the service `{name}` has no image. Set `image`, or `build` to build it");
         problems.error(service.key_at, text);
@@ -133,15 +132,6 @@ fn check_service(name: &str, service: &YamlNode, folder: &Path, problems: &mut P
             let text =
                 format!("`network_mode: {text}` is not supported: attach both services to the same network");
             problems.error(mode.at, text);
-        }
-    }
-    for mount in service.get("volumes").map_or(&[][..], YamlNode::items) {
-        let source = mount.text_of("source").unwrap_or_default();
-        if mount.text_of("type") == Some("bind") && Path::new(source).starts_with(folder) {
-            let text = format!(
-                "{source} must exist on each node that runs the service. Use a config or a volume instead"
-            );
-            problems.warning(mount.at, text);
         }
     }
 }

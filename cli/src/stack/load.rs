@@ -31,6 +31,8 @@ pub struct Loader<'a> {
     pub problems: Problems,
     /// Environment variables and the variables of `.env`. `load` sets them at its end.
     pub variables: Variables,
+    /// Folder of the first Compose file. `load` sets it at its end.
+    pub folder: PathBuf,
     copied_nodes: usize,
     /// Index in `problems` and content of the environment files of services. Many services can use the same file.
     service_env_files: BTreeMap<PathBuf, (usize, Rc<str>)>,
@@ -54,6 +56,7 @@ impl<'a> Loader<'a> {
             request,
             problems: Problems::default(),
             variables: Variables::new(),
+            folder: PathBuf::new(),
             copied_nodes: 0,
             service_env_files: BTreeMap::new(),
         }
@@ -88,10 +91,11 @@ impl<'a> Loader<'a> {
         }
         // After an error, these checks would mostly report consequences of the same error.
         if !self.problems.has(Severity::Error) {
-            check::check(&merged, &folder, &mut self.problems);
+            check::check(&merged, &mut self.problems);
         }
         resolve::remove_ignored(&mut merged, keys::FILE);
         self.variables = variables;
+        self.folder = folder;
         Some(merged)
     }
 

@@ -9,7 +9,8 @@
 //! 5. `resolve` selects the active profiles, and `load` reads the environment files of services.
 //! 6. `check` reports what Swarm does not support, with the position in the file (`problem`).
 //!
-//! `print` writes the result as YAML, and `convert` converts it to the request that deploys the stack.
+//! `print` writes the result as YAML, and `convert` converts it to the request that deploys the stack. `project` then
+//! replaces the bind mounts of this request with project files and data volumes.
 
 mod check;
 mod convert;
@@ -22,6 +23,7 @@ mod node;
 mod normalize;
 mod print;
 mod problem;
+mod project;
 mod resolve;
 mod short_form;
 mod yaml;
@@ -38,6 +40,7 @@ use std::path::{Path, PathBuf};
 pub use convert::{ConvertedStack, ImageBuild, service_key, to_request};
 pub use interpolate::Variables;
 pub use print::to_yaml;
+pub use project::{DeployedStack, LocalContent, Project, ProjectPath};
 
 use load::Loader;
 use node::{YamlMap, YamlNode};
@@ -69,6 +72,8 @@ pub struct LoadedStack {
     /// The merged Compose file, with all values in their long form. `name` is the name of the stack.
     pub file: YamlMap,
     pub warnings: Vec<String>,
+    /// Folder of the project.
+    folder: PathBuf,
     /// The environment together with the variables of `.env`.
     variables: Variables,
     /// The files that were read. Later steps quote their lines in messages.
@@ -90,8 +95,15 @@ pub fn load(request: &StackRequest) -> Result<LoadedStack, StackFileError> {
     // The default value is never used. If `load` returns `None`, it has also reported an error, which the line above
     // has returned.
     let file = file.unwrap_or_default();
-    let Loader { problems, variables, .. } = loader;
-    Ok(LoadedStack { file, warnings, variables, sources: problems.into_sources(), strict: request.strict })
+    let Loader { problems, variables, folder, .. } = loader;
+    Ok(LoadedStack {
+        file,
+        warnings,
+        folder,
+        variables,
+        sources: problems.into_sources(),
+        strict: request.strict,
+    })
 }
 
 /// Returns the names and values of all objects in the top-level section `kind`, for example in `services`.

@@ -19,7 +19,9 @@ impl Task {
     pub fn bound_data(&self) -> Option<LocalData> {
         let mounts = self.spec.container_spec.iter().flat_map(|container| &container.mounts);
         let mounts = mounts.filter_map(|mount| mount_from_api(mount.clone()).ok());
-        mounts.into_iter().filter(|mount| !may_be_lost(mount)).find_map(|mount| LocalData::of_mount(&mount))
+        let mut data =
+            mounts.filter(|mount| !may_be_lost(mount)).filter_map(|mount| LocalData::of_mount(&mount));
+        data.find(|data| !data.is_project())
     }
 }
 

@@ -8,7 +8,7 @@ document! {
         always:
         /// Name of the volume, or path of the folder.
         pub name: String,
-        /// `volume` or `folder`.
+        /// `volume`, `folder`, or `project` for project files that a task has changed.
         pub kind: String,
         #[serde(rename = "NodeID")]
         pub node_id: String,

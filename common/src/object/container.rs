@@ -169,6 +169,8 @@ pub enum MountKind {
     NamedPipe,
     Cluster,
     Image,
+    /// Files of a Compose project that travel with their stack (module `project`).
+    Project,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -315,4 +317,5 @@ words!(
     NamedPipe = "npipe",
     Cluster = "cluster",
     Image = "image",
+    Project = "project",
 );

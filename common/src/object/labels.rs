@@ -12,6 +12,7 @@ use super::ports::{
     ACCEPT_PROXY_LABEL, AFFINITY_LABEL, Affinity, BALANCE_LABEL, Balance, HOST_IP_LABEL,
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
 };
+use super::project::{MOUNTS_LABEL, parse_mount_choices};
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
 use super::task_socket::DOCKER_SOCKET_LABEL;
 use super::volume::{LOST_LABEL, LostDataPolicy};
@@ -62,7 +63,7 @@ pub struct ConfigLabel {
     is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 12] = [
+pub const SERVICE_LABELS: [ConfigLabel; 13] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -104,6 +105,13 @@ pub const SERVICE_LABELS: [ConfigLabel; 12] = [
         values: "an IP address of the nodes, such as 127.0.0.1",
         help: "publishes ports on a single IP address of each node",
         is_valid: parses::<IpAddr>,
+    },
+    ConfigLabel {
+        name: MOUNTS_LABEL,
+        has_port_suffix: false,
+        values: "targets of bind mounts with files, data or host, such as /etc/app=files,/var/lib/app=data",
+        help: "selects whether a stack treats a bind mount as project files, as data or as a path of the nodes",
+        is_valid: |value| parse_mount_choices(value).is_some(),
     },
     ConfigLabel {
         name: ORDER_LABEL,

@@ -20,6 +20,8 @@ pub mod payload_template;
 pub mod placement;
 pub mod policy;
 pub mod ports;
+pub mod project;
+pub mod project_archive;
 pub mod registry;
 pub mod resources;
 pub mod sensitive;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::ports::PortConfig;
+use super::project::ChangedFiles;
 use super::resources::GenericGrant;
 use super::task_error::TaskError;
 use super::{NetworkId, NodeId, ObjectMeta, ServiceId, TaskId, TaskState};
@@ -198,6 +199,9 @@ pub struct TaskStatus {
     /// Ports of the node that lead to the task, for ports that are published in host mode.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ports: Option<Box<[PortConfig]>>,
+    /// Changes in the writable project files of the task. `None` until its node has compared them with the project.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub changed_files: Option<Box<ChangedFiles>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
 use super::lease::leased_data;
 use super::node::{NodeDescription, Platform};
+use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
 use super::volume_job::{COPY_LABEL, VolumeJob, parse_copy_interval};
 use super::words::words;
@@ -35,6 +36,8 @@ pub enum LocalData {
     Volume(String),
     /// Absolute path of a folder or file on the node.
     Folder(String),
+    /// Name of a folder with writable project files. It only binds tasks to its node after a task has changed it.
+    Project(String),
 }
 
 /// The data of a volume or folder on one node. Several nodes can have different copies, but they are never merged.
@@ -64,6 +67,9 @@ pub struct VolumeCopy {
     /// The current or the last job that reads this copy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub job: Option<VolumeJob>,
+    /// For a project folder, some of the files that tasks have changed (see `ChangedFiles`).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub changed_files: Vec<String>,
 }
 
 impl VolumeCopy {
@@ -81,6 +87,7 @@ impl VolumeCopy {
             copied_at: None,
             is_standby: false,
             job: None,
+            changed_files: Vec::new(),
         }
     }
 
@@ -118,6 +125,7 @@ impl fmt::Display for LocalData {
         match self {
             LocalData::Volume(name) => write!(f, "volume {name}"),
             LocalData::Folder(path) => write!(f, "folder {path}"),
+            LocalData::Project(name) => write!(f, "project folder {name}"),
         }
     }
 }
@@ -126,8 +134,12 @@ impl LocalData {
     /// Returns the name of the volume, or the path of the folder.
     pub fn name(&self) -> &str {
         match self {
-            LocalData::Volume(name) | LocalData::Folder(name) => name,
+            LocalData::Volume(name) | LocalData::Folder(name) | LocalData::Project(name) => name,
         }
+    }
+
+    pub fn is_project(&self) -> bool {
+        matches!(self, LocalData::Project(_))
     }
 
     /// Returns the data that a mount stores on its node, or `None` if the mount does not bind a task to a node.
@@ -138,8 +150,10 @@ impl LocalData {
                 driver.is_none_or(stores_locally).then(|| LocalData::Volume(mount.source.clone()))
             }
             MountKind::Bind if !mount.read_only => folder(&mount.source),
+            MountKind::Project if !mount.read_only => Some(LocalData::Project(mount.source.clone())),
             MountKind::Volume
             | MountKind::Bind
+            | MountKind::Project
             | MountKind::Tmpfs
             | MountKind::NamedPipe
             | MountKind::Cluster
@@ -150,7 +164,7 @@ impl LocalData {
     /// Returns `true` if the data is on a network file system of this node, so that other nodes can reach it, too.
     pub fn is_on_network(&self, node: &NodeDescription) -> bool {
         match self {
-            LocalData::Volume(_) => false,
+            LocalData::Volume(_) | LocalData::Project(_) => false,
             LocalData::Folder(path) => {
                 node.network_folders.iter().any(|mounted| Path::new(path).starts_with(mounted))
             }
@@ -230,6 +244,7 @@ pub fn names_in_slot(
             data if depends_on_node => data,
             LocalData::Volume(_) => LocalData::Volume(name),
             LocalData::Folder(_) => LocalData::Folder(name),
+            LocalData::Project(_) => LocalData::Project(name),
         })
     });
     named.collect()
@@ -237,7 +252,8 @@ pub fn names_in_slot(
 
 /// Returns `true` if two tasks of a slot must never run at the same time, because both would write to the same data.
 /// Programs such as PostgreSQL do not notice another container that uses their files. If a service has several replicas
-/// that share data, users expect that several tasks write to it.
+/// that share data, users expect that several tasks write to it. A task that can change project files must always end
+/// first, because only then is it known whether its successor needs the same node.
 pub fn has_single_writer(spec: &ServiceSpec) -> bool {
     let data = local_data(&spec.task.container);
     let has_one_task = match spec.mode {
@@ -246,7 +262,9 @@ pub fn has_single_writer(spec: &ServiceSpec) -> bool {
         ServiceMode::ReplicatedJob { .. } => false,
     };
     let owns_data = !data.is_empty() && (has_one_task || data.iter().any(|data| data.name().contains("{{")));
-    owns_data || !leased_data(&spec.task.container, &spec.labels).is_empty()
+    owns_data
+        || has_writable_files(&spec.task.container)
+        || !leased_data(&spec.task.container, &spec.labels).is_empty()
 }
 
 /// Returns `true` if the label of the volume lets tasks start without its data.

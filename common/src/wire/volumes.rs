@@ -46,6 +46,10 @@ pub enum VolumeOrder {
         name: String,
         history: u64,
     },
+    /// Report `Ready`. After `Proceed`, delete the project folder with its changes.
+    RemoveProjectFolder {
+        name: String,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

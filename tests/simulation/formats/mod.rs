@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use common::backup::BackupMeta;
 use common::object::container::Mount;
 use common::object::policy::{RestartPolicy, UpdateConfig};
+use common::object::project_archive::ProjectArchive;
 use common::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
 use common::object::trial::{TrialMessage, TrialRecord};
 use common::object::{Attachment, Cluster, Network, Node, Payload, Service, StackRevision, Task, VolumeCopy};
@@ -75,6 +76,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         RaftRequest SnapshotOffer AppendReply StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
         TrialRecord TrialMessage LeaseRequest LeaseResponse
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord
+        ProjectArchive
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));
     let unlisted = types.filter(|name| !check.covered.contains(name));

@@ -30,7 +30,7 @@ impl DataNodes {
         let Some(service) = tables.services.get(task.service) else { return Ok(()) };
         let Some(spec) = service.spec_at(task.spec) else { return Ok(()) };
         for data in local_data_of_slot(spec, service.id, slot) {
-            if lost_data_policy(spec, &data) == LostDataPolicy::Empty {
+            if data.is_project() || lost_data_policy(spec, &data) == LostDataPolicy::Empty {
                 continue;
             }
             let key = (spec.name.clone(), slot, data);

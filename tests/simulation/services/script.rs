@@ -165,6 +165,7 @@ fn behaviour(settings: &[&str]) -> Result<TaskBehaviour> {
     for setting in settings {
         match setting.split_once('=') {
             None if *setting == "rejected" => behaviour.rejected = true,
+            Some(("edits", folder)) => behaviour.edits = Some(folder.to_owned().leak()),
             None if *setting == "never-ready" => behaviour.ready = None,
             Some(("start", value)) => behaviour.start = duration(value)?,
             Some(("stop", value)) => behaviour.stop = duration(value)?,
@@ -211,6 +212,11 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "copy" => drop(spec.labels.insert(COPY_LABEL.into(), value.into())),
         "folder" => {
             let (kind, source, target) = (MountKind::Bind, value.into(), "/folder".into());
+            spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });
+        }
+        "files" => {
+            let (kind, source, target) =
+                (MountKind::Project, format!("{}.{value}", spec.name), "/files".into());
             spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });
         }
         "after" => drop(spec.labels.insert(AFTER_LABEL.into(), value.into())),

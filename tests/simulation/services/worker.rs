@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::object::project::ChangedFiles;
 use common::object::{Task, TaskId, TaskState, TaskStatus};
 use common::time::Timestamp;
 
@@ -20,12 +21,21 @@ pub struct TaskBehaviour {
     pub end: Option<(Duration, i64)>,
     /// If `true`, the worker rejects the task before it starts.
     pub rejected: bool,
+    /// Project folder in which the task changes a file while it stops.
+    pub edits: Option<&'static str>,
 }
 
 impl Default for TaskBehaviour {
     fn default() -> Self {
         let short = Duration::from_millis(100);
-        Self { start: short, stop: short, ready: Some(Duration::ZERO), end: None, rejected: false }
+        Self {
+            start: short,
+            stop: short,
+            ready: Some(Duration::ZERO),
+            end: None,
+            rejected: false,
+            edits: None,
+        }
     }
 }
 
@@ -105,7 +115,10 @@ impl SimulatedTaskRun {
         if desired >= TaskState::Shutdown {
             let pause = if state < TaskState::Starting { Duration::ZERO } else { behaviour.stop };
             let began = *self.stopping.get_or_insert(now);
-            return Some((began.plus(pause), to(TaskState::Shutdown)));
+            let changes =
+                |folder: &str| ChangedFiles { folders: [(folder.into(), vec!["file".into()])].into() };
+            let changed_files = behaviour.edits.map(changes).map(Box::new);
+            return Some((began.plus(pause), TaskStatus { changed_files, ..to(TaskState::Shutdown) }));
         }
         match state {
             TaskState::Accepted if behaviour.rejected => {

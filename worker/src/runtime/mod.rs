@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::ports::PortConfig;
+use common::object::project::ChangedFiles;
 use common::object::resources::GenericGrant;
 use common::object::sensitive::SensitiveBytes;
 use common::object::service::RuntimeKind;
@@ -233,6 +234,15 @@ pub trait TaskRuntime: Send + Sync + 'static {
 
     /// Deletes the secrets and configs of a task that has ended or will never start.
     fn delete_files(&self, task: TaskId) -> BoxFuture<'_, Result<(), RunError>>;
+
+    /// Compares the writable project files of a task with the project. Returns `None` if the task has none.
+    fn changed_files(
+        &self,
+        _task: TaskId,
+        _has_ended: bool,
+    ) -> BoxFuture<'_, Result<Option<ChangedFiles>, RunError>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Returns the tasks of this node that still have a container, process or files in this runtime.
     fn existing_tasks(&self) -> BoxFuture<'_, Result<Vec<TaskId>, RunError>>;

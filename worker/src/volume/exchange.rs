@@ -10,6 +10,7 @@ use std::time::Duration;
 use common::error_chain::Report;
 use common::limits::ENGINE_RETRY_MAX;
 use common::object::NodeId;
+use common::object::project::ProjectFolderName;
 use common::shutdown::BackgroundTasks;
 use common::transport::{TransportError, TransportStream};
 use common::wire::frame::{MessageError, expect_message, write_message};
@@ -116,6 +117,7 @@ impl VolumeExchange {
             VolumeOrder::Remove { name } => self.remove(&name, &mut stream).await,
             VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
             VolumeOrder::Verify { name, history } => self.verify(&name, history).await,
+            VolumeOrder::RemoveProjectFolder { name } => self.remove_project_folder(&name, &mut stream).await,
             VolumeOrder::Proceed => return,
         };
         let last = match result {
@@ -167,6 +169,17 @@ impl VolumeExchange {
             self.engine.remove(name).await?;
             info!(volume = name, "volume removed");
         }
+        Ok(())
+    }
+
+    async fn remove_project_folder(&self, name: &str, order: &mut TransportStream) -> OrderResult {
+        let folder =
+            ProjectFolderName::parse(name).ok_or_else(|| refused("invalid name of a project folder"))?;
+        report(&mut order.send, &VolumeReport::Ready).await?;
+        timeout(MESSAGE_WAIT, proceed(&mut order.recv)).await??;
+        let projects = self.engine.projects.clone();
+        blocking(move || projects.delete(&folder)).await?;
+        info!(folder = name, "project folder removed");
         Ok(())
     }
 

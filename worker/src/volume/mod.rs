@@ -12,7 +12,7 @@
 mod attributes;
 mod exchange;
 mod folder;
-mod handle;
+pub(crate) mod handle;
 mod pack;
 #[cfg(test)]
 mod pack_test;

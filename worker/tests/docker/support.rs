@@ -84,6 +84,7 @@ impl DockerTestNode {
             node: id,
             prefer_offline: false,
             files: files.clone(),
+            projects: std::env::temp_dir().join(format!("swarm-test-projects-{id}")),
             names: names.clone(),
             api_sockets: "/nonexistent".into(),
         };

@@ -6,7 +6,7 @@ use common::object::AccessRole;
 use super::build::BuildMode;
 use super::files::FileFlags;
 use super::images::StackImageFlags;
-use super::{build, changes, grant, images, path, wait};
+use super::{build, changes, grant, images, path, project, wait};
 use crate::client::ApiClient;
 use crate::command::service::flags::wait::WaitFlags;
 use crate::output::note;
@@ -115,6 +115,7 @@ pub async fn send_converted(
     if !options.dry_run {
         images::check_builds(client, &converted.builds, &missing).await?;
     }
+    project::add_files(client, &stack, converted.project, &mut request, !options.dry_run).await?;
     request.prune = content.prune;
     if content.files.strict {
         request.dry_run = true;

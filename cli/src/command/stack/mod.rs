@@ -1,7 +1,8 @@
 //! `swarm stack`: deploys the services, networks, secrets and configs of Compose files as a unit.
 //!
 //! `files` reads the Compose files, and `crate::stack` converts them to a request. `build` builds images, and `images`
-//! resolves their digests. `changes` displays the response, and `wait` the progress of the services.
+//! resolves their digests. `changes` displays the response, and `wait` the progress of the services. `project` adds
+//! the files of the project to the request, and `pack` reads them.
 
 mod build;
 mod changes;
@@ -15,6 +16,8 @@ mod images;
 mod import;
 mod logs;
 mod ls;
+mod pack;
+mod project;
 mod ps;
 mod rm;
 mod rollback;

@@ -37,7 +37,7 @@ use common::engine_api::stack::StackDeployRequest;
 use common::object::stack::STACK_LABEL;
 
 use super::node::{YamlNode, YamlValue};
-use super::{LoadedStack, StackFileError, Variables};
+use super::{LoadedStack, Project, StackFileError, Variables};
 pub use build::ImageBuild;
 use value::StackValue;
 
@@ -49,6 +49,7 @@ pub struct ConvertedStack {
     pub request: StackDeployRequest,
     /// Images of services that have a `build` section.
     pub builds: Vec<ImageBuild>,
+    pub project: Project,
     pub warnings: Vec<String>,
 }
 
@@ -76,7 +77,7 @@ pub fn to_request(
     };
     let builds = build::builds(&context);
     let warnings = problems.borrow().result(stack.strict)?;
-    Ok(ConvertedStack { request, builds, warnings })
+    Ok(ConvertedStack { request, builds, project: Project::new(stack, name), warnings })
 }
 
 /// Reports an invalid name of a stack. Docker accepts almost any stack name here, but later rejects the names of the

@@ -8,6 +8,7 @@ use super::container::{driver_from_api, driver_to_api};
 use super::{BASE64, ConvertError, version_to_api};
 use crate::engine_api::payload as api;
 use crate::object::payload::PayloadSpec;
+use crate::object::project::PROJECT_LABEL;
 use crate::object::sensitive::{Sensitive, SensitiveBytes};
 use crate::object::{Payload, PayloadKind};
 
@@ -22,7 +23,8 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, EITHER
 /// secret.
 pub fn payload_to_api(payload: &Payload) -> api::Payload {
     let newest = payload.newest();
-    let shown = payload.kind == PayloadKind::Config;
+    // Projects often contain passwords and keys, which viewers must not read.
+    let shown = payload.kind == PayloadKind::Config && !payload.spec.labels.contains_key(PROJECT_LABEL);
     api::Payload {
         id: payload.id.to_string(),
         version: version_to_api(&payload.meta),

@@ -14,6 +14,7 @@ use common::object::container::{
     ContainerExtensions, ContainerSpec, DnsConfig, DriverConfig, Mount, MountKind, Privileges, Seccomp,
 };
 use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
+use common::object::project::ProjectFolderName;
 use common::object::service::RuntimeKind;
 use common::object::{AccessRole, Network, Payload, ServiceMode, ServiceSpec, Task, TaskSpec};
 
@@ -287,6 +288,11 @@ fn has_local_nameserver(dns: &DnsConfig) -> bool {
         .any(|address| address.is_loopback() || address.is_unspecified())
 }
 
+/// Returns `true` if tasks with this spec can get root access to their nodes.
+pub fn is_privileged(task: &TaskSpec) -> bool {
+    privileged_setting(task).is_some()
+}
+
 /// Returns the first privileged setting of a task, if any. Lists all fields of the spec, so that a new field does not
 /// compile until it is classified here.
 fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
@@ -378,6 +384,7 @@ fn opens_host(mount: &Mount) -> bool {
                 !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()
             })
         }
+        MountKind::Project => ProjectFolderName::of_mount(mount).is_some_and(|name| name.is_privileged),
         MountKind::Tmpfs | MountKind::Image => false,
     }
 }

@@ -13,6 +13,7 @@ use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::payload::PayloadVersion as Row;
 use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use common::object::payload::PayloadVersion;
+use common::object::project::PROJECT_LABEL;
 use common::object::sensitive::SensitiveBytes;
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Payload, PayloadId, Service, ServiceId, ServiceSpec};
@@ -59,6 +60,12 @@ pub fn step(
 ) -> Result<(Vec<ProposedChange>, PayloadRotation), ApiError> {
     let mut rotation = PayloadRotation { complete: true, ..before.clone() };
     let mut changes = Vec::new();
+    if payload.spec.labels.contains_key(PROJECT_LABEL) {
+        let (kind, name) = (payload.kind, &payload.spec.name);
+        return Err(ApiError::invalid(format!(
+            "cannot rotate {kind} {name}: it contains project files. Change them, and run `swarm stack deploy`"
+        )));
+    }
     if rotation.number == 0 {
         let rotated = with_new_version(tables, payload, data, now)?;
         rotation.number = rotated.newest().number;

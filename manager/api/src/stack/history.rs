@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use cluster_state::store::Tables;
 use common::engine_api::stack::StackRevision as Row;
+use common::object::container::MountKind;
 use common::object::stack::STACK_IMAGE_LABEL;
 use common::object::{AccessRole, ServiceSpec, StackRevision};
 
@@ -82,6 +83,9 @@ pub fn spec_changes(before: &ServiceSpec, after: &ServiceSpec, role: AccessRole)
     // twice.
     before.labels.remove(STACK_IMAGE_LABEL);
     after.labels.remove(STACK_IMAGE_LABEL);
+    // The name of a project folder changes with the version of its config, which is listed below.
+    let mounts = before.task.container.mounts.iter_mut().chain(&mut after.task.container.mounts);
+    mounts.filter(|mount| mount.kind == MountKind::Project).for_each(|mount| mount.source.clear());
     let mut texts = Vec::new();
     for (kind, reference) in after.task.container.references() {
         let mut same = before.task.container.references_mut().filter(|(other_kind, other)| {

@@ -7,6 +7,7 @@
 //! - `content`: what a stack should contain, from a request or from a stored revision.
 //! - `plan`: compares this content with the cluster, and returns the changes. `objects` and `services` plan the
 //!   individual objects, and `draft` collects their changes. `problems` collects all errors of a request.
+//! - `project`: rules for the files of the project that services mount.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;
@@ -17,6 +18,7 @@ mod members;
 mod objects;
 pub mod plan;
 mod problems;
+mod project;
 mod remove;
 mod services;
 #[cfg(test)]

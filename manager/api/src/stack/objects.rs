@@ -9,6 +9,7 @@ use super::content::RequestedPayload;
 use super::draft::{StackDraft, stack_change};
 use super::members::check_member;
 use super::problems::object_label;
+use super::project;
 use crate::http::error::ApiError;
 use crate::network::rules as network_rules;
 use crate::payload::{rotation, rules as payload_rules};
@@ -71,6 +72,7 @@ impl StackDraft<'_> {
         let (old, new) = (payload.newest().number, next.newest().number);
         if old != new {
             fields.push(format!("Version {old} -> {new}"));
+            fields.extend(project::file_changes(&payload, &next));
         }
         if payload.spec.labels != next.spec.labels {
             fields.push("Labels changed".into());

@@ -15,6 +15,7 @@ use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;
 use super::members::{check_member, portable};
 use super::problems::object_label;
+use super::project;
 use crate::http::error::ApiError;
 use crate::service::handlers::keep_image_content;
 use crate::service::rules::{self, RequestedSpec};
@@ -32,6 +33,8 @@ impl StackDraft<'_> {
             check_member(&object_label("service", &name), &current.spec().labels, self.stack)?;
             keep_settings(&mut spec, current.spec());
         }
+        project::separate_privileged_folders(&mut spec);
+        project::check_changes_are_kept(self.before, &spec)?;
         self.set_references(&mut spec.task);
         let before = current.as_ref().map(|current| &current.spec().task);
         let checks = [rules::check(&spec), rules::resolve_references(&self.after, &mut spec.task, before)];

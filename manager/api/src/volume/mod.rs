@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::volume::VolumeRequest;
+use common::object::project::ProjectFolderName;
 use common::object::volume::local_data_of_slot;
 use common::object::{
     LocalData, NodeId, NodeState, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId, closest_word,
@@ -40,7 +41,8 @@ pub(crate) async fn release(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let control = context.control()?;
     change(&*control, |tables| {
         let data = find(tables, &request.name)?;
-        check_unused(tables, &data, |_| true)?;
+        // A task keeps its changed project files until the next deployment replaces the task.
+        check_unused(tables, &data, |_| !data.is_project())?;
         let copies = copies(tables, &data).into_iter().filter(|copy| !copy.is_outdated);
         let copies = copies.map(|copy| write(tables, VolumeCopy { is_outdated: true, ..copy }));
         Ok((copies.collect(), ()))
@@ -173,6 +175,7 @@ fn select_copy(
 fn find(tables: &Tables, name: &str) -> Result<LocalData, ApiError> {
     let data = match name.starts_with('/') {
         true => LocalData::Folder(name.into()),
+        false if ProjectFolderName::parse(name).is_some() => LocalData::Project(name.into()),
         false => LocalData::Volume(name.into()),
     };
     if !copies(tables, &data).is_empty() {
@@ -188,6 +191,7 @@ fn kind(data: &LocalData) -> &'static str {
     match data {
         LocalData::Volume(_) => "volume",
         LocalData::Folder(_) => "folder",
+        LocalData::Project(_) => "project",
     }
 }
 
@@ -195,7 +199,7 @@ fn kind(data: &LocalData) -> &'static str {
 /// they may have written something.
 fn copies(tables: &Tables, data: &LocalData) -> Vec<VolumeCopy> {
     let mut copies: Vec<VolumeCopy> = tables.copies_of(data).map(|copy| VolumeCopy::clone(copy)).collect();
-    for (task, node) in users(tables, data) {
+    for (task, node) in users(tables, data).filter(|_| !data.is_project()) {
         if !copies.iter().any(|copy| copy.node == node) {
             let mut copy = new_copy(data, node);
             copy.hostname = tables.hostname_or_id(node);

@@ -40,7 +40,8 @@ pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult
         };
     check_unneeded(&tables, &data, node)?;
     // Only the record is removed for a folder, and for a node that has left the cluster.
-    if matches!(&data, LocalData::Volume(name) if is_volume_name(name)) && tables.nodes.get(node).is_some() {
+    let is_deleted = data.is_project() || matches!(&data, LocalData::Volume(name) if is_volume_name(name));
+    if is_deleted && tables.nodes.get(node).is_some() {
         delete(&*control, &data, node).await?;
     }
     change(&*control, |tables| {
@@ -56,7 +57,12 @@ pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult
 async fn delete(control: &dyn ClusterControl, data: &LocalData, node: NodeId) -> Result<(), ApiError> {
     let refused =
         |reason| ApiError::conflict(format!("cannot remove the {data}: {reason}. Nothing was deleted"));
-    let remove = VolumeOrder::Remove { name: data.name().into() };
+    let name = data.name().into();
+    let remove = if data.is_project() {
+        VolumeOrder::RemoveProjectFolder { name }
+    } else {
+        VolumeOrder::Remove { name }
+    };
     let mut order = NodeOrder::send(control, node, &remove).await.map_err(refused)?;
     order.expect(VolumeReport::Ready, CHECK_WAIT).await.map_err(refused)?;
     check_unneeded(&control.read().await?, data, node)?;

@@ -92,6 +92,11 @@ impl Draft {
         self.after.set(copy.id, Some(Arc::new(copy)));
     }
 
+    pub fn remove_copy(&mut self, id: VolumeCopyId) {
+        self.copies.insert(id);
+        self.after.set::<VolumeCopy>(id, None);
+    }
+
     pub fn tasks_touched(&self) -> usize {
         self.tasks.len()
     }

@@ -22,6 +22,7 @@
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
 //! - `reap`: which tasks, services and old specs to delete.
 //! - `volumes`: records which nodes have the data of tasks. `volume_jobs`: moves and copies this data.
+//!   `project_changes`: records the project files that tasks have changed.
 //! - `attachment`: when to remove the attachment of a container that a user has started.
 //! - `place`: which node a task runs on.
 //!
@@ -42,6 +43,7 @@ pub mod nodes;
 mod pass;
 pub mod place;
 mod planner;
+mod project_changes;
 mod reap;
 mod rebalance;
 mod reports;

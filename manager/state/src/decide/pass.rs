@@ -124,7 +124,7 @@ pub(super) struct PlanningPass<'a> {
     /// Tasks that may need addresses on their networks: tasks created in this pass, and older tasks whose service may
     /// start now.
     pub unaddressed: BTreeSet<TaskId>,
-    /// Tasks that have started since the last pass, so that their nodes may have new data.
+    /// Tasks that have started or changed project files since the last pass, so that their nodes may have new data.
     pub started: Vec<TaskId>,
     /// Services with more changes than fit into this pass. The next pass continues with them.
     pub unfinished: BTreeSet<ServiceId>,

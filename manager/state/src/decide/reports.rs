@@ -105,9 +105,8 @@ impl PendingReports {
                 continue;
             }
             let has_started = |state| state >= TaskState::Starting && state != TaskState::Rejected;
-            if !has_started(task.as_ref().map_or(TaskState::Running, |task| task.status.state))
-                && has_started(next.state)
-            {
+            let before = task.as_ref().map_or(TaskState::Running, |task| task.status.state);
+            if (!has_started(before) && has_started(next.state)) || next.changed_files.is_some() {
                 pass.started.push(id);
             }
             if let Some(task) = task.filter(|task| next.state.is_final() || is_followed(task.service)) {
@@ -156,6 +155,7 @@ fn bounded(mut status: TaskStatus) -> TaskStatus {
         kept.iter_mut().for_each(|port| port.name = cut(&port.name).into());
         *ports = kept.into();
     }
+    status.changed_files = status.changed_files.map(|changes| Box::new(changes.bounded()));
     status
 }
 

@@ -9,6 +9,7 @@ use common::object::volume::{LostDataPolicy, local_data, local_data_of_slot, los
 use common::object::{Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
 
 use super::pass::PlanningPass;
+use super::project_changes;
 
 /// Records the data of all tasks that have started since the last pass, or of all started tasks if `all` is `true`.
 pub(super) fn record(pass: &mut PlanningPass, all: bool) {
@@ -24,6 +25,7 @@ pub(super) fn record(pass: &mut PlanningPass, all: bool) {
     for id in started {
         let Some(task) = pass.tables().tasks.get(id).cloned() else { continue };
         record_task(pass, &task);
+        project_changes::record(pass, &task);
     }
 }
 
@@ -38,7 +40,7 @@ fn record_task(pass: &mut PlanningPass, task: &Task) {
         let tables = pass.tables();
         let found = tables.nodes.get(node);
         let description = found.and_then(|node| node.description.as_ref());
-        if description.is_some_and(|node| data.is_on_network(node)) {
+        if data.is_project() || description.is_some_and(|node| data.is_on_network(node)) {
             continue;
         }
         let hostname = found.map(|node| node.hostname_or_id()).unwrap_or_default();

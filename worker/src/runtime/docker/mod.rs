@@ -4,7 +4,7 @@
 //!   converts the state of a container to the state of its task.
 //! - `names`: labels that identify the container of a task. `containers`: creates, starts, stops and removes
 //!   containers. `volumes`: anonymous volumes that a container inherits from its predecessor. `named_volumes`: volumes
-//!   that are copied to other nodes.
+//!   that are copied to other nodes. `project`: project files of stacks.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use bollard::models::ContainerInspectResponse;
 use common::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
+use common::object::project::ChangedFiles;
 use common::object::service::RuntimeKind;
 use common::object::{NodeId, TaskId};
 use common::shutdown::BackgroundTasks;
@@ -55,6 +56,7 @@ use super::{
 };
 use crate::mesh::Bridge;
 use crate::mesh::dns::TaskDirectory;
+use crate::project::ProjectFolders;
 
 mod address;
 mod attachment;
@@ -75,6 +77,7 @@ mod logs;
 mod mounts;
 mod named_volumes;
 mod names;
+mod project;
 mod volumes;
 mod watch;
 
@@ -94,6 +97,8 @@ pub struct DockerSettings {
     /// Store for secrets and configs, which the engine mounts into containers. The engine must see the same folder as
     /// the daemon.
     pub files: Arc<TaskFiles>,
+    /// Folder for the project files of tasks. The engine must see the same folder as the daemon.
+    pub projects: PathBuf,
     /// Registers the addresses of containers with this node's DNS server, and returns the address of this server for
     /// containers on cluster networks.
     pub names: Arc<TaskDirectory>,
@@ -113,6 +118,7 @@ pub struct DockerRuntime {
     exchange: Arc<ImageExchange>,
     network: Arc<NodeNetwork>,
     files: Arc<TaskFiles>,
+    projects: Arc<ProjectFolders>,
     names: Arc<TaskDirectory>,
     tasks: BackgroundTasks,
     steps: DetachedSteps,
@@ -135,6 +141,7 @@ impl DockerRuntime {
             containers: TaskContainers { engine, known },
             network,
             files: settings.files,
+            projects: ProjectFolders::new(settings.projects),
             names: settings.names,
             api_sockets: settings.api_sockets,
             tasks: tasks.clone(),
@@ -175,7 +182,15 @@ impl DockerRuntime {
     }
 
     pub fn named_volumes(&self) -> NamedVolumes {
-        NamedVolumes { engine: self.containers.engine.clone(), node: self.containers.known.node }
+        let (engine, projects) = (self.containers.engine.clone(), self.projects.clone());
+        NamedVolumes { engine, node: self.containers.known.node, projects }
+    }
+
+    /// Deletes the secrets, configs and unchanged project files of a task.
+    async fn remove_files(&self, task: TaskId) -> Result<(), RunError> {
+        self.files.remove(task).await?;
+        let projects = self.projects.clone();
+        project::on_disk("delete the project files", move || projects.release(task)).await
     }
 
     /// Creates the container of a task. Before, stores the secrets and configs of the task. If the task is on cluster
@@ -226,7 +241,8 @@ impl TaskRuntime for DockerRuntime {
             if self.containers.find_by_name(setup).await?.is_some() {
                 return Ok(());
             }
-            let setup = &mounts::with_api_sockets(setup, &self.api_sockets);
+            let (original, local) = (setup.clone(), project::with_local_paths(&self.projects, setup)?);
+            let setup = &mounts::with_api_sockets(&local, &self.api_sockets);
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
             container::container(setup, &mounts, None)?;
@@ -234,13 +250,16 @@ impl TaskRuntime for DockerRuntime {
             let auth = setup.spec.registry_auth.as_ref().filter(|auth| !auth.reveal().is_empty());
             let found = self.images.ensure(&image, auth, progress).await?;
             let image = self.exchange.local_image(&setup.spec.container.image, found).await?;
+            let volumes = self.named_volumes();
+            self.steps.run(setup.task, async move { project::provide(&volumes, &original).await }).await?;
             self.create(setup, mounts, image).await
         })
     }
 
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
         Box::pin(async move {
-            let (containers, files, setup) = (self.containers.clone(), self.files.clone(), setup.clone());
+            let setup = project::with_local_paths(&self.projects, setup)?;
+            let (containers, files) = (self.containers.clone(), self.files.clone());
             let (network, names) = (self.network.clone(), self.names.clone());
             let ports = setup.ports.clone();
             let started = self.steps.run(setup.task, async move {
@@ -344,13 +363,13 @@ impl TaskRuntime for DockerRuntime {
                     Ok(())
                 })
                 .await?;
-            self.files.remove(task).await
+            self.remove_files(task).await
         })
     }
 
     fn refresh_files<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
         Box::pin(async move {
-            for signal in self.files.refresh(setup).await? {
+            for signal in self.files.refresh(&project::with_local_paths(&self.projects, setup)?).await? {
                 self.containers.signal(setup.task, &signal).await?;
             }
             self.files.signals_sent(setup.task);
@@ -361,8 +380,17 @@ impl TaskRuntime for DockerRuntime {
     fn delete_files(&self, task: TaskId) -> BoxFuture<'_, Result<(), RunError>> {
         Box::pin(async move {
             self.steps.wait_until_finished(task).await;
-            self.files.remove(task).await
+            self.remove_files(task).await
         })
+    }
+
+    fn changed_files(
+        &self,
+        task: TaskId,
+        has_ended: bool,
+    ) -> BoxFuture<'_, Result<Option<ChangedFiles>, RunError>> {
+        let projects = self.projects.clone();
+        Box::pin(project::on_disk("compare the project files", move || projects.changes(task, has_ended)))
     }
 
     /// Returns all tasks with a container or with files.
@@ -370,6 +398,7 @@ impl TaskRuntime for DockerRuntime {
         Box::pin(async move {
             let mut present = self.containers.all().await?;
             present.extend(self.files.tasks());
+            present.extend(self.projects.tasks().unwrap_or_default());
             present.sort_unstable();
             present.dedup();
             Ok(present)

@@ -55,8 +55,9 @@ fn mount(mount: &Mount, node: NodeId) -> Result<EngineMount, RunError> {
         MountKind::Tmpfs => MountType::TMPFS,
         MountKind::NamedPipe => MountType::NPIPE,
         MountKind::Image => MountType::IMAGE,
-        MountKind::Cluster => {
-            let message = format!("mount {}: cluster volumes are not supported", mount.target);
+        // `project::with_local_paths` has replaced all project mounts.
+        MountKind::Cluster | MountKind::Project => {
+            let message = format!("mount {}: {} volumes are not supported", mount.target, mount.kind);
             return Err(RunError::Fatal(message.into()));
         }
     };

@@ -16,11 +16,13 @@ use common::object::NodeId;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::anonymous_volumes;
 use super::{names, watch};
+use crate::project::ProjectFolders;
 
 #[derive(Clone)]
 pub struct NamedVolumes {
     pub(super) engine: Arc<EngineClient>,
     pub(super) node: NodeId,
+    pub(crate) projects: Arc<ProjectFolders>,
 }
 
 pub struct EngineVolume {

@@ -9,6 +9,7 @@ use common::object::labels::check_labels;
 use common::object::lease::WRITERS_LABEL;
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
+use common::object::project::{PROJECT_MOUNTS_MAX, ProjectFolderName};
 use common::object::service::RuntimeKind;
 use common::object::slot_order::SlotOrder;
 use common::object::template::check_templates;
@@ -30,6 +31,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     name::check(&spec.name)?;
     check_task(&spec.task)?;
     check_mode(spec)?;
+    check_project_mounts(spec)?;
     ports::check(spec.endpoint.as_ref())?;
     check_labels(&spec.labels).map_err(ApiError::invalid)?;
     references::check(&spec.task)?;
@@ -154,6 +156,23 @@ fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
         }
     }
     Ok(())
+}
+
+/// Checks that the service only mounts its own project folders, because the source becomes a path on the nodes.
+fn check_project_mounts(spec: &ServiceSpec) -> Result<(), ApiError> {
+    let mounts = || spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Project);
+    if mounts().count() > PROJECT_MOUNTS_MAX {
+        return Err(ApiError::invalid(format!(
+            "a service can mount at most {PROJECT_MOUNTS_MAX} paths of its project. Mount their folder instead"
+        )));
+    }
+    let is_own = |mount| ProjectFolderName::of_mount(mount).is_some_and(|name| name.service == spec.name);
+    match mounts().find(|mount| !is_own(mount)) {
+        None => Ok(()),
+        Some(Mount { target, .. }) => Err(ApiError::invalid(format!(
+            "the source of the mount {target} is not a project folder of this service. Use `swarm stack deploy`"
+        ))),
+    }
 }
 
 fn check_mode(spec: &ServiceSpec) -> Result<(), ApiError> {

@@ -1,6 +1,7 @@
 //! Tests of stacks. They send requests in the API's format, and write each plan to a store that checks it.
 
 mod deploy;
+mod project;
 mod random;
 mod rollback;
 mod unit;

@@ -60,7 +60,9 @@ pub fn bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
     let description = tables.nodes.get(node).and_then(|node| node.description.as_ref());
     local_data_of_slot(&spec, task.service, slot).into_iter().find(|data| {
         let is_outdated = tables.copies_of(data).any(|copy| copy.node == node && copy.is_outdated);
+        let is_unchanged = data.is_project() && !tables.copies_of(data).any(|copy| copy.node == node);
         !is_outdated
+            && !is_unchanged
             && lost_data_policy(&spec, data) == LostDataPolicy::Wait
             && !description.is_some_and(|node| data.is_on_network(node))
     })
@@ -206,6 +208,13 @@ impl DataUsers {
         let mut copies = BTreeMap::new();
         for user in users {
             let is_own = (user.service, user.slot) == (service, slot);
+            // Project files without a record are unchanged so far. The previous task of the slot can still change them, so
+            // its successor stays on the node or waits until that task has ended, unless the node is lost.
+            let is_lost =
+                || tables.nodes.get(user.node).is_none_or(|node| node.status.state == NodeState::Down);
+            if data.is_project() && (!is_own || is_lost()) {
+                continue;
+            }
             let copy = if is_own { KnownCopy::OfSlot } else { KnownCopy::OfOthers };
             let known = copies.entry(user.node).or_insert(copy);
             *known = copy.max(*known);

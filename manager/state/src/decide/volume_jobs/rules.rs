@@ -119,6 +119,12 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<
         ));
     }
     for data in user.data() {
+        if data.is_project() {
+            if copy_on(tables, &data, source.id).is_some_and(|copy| !copy.is_outdated) {
+                return Err(format!("{name} has changed the {data}, which would be left behind"));
+            }
+            continue;
+        }
         let is_shared = source.description.as_ref().is_some_and(|node| data.is_on_network(node));
         if matches!(data, LocalData::Folder(_)) && !is_shared {
             return Err(format!(

@@ -34,7 +34,7 @@ pub fn start_due_standby(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec
 }
 
 fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
-    if copy.is_outdated || copy.active_job().is_some() || matches!(copy.data, LocalData::Folder(_)) {
+    if copy.is_outdated || copy.active_job().is_some() || !matches!(copy.data, LocalData::Volume(_)) {
         return None;
     }
     let services = copy.users.keys().filter_map(|name| tables.service_by_name(name));

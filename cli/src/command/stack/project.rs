@@ -1,0 +1,158 @@
+//! Adds the files of the project to the request that deploys a stack, and displays how each path is treated.
+//!
+//! Not here: the rules of the choice (`crate::stack::Project`), and reading the files (`pack`).
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use common::engine_api::service::Service;
+use common::engine_api::stack::{StackDeployRequest, StackService};
+use common::engine_api::volume::VolumeCopySummary;
+use common::object::project::MountChoice;
+use common::object::sensitive::Sensitive;
+use serde_json::Value;
+
+use super::member_filter;
+use super::pack::{local_content, pack};
+use crate::client::{ApiClient, escape};
+use crate::exit::ExitReason;
+use crate::output::note;
+use crate::parse::filter::with_filters;
+use crate::stack::{DeployedStack, LocalContent, Project, ProjectPath};
+
+/// Maximum size of all archives of a stack. In base64, they must fit into one request, together with the specs.
+const PROJECT_BYTES_MAX: usize = 2_500_000;
+
+/// Converts the bind mounts of the request. With `may_pull`, the manager pulls the images on which a choice depends.
+pub async fn add_files(
+    client: &ApiClient,
+    stack: &str,
+    mut project: Project,
+    request: &mut StackDeployRequest,
+    may_pull: bool,
+) -> anyhow::Result<()> {
+    let paths = project.paths(request);
+    project.result()?;
+    if paths.is_empty() {
+        return Ok(());
+    }
+    let deployed = deployed_stack(client, stack).await?;
+    let mut chosen = Vec::new();
+    for path in paths {
+        let content = local_content(Path::new(&path.source));
+        let choice = match path.choice(&deployed, content) {
+            Some(choice) => choice,
+            None => choice_of_images(client, &request.services, &path, may_pull).await,
+        };
+        chosen.push((path, content, choice));
+    }
+    // A data folder inside another mounted folder must not travel with that folder.
+    let others =
+        chosen.iter().filter(|(path, _, choice)| *choice != MountChoice::Files && path.is_in_project());
+    let hollow: BTreeSet<PathBuf> = others.map(|(path, ..)| path.source.clone().into()).collect();
+    let mut bytes = 0;
+    for (path, content, choice) in &chosen {
+        let mut archive = || {
+            let archive = pack(Path::new(&path.source), &hollow).map_err(|error| error.to_string())?;
+            bytes += archive.len();
+            let too_large =
+                format!("does not fit: all project files can have at most {PROJECT_BYTES_MAX} bytes");
+            if bytes > PROJECT_BYTES_MAX { Err(too_large) } else { Ok(archive) }
+        };
+        let added = match choice {
+            MountChoice::Host => Ok(()),
+            MountChoice::Files => archive().map(|archive| project.mount_files(request, path, &archive)),
+            MountChoice::Data if deployed.has_volume(path) || *content == LocalContent::Missing => {
+                project.mount_data(request, path, deployed.has_seed(path));
+                Ok(())
+            }
+            MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
+                Err("is not a folder, so it cannot be data".into())
+            }
+            MountChoice::Data => archive().map(|archive| {
+                project.add_config(request, path, &archive);
+                project.mount_data(request, path, true);
+            }),
+        };
+        match added {
+            Ok(()) => display(path, *choice),
+            Err(reason) => {
+                let label = path.label(MountChoice::Host);
+                let instead = format!("Add the files to the image, or copy them to a node and set {label}");
+                project.error(path, &format!("{reason}. {instead}"));
+            }
+        }
+    }
+    Ok(project.result()?)
+}
+
+fn display(path: &ProjectPath, choice: MountChoice) {
+    let ProjectPath { source, shown, name, .. } = path;
+    match choice {
+        MountChoice::Files => note(&format!("{shown}: project files, copied to the nodes")),
+        MountChoice::Data => note(&format!("{shown}: data, kept in the volume {name}")),
+        MountChoice::Host if path.is_in_project() => {
+            note(&format!("{shown}: host path {source}, not copied"))
+        }
+        MountChoice::Host => {}
+    }
+}
+
+async fn deployed_stack(client: &ApiClient, stack: &str) -> anyhow::Result<DeployedStack> {
+    let services: Vec<Service> = client.get(&with_filters("/services", &[member_filter(stack)])).await?;
+    let copies: Vec<VolumeCopySummary> = client.get("/swarm/x/volumes").await?;
+    Ok(DeployedStack {
+        services: services.into_iter().map(|service| service.spec).collect(),
+        data: copies.into_iter().map(|copy| copy.name).collect(),
+    })
+}
+
+/// Returns `Data` if an image declares a volume where its service mounts the path. If an image is not available, the path
+/// becomes project files. No data is lost then, because changed files also stay on their node.
+async fn choice_of_images(
+    client: &ApiClient,
+    services: &[StackService],
+    path: &ProjectPath,
+    may_pull: bool,
+) -> MountChoice {
+    let mut unknown = None;
+    for (name, mount) in path.users.iter().filter(|(_, mount)| !mount.read_only) {
+        let Some(service) = services.iter().find(|service| service.spec.name == *name) else { continue };
+        let Some(image) = inspect_image(client, service, may_pull).await else {
+            unknown = Some(name);
+            continue;
+        };
+        let mut volumes = image["Config"]["Volumes"].as_object().into_iter().flatten();
+        if volumes.any(|(declared, _)| Path::new(declared) == Path::new(&mount.target)) {
+            return MountChoice::Data;
+        }
+    }
+    if let Some(service) = unknown {
+        let (shown, label) = (&path.shown, path.label(MountChoice::Data));
+        note(&format!(
+            "warning: cannot read which volumes the image of {service} declares. If {shown} is data, set {label}"
+        ));
+    }
+    MountChoice::Files
+}
+
+/// Returns the description of a service's image from the engine of the manager, which only admins may use.
+async fn inspect_image(client: &ApiClient, service: &StackService, may_pull: bool) -> Option<Value> {
+    let image = &service.spec.task_template.container_spec.as_ref()?.image;
+    let inspect = async |name: &str| client.get::<Value>(&format!("/images/{}/json", escape(name))).await;
+    match inspect(image).await {
+        Err(error) if error.exit() == ExitReason::NotFound => {}
+        found => return found.ok(),
+    }
+    // The digest of an image that no registry has is its ID. Without a digest, no registry is known to have the image.
+    let found = inspect(image.split_once('@')?.1).await.ok();
+    if found.is_some() || !may_pull {
+        return found;
+    }
+    note(&format!("Pulling {image} to find the volumes that it declares"));
+    let auth = service.registry_auth.as_ref().map(Sensitive::reveal);
+    let pull = format!("/images/create?fromImage={}", escape(image));
+    let mut progress = client.post_stream_with(&pull, auth).await.ok()?;
+    while progress.chunk().await.ok()?.is_some() {}
+    inspect(image).await.ok()
+}

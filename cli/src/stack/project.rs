@@ -1,0 +1,264 @@
+//! Decides for each bind mount of a stack whether it is project files, data or a path of the nodes, and converts it.
+//!
+//! A choice applies to a path, so that all services of a stack treat the path in the same way. The cluster remembers
+//! the choice in the mounts of the services, and in the records of data. The caller reads the cluster and the files.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use common::engine_api::container::{ConfigReference, FileTarget, Mount, VolumeOptions};
+use common::engine_api::payload::PayloadSpec;
+use common::engine_api::service::ServiceSpec;
+use common::engine_api::stack::StackDeployRequest;
+use common::object::project::{
+    MOUNTS_LABEL, MountChoice, PROJECT_LABEL, ProjectFolderName, parse_mount_choices, short_digest,
+};
+use common::object::sensitive::Sensitive;
+use common::object::stack::STACK_LABEL;
+
+use super::load::NOWHERE;
+use super::node::{SourcePosition, YamlNode};
+use super::problem::Problems;
+use super::{LoadedStack, StackFileError, members};
+
+/// Maximum length of the readable part of the name of a config or volume. The name of a config has at most 64 characters.
+const NAME_CHARACTERS_MAX: usize = 55;
+
+/// The folder of a stack's Compose file, and the places at which the file mounts paths.
+pub struct Project {
+    stack: String,
+    folder: PathBuf,
+    /// The first mount of each source.
+    positions: BTreeMap<String, SourcePosition>,
+    problems: Problems,
+}
+
+/// A file or folder that services mount.
+#[derive(Clone, Debug)]
+pub struct ProjectPath {
+    /// Absolute path on this machine.
+    pub source: String,
+    /// Path that does not depend on the place of the project, such as `./conf`. Absolute if it is outside.
+    pub shown: String,
+    /// Name of the config with the content, and of the volume if the path is data.
+    pub name: String,
+    /// Names of the services that mount the path, with their mounts.
+    pub users: Vec<(String, Mount)>,
+    pub labelled: Option<MountChoice>,
+}
+
+/// What this machine has at a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LocalContent {
+    Missing,
+    EmptyFolder,
+    Folder,
+    File,
+    /// A socket, a pipe or a device.
+    Special,
+}
+
+/// What earlier deployments have left in the cluster.
+#[derive(Default)]
+pub struct DeployedStack {
+    pub services: Vec<ServiceSpec>,
+    /// Names of the volumes and paths of the folders with data. They outlive the stack.
+    pub data: BTreeSet<String>,
+}
+
+impl Project {
+    pub(super) fn new(loaded: &LoadedStack, stack: &str) -> Self {
+        let mut positions = BTreeMap::new();
+        for (_, service) in members(&loaded.file, "services") {
+            for mount in service.get("volumes").map_or(&[][..], YamlNode::items) {
+                positions.entry(mount.text_of("source").unwrap_or_default().into()).or_insert(mount.at);
+            }
+        }
+        Self {
+            stack: stack.into(),
+            folder: loaded.folder.clone(),
+            positions,
+            problems: loaded.sources.clone(),
+        }
+    }
+
+    /// Returns the sources of all bind mounts. Reports labels that name no bind mount or contradict each other.
+    pub fn paths(&mut self, request: &StackDeployRequest) -> Vec<ProjectPath> {
+        let mut paths: BTreeMap<&str, ProjectPath> = BTreeMap::new();
+        for spec in request.services.iter().map(|service| &service.spec) {
+            let binds = || mounts(spec).filter(|mount| mount.kind == "bind");
+            for mount in binds() {
+                let path = paths.entry(&mount.source).or_insert_with(|| self.path(&mount.source));
+                path.users.push((spec.name.clone(), mount.clone()));
+            }
+            // The cluster rejects a label with an invalid value.
+            let choices = spec.labels.get(MOUNTS_LABEL).and_then(|value| parse_mount_choices(value));
+            for (target, choice) in choices.into_iter().flatten() {
+                let mount = binds().find(|mount| Path::new(&mount.target) == Path::new(target));
+                let Some(path) = mount.and_then(|mount| paths.get_mut(mount.source.as_str())) else {
+                    let text = format!("the label {MOUNTS_LABEL} of {} names {target}", spec.name);
+                    self.problems.error(NOWHERE, format!("{text}, but no bind mount has this target"));
+                    continue;
+                };
+                if let Some(other) = path.labelled.replace(choice).filter(|other| *other != choice) {
+                    self.error(
+                        path,
+                        &format!("is labelled both as {other} and as {choice}. Keep one choice"),
+                    );
+                }
+            }
+        }
+        paths.into_values().collect()
+    }
+
+    /// Reports an error at the first mount of a path. `text` continues a sentence that starts with the path.
+    pub fn error(&mut self, path: &ProjectPath, text: &str) {
+        let at = self.positions.get(&path.source).copied().unwrap_or(NOWHERE);
+        self.problems.error(at, format!("{} {text}", path.shown));
+    }
+
+    pub fn result(&self) -> Result<(), StackFileError> {
+        self.problems.result(false).map(drop)
+    }
+
+    /// Replaces the bind mounts of a path with project mounts, and adds the config with the archive.
+    pub fn mount_files(&self, request: &mut StackDeployRequest, path: &ProjectPath, archive: &[u8]) {
+        self.add_config(request, path, archive);
+        replace_mounts(request, path, true, |service, mount| Mount {
+            kind: "project".into(),
+            source: ProjectFolderName::new(service, &mount.target, mount.read_only, archive).to_string(),
+            volume_options: Some(VolumeOptions { labels: self.labels(path), ..VolumeOptions::default() }),
+            ..Mount::default()
+        });
+    }
+
+    /// Replaces the bind mounts of a path with a volume. With `has_config`, the config of the path fills the new volume.
+    pub fn mount_data(&self, request: &mut StackDeployRequest, path: &ProjectPath, has_config: bool) {
+        // Like a bind mount, the volume hides the files of the image.
+        let options = VolumeOptions { labels: self.labels(path), no_copy: true, ..VolumeOptions::default() };
+        replace_mounts(request, path, has_config, |_, _| Mount {
+            kind: "volume".into(),
+            source: path.name.clone(),
+            volume_options: Some(options.clone()),
+            ..Mount::default()
+        });
+    }
+
+    pub fn add_config(&self, request: &mut StackDeployRequest, path: &ProjectPath, archive: &[u8]) {
+        let (name, data) = (path.name.clone(), Some(Sensitive::new(STANDARD.encode(archive))));
+        request.configs.push(PayloadSpec { name, labels: self.labels(path), data, ..PayloadSpec::default() });
+    }
+
+    fn labels(&self, path: &ProjectPath) -> BTreeMap<String, String> {
+        [(STACK_LABEL.into(), self.stack.clone()), (PROJECT_LABEL.into(), path.shown.clone())].into()
+    }
+
+    fn path(&self, source: &str) -> ProjectPath {
+        // In the root folder, every path of the nodes would belong to the project. Only nodes can expand templates.
+        let is_project = self.folder.parent().is_some() && !source.contains("{{");
+        let shown = match Path::new(source).strip_prefix(&self.folder).ok().filter(|_| is_project) {
+            Some(relative) => format!("./{}", relative.display()).trim_end_matches('/').to_owned(),
+            None => source.to_owned(),
+        };
+        let last = shown.rsplit('/').next().filter(|last| *last != ".").unwrap_or("project");
+        let readable = format!("{}_{last}", self.stack);
+        let readable = readable.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c));
+        let digest = short_digest(format!("{}:{shown}", self.stack).as_bytes(), 8);
+        let name = format!("{}-{digest}", readable.take(NAME_CHARACTERS_MAX).collect::<String>());
+        ProjectPath { source: source.into(), shown, name, users: Vec::new(), labelled: None }
+    }
+}
+
+impl ProjectPath {
+    pub fn is_in_project(&self) -> bool {
+        self.shown.starts_with('.')
+    }
+
+    /// Returns how the stack treats this path. Returns `None` if this depends on the images: the path is data if one of
+    /// them declares a volume at a writable mount point, and project files otherwise.
+    pub fn choice(&self, deployed: &DeployedStack, content: LocalContent) -> Option<MountChoice> {
+        self.labelled.or_else(|| deployed.choice(self)).or(match content {
+            _ if !self.is_in_project() => Some(MountChoice::Host),
+            LocalContent::Special => Some(MountChoice::Host),
+            LocalContent::Missing | LocalContent::EmptyFolder => Some(MountChoice::Data),
+            LocalContent::Folder if self.users.iter().any(|(_, mount)| !mount.read_only) => None,
+            LocalContent::Folder | LocalContent::File => Some(MountChoice::Files),
+        })
+    }
+
+    /// Returns the label that selects this choice for the path.
+    pub fn label(&self, choice: MountChoice) -> String {
+        let target = self.users.first().map_or("", |(_, mount)| &mount.target);
+        format!("`{MOUNTS_LABEL}: {target}={choice}` in `deploy.labels`")
+    }
+}
+
+impl DeployedStack {
+    /// Returns `true` if the volume of a path exists or is about to be created, so that the project no longer matters.
+    pub fn has_volume(&self, path: &ProjectPath) -> bool {
+        self.data.contains(&path.name) || self.choice(path) == Some(MountChoice::Data)
+    }
+
+    /// Returns `true` if a service fills the volume of a path with a config.
+    pub fn has_seed(&self, path: &ProjectPath) -> bool {
+        let containers = self.services.iter().filter_map(|spec| spec.task_template.container_spec.as_ref());
+        let mut configs = containers.flat_map(|container| &container.configs);
+        self.choice(path) == Some(MountChoice::Data) && configs.any(|config| config.config_name == path.name)
+    }
+
+    /// Returns the choice of an earlier deployment. A bind mount stays one, because the nodes may have data there.
+    fn choice(&self, path: &ProjectPath) -> Option<MountChoice> {
+        let of_mount = |service: &str, mount: &Mount| {
+            let label = mount.volume_options.as_ref().and_then(|options| options.labels.get(PROJECT_LABEL));
+            // The earlier deployment can come from another copy of the project.
+            let is_moved = path.is_in_project()
+                && Path::new(&mount.source).ends_with(path.shown.strip_prefix("./").unwrap_or_default())
+                && path.users.iter().any(|(user, own)| user == service && own.target == mount.target);
+            match mount.kind.as_str() {
+                "project" if label == Some(&path.shown) => Some(MountChoice::Files),
+                "volume" if mount.source == path.name => Some(MountChoice::Data),
+                "bind" if mount.source == path.source || is_moved => Some(MountChoice::Host),
+                _ => None,
+            }
+        };
+        let mut mounts = self.services.iter().flat_map(|spec| mounts(spec).map(move |mount| (spec, mount)));
+        let mounted = mounts.find_map(|(spec, mount)| of_mount(&spec.name, mount));
+        mounted
+            .or(self.data.contains(&path.name).then_some(MountChoice::Data))
+            .or(self.data.contains(&path.source).then_some(MountChoice::Host))
+    }
+}
+
+fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    spec.task_template.container_spec.iter().flat_map(|container| &container.mounts)
+}
+
+/// Replaces each bind mount of a path, but keeps its target and its access. `replace` gets the name of the service.
+fn replace_mounts(
+    request: &mut StackDeployRequest,
+    path: &ProjectPath,
+    has_config: bool,
+    replace: impl Fn(&str, &Mount) -> Mount,
+) {
+    for spec in request.services.iter_mut().map(|service| &mut service.spec) {
+        let Some(container) = &mut spec.task_template.container_spec else { continue };
+        for mount in
+            container.mounts.iter_mut().filter(|mount| mount.kind == "bind" && mount.source == path.source)
+        {
+            let name = mount.target.clone();
+            *mount = Mount { target: name.clone(), read_only: mount.read_only, ..replace(&spec.name, mount) };
+            let file = Some(FileTarget { name, uid: "0".into(), gid: "0".into(), mode: 0o400 });
+            let config =
+                ConfigReference { file, config_name: path.name.clone(), ..ConfigReference::default() };
+            container.configs.extend(has_config.then_some(config));
+        }
+        // Another order would replace the tasks, and the order of absolute paths depends on the place of the project.
+        container.configs.sort_by(|left, right| left.config_name.cmp(&right.config_name));
+    }
+}
+
+#[cfg(test)]
+#[path = "project_test.rs"]
+mod tests;

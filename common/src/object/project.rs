@@ -1,0 +1,192 @@
+//! Project files: files and folders next to a Compose file, which travel with the stack. Pure.
+//!
+//! Each mounted path of a project is a config with a `ProjectArchive`. A service refers to this config with the same
+//! target as the mount, and the node unpacks the config instead of mounting it:
+//!
+//! - For a mount of the kind `Project`, into the project folder that the source of the mount names.
+//! - For a volume with the label `PROJECT_LABEL`, once into the new volume.
+//!
+//! The specs only use fields of Docker's API, so that other clients do not drop anything when they update a service.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use super::container::{ContainerSpec, Mount, MountKind};
+use super::words::words;
+
+/// Label of configs and mounts with the path in the project that they represent, such as `./nginx.conf`.
+pub const PROJECT_LABEL: &str = "swarm.project.path";
+/// Label of a service that selects how `stack deploy` treats its bind mounts: `/target=data,/other=files`.
+pub const MOUNTS_LABEL: &str = "swarm.mounts";
+
+/// Maximum number of mounts of the kind `Project` in one service. Specs with more are rejected.
+pub const PROJECT_MOUNTS_MAX: usize = 64;
+/// Maximum number of changed files that are named for one project folder. Further names are dropped.
+pub const CHANGED_FILES_MAX: usize = 10;
+/// Length to which the names of changed files are cut.
+const CHANGED_NAME_CHARACTERS_MAX: usize = 100;
+
+const TARGET_DIGITS: usize = 8;
+const CONTENT_DIGITS: usize = 16;
+
+/// How a stack treats the source of a bind mount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MountChoice {
+    /// The content travels with the stack, and each deployment updates it.
+    Files,
+    /// A volume of the stack, which starts with the content of the project.
+    Data,
+    /// A path of the nodes.
+    Host,
+}
+
+words!(MountChoice, "kind of mount", "files, data or host", Files = "files", Data = "data", Host = "host");
+
+/// Parses the value of `MOUNTS_LABEL`. Returns the choice for each target.
+pub fn parse_mount_choices(value: &str) -> Option<Vec<(&str, MountChoice)>> {
+    let entries = value.split(',').map(|entry| {
+        let (target, choice) = entry.trim().rsplit_once('=')?;
+        target.starts_with('/').then_some((target, choice.parse().ok()?))
+    });
+    entries.collect()
+}
+
+/// Name of the folder in which a node unpacks one version of one mount, such as `shop_web.files-1a2b3c4d-…`.
+///
+/// Tasks can change the folder. Services therefore never share one, and a service with privileged settings never gets the
+/// folder of an earlier service with the same name that an operator has controlled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProjectFolderName {
+    pub service: String,
+    pub is_privileged: bool,
+    target: String,
+    content: String,
+}
+
+impl ProjectFolderName {
+    pub fn new(service: &str, target: &str, read_only: bool, archive: &[u8]) -> Self {
+        Self {
+            service: service.into(),
+            is_privileged: false,
+            target: short_digest(target.as_bytes(), TARGET_DIGITS),
+            content: content_digest(read_only, archive),
+        }
+    }
+
+    /// Parses a name. A valid name is a single component of a path, and contains no template.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (service, rest) = text.split_once('.')?;
+        let [kind @ ("files" | "admin"), target, content] = rest.split('-').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let is_digest =
+            |text: &str, digits| text.len() == digits && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_valid = super::node::is_safe_in_shell(service)
+            && is_digest(target, TARGET_DIGITS)
+            && is_digest(content, CONTENT_DIGITS);
+        is_valid.then(|| Self {
+            service: service.into(),
+            is_privileged: kind == "admin",
+            target: target.into(),
+            content: content.into(),
+        })
+    }
+
+    /// Returns the name of the folder of a mount, or `None` if the mount has another kind or an invalid source.
+    pub fn of_mount(mount: &Mount) -> Option<Self> {
+        Self::parse(&mount.source).filter(|_| mount.kind == MountKind::Project)
+    }
+
+    pub fn has_target(&self, target: &str) -> bool {
+        self.target == short_digest(target.as_bytes(), TARGET_DIGITS)
+    }
+
+    pub fn has_content(&self, read_only: bool, archive: &[u8]) -> bool {
+        self.content == content_digest(read_only, archive)
+    }
+}
+
+/// Includes the access, so that a read-only mount never gets a folder that tasks have changed.
+fn content_digest(read_only: bool, archive: &[u8]) -> String {
+    short_digest(&[&[u8::from(read_only)], archive].concat(), CONTENT_DIGITS)
+}
+
+impl fmt::Display for ProjectFolderName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.is_privileged { "admin" } else { "files" };
+        write!(f, "{}.{kind}-{}-{}", self.service, self.target, self.content)
+    }
+}
+
+/// The files in which the writable project folders of a task differ from the project, by the name of the folder. The list
+/// of an unchanged folder is empty. The name of the mounted file or folder itself is empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangedFiles {
+    pub folders: BTreeMap<String, Vec<String>>,
+}
+
+impl ChangedFiles {
+    /// Drops everything that exceeds the limits, because every manager stores the result.
+    pub fn bounded(self) -> Self {
+        let cut = |name: &String| name.chars().take(CHANGED_NAME_CHARACTERS_MAX).collect::<String>();
+        let folders = self.folders.iter().take(PROJECT_MOUNTS_MAX);
+        let folders = folders
+            .map(|(folder, files)| (cut(folder), files.iter().take(CHANGED_FILES_MAX).map(cut).collect()));
+        Self { folders: folders.collect() }
+    }
+}
+
+/// Returns the path in the project that a mount represents.
+pub fn project_path(mount: &Mount) -> Option<&str> {
+    mount.volume.as_ref()?.labels.get(PROJECT_LABEL).map(String::as_str)
+}
+
+/// Returns `true` if the tasks of this spec can change project files.
+pub fn has_writable_files(spec: &ContainerSpec) -> bool {
+    spec.mounts.iter().any(|mount| mount.kind == MountKind::Project && !mount.read_only)
+}
+
+/// Returns the first hexadecimal digits of a SHA-256 digest.
+pub fn short_digest(bytes: &[u8], digits: usize) -> String {
+    digest(&SHA256, bytes).as_ref().iter().take(digits / 2).map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_of_a_single_folder_are_valid() {
+        let name = ProjectFolderName::new("shop_web", "/etc/nginx", false, b"archive");
+        assert_eq!(ProjectFolderName::parse(&name.to_string()), Some(name.clone()));
+        assert!(name.has_target("/etc/nginx") && !name.has_target("/etc"));
+        assert!(name.has_content(false, b"archive"));
+        assert!(!name.has_content(true, b"archive") && !name.has_content(false, b"other"));
+        #[rustfmt::skip]
+        let cases = [ // name, whether it is privileged if it is valid
+            ("web.files-01234567-0123456789abcdef",        Some(false)),
+            ("web.admin-01234567-0123456789abcdef",        Some(true)),
+            ("web.other-01234567-0123456789abcdef",        None),
+            (".files-01234567-0123456789abcdef",           None),
+            ("/etc/web.files-01234567-0123456789abcdef",   None),
+            ("web.files-../../..-0123456789abcdef",        None),
+            ("web.files-01234567-0123456789abcdef/..",     None),
+            ("{{x}}.files-01234567-0123456789abcdef",      None),
+        ];
+        for (text, expected) in cases {
+            assert_eq!(ProjectFolderName::parse(text).map(|name| name.is_privileged), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn label_lists_targets_with_their_choice() {
+        let expected = vec![("/a=b", MountChoice::Data), ("/c", MountChoice::Host)];
+        assert_eq!(parse_mount_choices("/a=b=data, /c=host"), Some(expected));
+        for invalid in ["", "data", "./a=data", "/a=volume", "/a=files,"] {
+            assert_eq!(parse_mount_choices(invalid), None, "{invalid}");
+        }
+    }
+}

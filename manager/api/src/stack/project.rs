@@ -1,0 +1,63 @@
+//! Rules for the project files of a stack: who shares a folder, and when a deployment would discard changes. Pure.
+//!
+//! Not here: which mounts are project files. The client decides this, because only it sees the project.
+
+use cluster_state::store::Tables;
+use common::object::payload::PayloadVersion;
+use common::object::project::{CHANGED_FILES_MAX, PROJECT_LABEL, ProjectFolderName};
+use common::object::project_archive::ProjectArchive;
+use common::object::volume::local_data;
+use common::object::{LocalData, Payload, ServiceSpec};
+
+use crate::access::privileges::is_privileged;
+use crate::http::error::ApiError;
+
+/// Gives a service with privileged settings project folders that no task of an operator can have changed.
+pub fn separate_privileged_folders(spec: &mut ServiceSpec) {
+    if !is_privileged(&spec.task) {
+        return;
+    }
+    for mount in &mut spec.task.container.mounts {
+        if let Some(mut name) = ProjectFolderName::of_mount(mount) {
+            name.is_privileged = true;
+            mount.source = name.to_string();
+        }
+    }
+}
+
+/// Returns an error if tasks have changed project files, and this spec mounts something else in their place.
+pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
+    let kept = local_data(&spec.task.container);
+    for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated && !kept.contains(&copy.data)) {
+        let LocalData::Project(folder) = &copy.data else { continue };
+        let Some(name) = ProjectFolderName::parse(folder).filter(|name| name.service == spec.name) else {
+            continue;
+        };
+        let Some(mount) = spec.task.container.mounts.iter().find(|mount| name.has_target(&mount.target))
+        else {
+            continue;
+        };
+        let path = |file: &String| format!("{}/{file}", mount.target).trim_end_matches('/').to_owned();
+        let files = copy.changed_files.iter().map(path).collect::<Vec<_>>().join(", ");
+        let more = if copy.changed_files.len() < CHANGED_FILES_MAX { "" } else { " and possibly more" };
+        return Err(ApiError::conflict(format!(
+            "the deployment would overwrite files that a task has changed on {}: {files}{more}. Copy the changes to \
+             the project with `swarm cp` if you need them. Then run `swarm volume release {folder}`, and deploy again",
+            copy.hostname
+        )));
+    }
+    Ok(())
+}
+
+/// Describes the files that differ between the newest versions of a config, if it contains project files.
+pub fn file_changes(before: &Payload, after: &Payload) -> Vec<String> {
+    let Some(path) = after.spec.labels.get(PROJECT_LABEL) else { return Vec::new() };
+    let decode = |version: &PayloadVersion| ProjectArchive::decode(version.data.reveal());
+    let (Ok(before), Ok(after)) = (decode(before.newest()), decode(after.newest())) else {
+        return Vec::new();
+    };
+    let differences = before.differences(&after);
+    let shown = differences.iter().take(CHANGED_FILES_MAX).map(|difference| format!("{path}{difference}"));
+    let more = differences.len().checked_sub(CHANGED_FILES_MAX).filter(|more| *more > 0);
+    shown.chain(more.map(|more| format!("and {more} more"))).collect()
+}

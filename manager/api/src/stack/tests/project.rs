@@ -1,0 +1,61 @@
+//! Tests of stacks with project files: which folders a service may mount, and changes that tasks have made.
+
+use common::object::project::ProjectFolderName;
+use common::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId};
+
+use super::*;
+
+fn folder(service: &str, content: &str) -> String {
+    ProjectFolderName::new(service, "/app", false, content.as_bytes()).to_string()
+}
+
+/// Returns a request for the service `shop_web` with a project mount at `/app`.
+fn with_mount(source: &str, capabilities: &[&str]) -> Value {
+    let mount = json!({"Type": "project", "Source": source, "Target": "/app"});
+    let container = json!({"Image": "web", "Mounts": [mount], "CapabilityAdd": capabilities});
+    json!({"Services": [{"Spec": {"Name": "shop_web", "TaskTemplate": {"ContainerSpec": container}}}]})
+}
+
+#[test]
+fn operators_only_mount_unprivileged_folders_of_the_same_service() {
+    let mut admin = StackFixture::new();
+    admin.deploy(with_mount(&folder("shop_web", "1"), &["SYS_ADMIN"])).unwrap();
+    let privileged = admin.service("shop_web").spec().task.container.mounts[0].source.clone();
+    #[rustfmt::skip]
+    let cases = [
+        (folder("shop_web", "1"), None),
+        (folder("shop_db", "1"),  Some("not a project folder of this service")),
+        ("/etc".into(),           Some("not a project folder of this service")),
+        (privileged,              Some("needs the role admin")),
+    ];
+    for (source, expected) in cases {
+        let mut operator = StackFixture { role: AccessRole::Operator, ..StackFixture::new() };
+        match (operator.deploy(with_mount(&source, &[])), expected) {
+            (Err(error), Some(expected)) => assert!(error.message.contains(expected), "{}", error.message),
+            (result, expected) => assert!(result.is_ok() && expected.is_none(), "{source}: {result:?}"),
+        }
+    }
+}
+
+#[test]
+fn deployments_and_rollbacks_do_not_overwrite_changed_files() {
+    let mut fixture = StackFixture::new();
+    let version = |content| with_mount(&folder("shop_web", content), &[]);
+    fixture.deploy(version("1")).unwrap();
+    fixture.deploy(version("2")).unwrap();
+    let copy = VolumeCopy {
+        hostname: "node1".into(),
+        changed_files: vec!["a".into(), "b/c".into()],
+        ..VolumeCopy::new(VolumeCopyId(1), LocalData::Project(folder("shop_web", "2")), NodeId(1))
+    };
+    fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]);
+    assert_eq!(changes(&fixture.deploy(version("2")).unwrap()), [""; 0]);
+    for refused in [fixture.deploy(version("3")), fixture.roll_back(None)] {
+        let message = refused.unwrap_err().message;
+        assert!(message.contains("changed on node1: /app/a, /app/b/c."), "{message}");
+    }
+    let stored = VolumeCopy::clone(fixture.store.snapshot().volume_copies.get(VolumeCopyId(1)).unwrap());
+    let released = VolumeCopy { is_outdated: true, ..stored };
+    fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::update(released))]);
+    fixture.deploy(version("3")).unwrap();
+}

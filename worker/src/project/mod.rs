@@ -1,0 +1,183 @@
+//! Unpacks the project files of tasks on this node, and keeps the folders that tasks have changed.
+//!
+//! ```text
+//! <root>/<folder name>/content   the file or folder that containers mount
+//!                     /archive   what was unpacked
+//! <root>/tasks/<task>            the folders that the task uses
+//! ```
+//!
+//! The tasks of a service share a folder. It is deleted when its last task has ended, unless it has changed: it is then
+//! data, which only `swarm volume rm` deletes. Only the user of the daemon can enter the root.
+//!
+//! - `unpack`: writes an archive to the disk. `compare`: finds the files that differ from an archive.
+//!
+//! Not here: the mounts of containers (`runtime::docker::project`). All functions block.
+
+mod compare;
+#[cfg(test)]
+mod tests;
+mod unpack;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::{fs, io};
+
+use common::disk;
+use common::object::TaskId;
+use common::object::project::{ChangedFiles, ProjectFolderName};
+use common::object::project_archive::ProjectArchive;
+use common::wire::codec;
+use serde::{Deserialize, Serialize};
+
+use self::compare::{VerifiedFiles, changed_files};
+pub use self::unpack::seed_volume;
+use self::unpack::unpack;
+use crate::volume::handle::{invalid, remove, unless_missing};
+
+const CLAIMS_KIND: &str = "project-claims";
+const ARCHIVE_KIND: &str = "project-archive";
+const FORMAT: u32 = 1;
+
+/// A folder that a task uses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FolderClaim {
+    /// A valid `ProjectFolderName`.
+    pub name: String,
+    pub is_writable: bool,
+    /// Relative paths at which the container has further mounts. The engine creates empty files there.
+    pub mount_points: BTreeSet<String>,
+}
+
+#[derive(Debug)]
+pub struct ProjectFolders {
+    root: PathBuf,
+    /// Is held while folders are created, claimed or deleted.
+    changing: Mutex<()>,
+    verified: Mutex<BTreeMap<(TaskId, String), VerifiedFiles>>,
+}
+
+impl ProjectFolders {
+    /// Uses the folder `root`, which is created when the first task needs it.
+    pub fn new(root: PathBuf) -> Arc<Self> {
+        let root = std::path::absolute(&root).unwrap_or(root);
+        Arc::new(Self { root, changing: Mutex::default(), verified: Mutex::default() })
+    }
+
+    /// Returns the path that containers mount.
+    pub fn content(&self, name: &str) -> PathBuf {
+        self.root.join(name).join("content")
+    }
+
+    /// Claims folders for a task, and unpacks the archives of the folders that do not exist.
+    pub fn provide(&self, task: TaskId, folders: &[(FolderClaim, &[u8])]) -> io::Result<()> {
+        let _guard = self.changing.lock().expect("no holder panics");
+        let claims: Vec<&FolderClaim> = folders.iter().map(|(claim, _)| claim).collect();
+        disk::save(&self.claims_file(task), CLAIMS_KIND, FORMAT, &codec::encode(&claims))
+            .map_err(io::Error::other)?;
+        for (claim, bytes) in folders {
+            let folder = self.root.join(&claim.name);
+            if folder.try_exists()? {
+                continue;
+            }
+            let archive = ProjectArchive::decode(bytes).map_err(|reason| invalid(&reason))?;
+            let incomplete = self.incomplete();
+            remove(&incomplete)?;
+            disk::save(&incomplete.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;
+            unpack(&archive, &incomplete.join("content"))?;
+            disk::sync_dir(&incomplete).map_err(io::Error::other)?;
+            fs::rename(incomplete, folder)?;
+            disk::sync_dir(&self.root).map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the changes in the writable folders of a task, or `None` if it has no folders. While the task is running,
+    /// only reads the files whose size or ctime has changed since the last call.
+    pub fn changes(&self, task: TaskId, has_ended: bool) -> io::Result<Option<ChangedFiles>> {
+        let mut changes = ChangedFiles::default();
+        for claim in self.claims(task)?.into_iter().filter(|claim| claim.is_writable) {
+            let key = (task, claim.name.clone());
+            let verified = self.verified.lock().expect("no holder panics").remove(&key);
+            // A write in the same tick as the last comparison does not change the ctime.
+            let mut verified = verified.filter(|_| !has_ended).unwrap_or_default();
+            changes.folders.insert(claim.name.clone(), self.compare(&claim, &mut verified)?);
+            self.verified.lock().expect("no holder panics").insert(key, verified);
+        }
+        Ok((!changes.folders.is_empty()).then(|| changes.bounded()))
+    }
+
+    /// Ends the claims of a task that has ended, and deletes the unchanged folders that no other task uses.
+    pub fn release(&self, task: TaskId) -> io::Result<()> {
+        if !self.claims_file(task).try_exists()? {
+            return Ok(());
+        }
+        let _guard = self.changing.lock().expect("no holder panics");
+        let used = self.used_folders(Some(task))?;
+        for claim in self.claims(task)?.iter().filter(|claim| !used.contains(&claim.name)) {
+            let changed = || self.compare(claim, &mut VerifiedFiles::default());
+            if !claim.is_writable || changed().is_ok_and(|changed| changed.is_empty()) {
+                self.delete_now(&claim.name)?;
+            }
+        }
+        self.verified.lock().expect("no holder panics").retain(|(user, _), _| *user != task);
+        disk::remove(&self.claims_file(task)).map_err(io::Error::other)
+    }
+
+    /// Deletes a folder with its changes. Fails if a task uses the folder.
+    pub fn delete(&self, name: &ProjectFolderName) -> io::Result<()> {
+        let _guard = self.changing.lock().expect("no holder panics");
+        let name = name.to_string();
+        if self.used_folders(None)?.contains(&name) {
+            return Err(io::Error::other(format!("a task is using the project folder {name}")));
+        }
+        self.delete_now(&name)
+    }
+
+    /// Returns the tasks that have claimed folders.
+    pub fn tasks(&self) -> io::Result<Vec<TaskId>> {
+        let mut tasks = Vec::new();
+        for entry in unless_missing(fs::read_dir(self.root.join("tasks")))?.into_iter().flatten() {
+            tasks.extend(entry?.file_name().to_str().and_then(|name| name.parse::<TaskId>().ok()));
+        }
+        Ok(tasks)
+    }
+
+    fn compare(&self, claim: &FolderClaim, verified: &mut VerifiedFiles) -> io::Result<Vec<String>> {
+        let stored = disk::load(&self.root.join(&claim.name).join("archive"), ARCHIVE_KIND);
+        let (_, bytes) = stored.map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
+        let archive = ProjectArchive::decode(&bytes).map_err(|reason| invalid(&reason))?;
+        changed_files(&archive, &self.content(&claim.name), &claim.mount_points, verified)
+    }
+
+    /// Renames the folder first, so that no task mounts a part of it after a crash.
+    fn delete_now(&self, name: &str) -> io::Result<()> {
+        remove(&self.incomplete())?;
+        unless_missing(fs::rename(self.root.join(name), self.incomplete()))?;
+        remove(&self.incomplete())
+    }
+
+    fn used_folders(&self, except: Option<TaskId>) -> io::Result<BTreeSet<String>> {
+        let mut used = BTreeSet::new();
+        for task in self.tasks()?.into_iter().filter(|task| Some(*task) != except) {
+            used.extend(self.claims(task)?.into_iter().map(|claim| claim.name));
+        }
+        Ok(used)
+    }
+
+    fn claims(&self, task: TaskId) -> io::Result<Vec<FolderClaim>> {
+        match disk::load(&self.claims_file(task), CLAIMS_KIND).map_err(io::Error::other)? {
+            Some((_, bytes)) => codec::decode(&bytes).map_err(io::Error::other),
+            None => Ok(Vec::new()),
+        }
+    }
+
+    fn claims_file(&self, task: TaskId) -> PathBuf {
+        self.root.join("tasks").join(task.to_string())
+    }
+
+    /// Returns the path of the folder that is being created or deleted.
+    fn incomplete(&self) -> PathBuf {
+        self.root.join("incomplete")
+    }
+}

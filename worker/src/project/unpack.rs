@@ -1,0 +1,70 @@
+//! Writes the content of an archive to the disk.
+//!
+//! No container can reach the destination yet. `ProjectArchive::decode` has checked that the parent of each entry is a
+//! folder of the archive, and each entry is newly created, so no link is ever followed.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{PermissionsExt, fchown, lchown, symlink};
+use std::path::Path;
+use std::sync::Mutex;
+
+use common::object::project_archive::{ProjectArchive, ProjectContent};
+
+use crate::volume::handle::{invalid, remove};
+
+/// Files never get the setuid or setgid bit: an operator could otherwise place a program on the node that runs as root.
+const FILE_MODE_MASK: u32 = 0o777;
+/// Folders keep the sticky bit, and the setgid bit, which only selects the group of new files.
+const FOLDER_MODE_MASK: u32 = 0o3777;
+
+/// Is held while a volume is filled, because several tasks can mount the same new volume.
+static SEEDING: Mutex<()> = Mutex::new(());
+
+/// Creates the file or folder `top`, which must not exist, and syncs it. Only a daemon that runs as root sets owners.
+pub fn unpack(archive: &ProjectArchive, top: &Path) -> io::Result<()> {
+    let locate = |path: &str| if path.is_empty() { top.to_owned() } else { top.join(path) };
+    for (path, entry) in &archive.entries {
+        match &entry.content {
+            ProjectContent::Folder => fs::create_dir(locate(path))?,
+            ProjectContent::File(bytes) => File::create_new(locate(path))?.write_all(bytes)?,
+            ProjectContent::Link(target) => symlink(target, locate(path))?,
+        }
+    }
+    let is_root = nix::unistd::geteuid().is_root();
+    // The content precedes its folder, whose mode can deny access.
+    for (path, entry) in archive.entries.iter().rev() {
+        let (user, group) = (is_root.then_some(entry.user), is_root.then_some(entry.group));
+        let mask = match entry.content {
+            ProjectContent::Folder => FOLDER_MODE_MASK,
+            ProjectContent::File(_) => FILE_MODE_MASK,
+            ProjectContent::Link(_) => {
+                lchown(locate(path), user, group)?;
+                continue;
+            }
+        };
+        let file = File::open(locate(path))?;
+        fchown(&file, user, group)?;
+        file.set_permissions(Permissions::from_mode(entry.mode & mask))?;
+        file.sync_all()?;
+    }
+    Ok(())
+}
+
+/// Fills the folder of a volume with the content of an archive, unless the volume has data or was filled before.
+pub fn seed_volume(data: &Path, archive: &[u8]) -> io::Result<()> {
+    let _guard = SEEDING.lock().expect("no holder panics");
+    // Containers cannot see the files next to the data, and the engine removes them together with the volume.
+    let (marker, incomplete) = (data.with_file_name("swarm-seeded"), data.with_file_name("swarm-seed"));
+    if marker.try_exists()? {
+        return Ok(());
+    }
+    if fs::read_dir(data)?.next().is_none() {
+        let archive = ProjectArchive::decode(archive).map_err(|reason| invalid(&reason))?;
+        remove(&incomplete)?;
+        unpack(&archive, &incomplete)?;
+        // The kernel only replaces an empty folder, and only with another folder.
+        fs::rename(&incomplete, data)?;
+    }
+    File::create(marker)?.sync_all()
+}

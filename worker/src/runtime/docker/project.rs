@@ -1,0 +1,121 @@
+//! Provides project files to containers: as bind mounts of unpacked folders, or as the first content of volumes.
+//!
+//! Not here: the folders themselves (`project`), and how specs refer to archives (`common::object::project`).
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use common::error_chain::Report;
+use common::object::PayloadKind;
+use common::object::container::{Mount, MountKind};
+use common::object::project::{ProjectFolderName, project_path};
+use common::object::sensitive::SensitiveBytes;
+
+use super::named_volumes::NamedVolumes;
+use crate::project::{FolderClaim, ProjectFolders, seed_volume};
+use crate::runtime::{RunError, TaskFile, TaskSetup, blocking};
+
+/// Returns the setup from which the container is created: it has bind mounts instead of project mounts, and no archives.
+pub fn with_local_paths(folders: &ProjectFolders, setup: &TaskSetup) -> Result<TaskSetup, RunError> {
+    let mut local = setup.clone();
+    for (index, mount) in
+        setup.spec.container.mounts.iter().enumerate().filter(|(_, mount)| has_archive(mount))
+    {
+        local.files.retain(|file| !is_archive_of(file, mount));
+        if mount.kind == MountKind::Project {
+            let source = folders.content(&folder_name(setup, mount)?.to_string()).to_string_lossy().into();
+            let (target, read_only) = (mount.target.clone(), mount.read_only);
+            Arc::make_mut(&mut local.spec).container.mounts[index] =
+                Mount { kind: MountKind::Bind, source, target, read_only, ..Mount::default() };
+        }
+    }
+    Ok(local)
+}
+
+/// Unpacks the project files of a task, and fills its new data volumes.
+pub async fn provide(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
+    let mut folders: Vec<(FolderClaim, SensitiveBytes)> = Vec::new();
+    for mount in setup.spec.container.mounts.iter().filter(|mount| has_archive(mount)) {
+        let archive =
+            setup.files.iter().find(|file| is_archive_of(file, mount)).map(|file| file.data.clone());
+        if mount.kind == MountKind::Project {
+            let name = folder_name(setup, mount)?;
+            let archive = archive.filter(|archive| name.has_content(mount.read_only, archive.reveal()));
+            let archive = archive.ok_or_else(|| refused(mount, "its config is missing or was replaced"))?;
+            folders.push((claim(setup, mount, &name), archive));
+        } else if let Some(archive) = archive {
+            seed(volumes, mount, archive).await?;
+        }
+    }
+    if folders.is_empty() {
+        return Ok(());
+    }
+    let (task, projects) = (setup.task, volumes.projects.clone());
+    on_disk("unpack the project files", move || {
+        let folders: Vec<_> =
+            folders.iter().map(|(claim, archive)| (claim.clone(), archive.reveal())).collect();
+        projects.provide(task, &folders)
+    })
+    .await
+}
+
+/// Runs work on project files, on a thread where blocking is allowed. `action` describes the work in an error.
+pub async fn on_disk<T: Send + 'static>(
+    action: &'static str,
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, RunError> {
+    let failed = move |error: io::Error| {
+        let text = format!("cannot {action}: {}", Report(&error)).into();
+        match error.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::InvalidFilename | io::ErrorKind::PermissionDenied => {
+                RunError::Fatal(text)
+            }
+            _ => RunError::Temporary(text),
+        }
+    };
+    blocking(move || work().map_err(failed)).await
+}
+
+async fn seed(volumes: &NamedVolumes, mount: &Mount, archive: SensitiveBytes) -> Result<(), RunError> {
+    // The engine returns the existing volume if it has one with this name.
+    let labels = mount.volume.as_ref().map(|options| options.labels.clone()).unwrap_or_default();
+    let volume = volumes.create(&mount.source, labels).await?;
+    if !volume.is_plain {
+        return Err(refused(mount, "its volume has a driver or options"));
+    }
+    on_disk("fill the new data folder", move || seed_volume(&volume.folder, archive.reveal())).await
+}
+
+fn claim(setup: &TaskSetup, mount: &Mount, name: &ProjectFolderName) -> FolderClaim {
+    let mounts = setup.spec.container.mounts.iter().map(|mount| Path::new(&mount.target).to_owned());
+    let files = setup.files.iter().map(|file| match file.kind {
+        PayloadKind::Secret => Path::new("/run/secrets").join(&file.target),
+        PayloadKind::Config => Path::new("/").join(&file.target),
+    });
+    let nested =
+        mounts.chain(files).filter_map(|path| Some(path.strip_prefix(&mount.target).ok()?.to_str()?.into()));
+    FolderClaim { name: name.to_string(), is_writable: !mount.read_only, mount_points: nested.collect() }
+}
+
+/// Returns the folder of a project mount. Managers have checked the source too, but it becomes a path on this node.
+fn folder_name(setup: &TaskSetup, mount: &Mount) -> Result<ProjectFolderName, RunError> {
+    let name = ProjectFolderName::of_mount(mount).filter(|name| name.service == setup.service_name);
+    name.ok_or_else(|| refused(mount, "its source is not a project folder of this service"))
+}
+
+fn has_archive(mount: &Mount) -> bool {
+    mount.kind == MountKind::Project || (mount.kind == MountKind::Volume && project_path(mount).is_some())
+}
+
+fn is_archive_of(file: &TaskFile, mount: &Mount) -> bool {
+    file.kind == PayloadKind::Config && file.target == mount.target
+}
+
+fn refused(mount: &Mount, reason: &str) -> RunError {
+    let text = format!(
+        "cannot mount the project files at {}: {reason}. Run `swarm stack deploy` again",
+        mount.target
+    );
+    RunError::Fatal(text.into())
+}
