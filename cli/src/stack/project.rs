@@ -32,6 +32,8 @@ pub struct Project {
     folder: PathBuf,
     /// The first mount of each source.
     positions: BTreeMap<String, SourcePosition>,
+    /// Sources of the mounts with `create_host_path: false`.
+    never_created: BTreeSet<String>,
     problems: Problems,
 }
 
@@ -70,16 +72,21 @@ pub struct DeployedStack {
 
 impl Project {
     pub(super) fn new(loaded: &LoadedStack, stack: &str) -> Self {
-        let mut positions = BTreeMap::new();
+        let (mut positions, mut never_created) = (BTreeMap::new(), BTreeSet::new());
         for (_, service) in members(&loaded.file, "services") {
             for mount in service.get("volumes").map_or(&[][..], YamlNode::items) {
-                positions.entry(mount.text_of("source").unwrap_or_default().into()).or_insert(mount.at);
+                let source = mount.text_of("source").unwrap_or_default();
+                positions.entry(source.into()).or_insert(mount.at);
+                if mount.get("bind").and_then(|bind| bind.text_of("create_host_path")) == Some("false") {
+                    never_created.insert(source.into());
+                }
             }
         }
         Self {
             stack: stack.into(),
             folder: loaded.folder.clone(),
             positions,
+            never_created,
             problems: loaded.sources.clone(),
         }
     }
@@ -144,6 +151,20 @@ impl Project {
             volume_options: Some(options.clone()),
             ..Mount::default()
         });
+    }
+
+    /// Permits the creation of a host path, as in Docker Compose. The cluster only creates a path that no node has.
+    pub fn mount_host_path(&self, request: &mut StackDeployRequest, path: &ProjectPath) {
+        let source = &path.source;
+        if self.never_created.contains(source) || source.ends_with(".sock") || source.contains("{{") {
+            return;
+        }
+        let tasks = request.services.iter_mut().map(|service| &mut service.spec.task_template);
+        let mounts =
+            tasks.flat_map(|task| &mut task.container_spec).flat_map(|container| &mut container.mounts);
+        for mount in mounts.filter(|mount| mount.kind == "bind" && mount.source == *source) {
+            mount.bind_options.get_or_insert_default().create_mountpoint = true;
+        }
     }
 
     pub fn add_config(&self, request: &mut StackDeployRequest, path: &ProjectPath, archive: &[u8]) {

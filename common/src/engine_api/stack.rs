@@ -52,6 +52,8 @@ document! {
 
         when_set:
         pub warnings: Vec<String>,
+        /// Decisions of the cluster that users should know, such as the nodes that have a mounted path.
+        pub notes: Vec<String>,
         /// Services of the stack that the request does not contain, and that keep running.
         pub leftover_services: Vec<String>,
         /// Services that do not change, but have not converged: an update is in progress or has failed, or tasks are not

@@ -50,6 +50,10 @@ pub enum VolumeOrder {
     RemoveProjectFolder {
         name: String,
     },
+    /// Report which of these paths exist on the node.
+    FindPaths {
+        paths: Vec<String>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +82,8 @@ pub enum VolumeReport {
     Failed {
         reason: String,
     },
+    /// Whether each path of the order exists.
+    Paths(Vec<bool>),
 }
 
 /// First message of a transfer. Each pass then contains the records of all volumes, in this order. The target confirms

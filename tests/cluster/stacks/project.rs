@@ -1,4 +1,5 @@
-//! A stack with bind mounts on nodes with separate engines: project files, data folders, and changes by tasks.
+//! A stack with bind mounts on nodes with separate engines: project files, data folders, changes by tasks, and
+//! host paths.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
@@ -9,6 +10,7 @@ use harness::cluster::{TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::TestEngine;
 use harness::run;
+use harness::sample::is_left_out;
 use harness::services::{IMAGE, TestRuntime};
 use harness::wait::wait_until;
 use serde_json::Value;
@@ -104,6 +106,45 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
     let volumes = test.engines[0].docker().run_successfully(&["volume", "ls", "--quiet"]).await.unwrap();
     let volumes: Vec<_> = volumes.lines().filter_map(|name| name.split('-').next()).collect();
     assert_eq!(volumes, ["shop_missing", "shop_rows"]);
+}
+
+#[tokio::test]
+async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() {
+    const TEST: &str = "host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them";
+    if is_left_out(TEST) {
+        return;
+    }
+    let Some(mut test) = ProjectCluster::start(TEST).await else { return };
+    // The nodes share their file system, but each daemon only sees its own threads in `/proc/self`.
+    let (outside, worker) = (run::folder(), test.cluster.nodes[1].id().unwrap());
+    let (only_worker, missing) = (format!("/proc/self/task/{worker}"), outside.join("new/folder"));
+    let (start, _) = COMPOSE.split_once("services:").unwrap();
+    let services = format!(
+        "services:
+  placed: {{<<: *task, volumes: ['{only_worker}:/x'], deploy: {{replicas: 0}}}}
+  creates: {{<<: *task, volumes: ['{}:/x']}}",
+        missing.display()
+    );
+    test.write("compose.yaml", &format!("{start}{services}"));
+    let shown = test.swarm("stack deploy --detach FILE", true).await;
+    assert!(
+        shown.contains(&format!("only runs where {only_worker} exists: on {}", test.cluster.nodes[1].name()))
+    );
+    let service = test.cluster.client(0).service("shop_placed").await.unwrap();
+    let constraint = format!("node.id in ({})", test.cluster.id(1));
+    assert_eq!(service["Spec"]["TaskTemplate"]["Placement"]["Constraints"], Value::from(vec![constraint]));
+    test.wait_for_output("creates", 1, "touch /x/file", "").await;
+    assert!(missing.join("file").exists());
+    assert!(test.swarm("stack diff FILE", true).await.contains("Stack shop is up to date"));
+
+    test.cluster.nodes[1].kill();
+    assert!(test.swarm("stack diff FILE", true).await.contains("Stack shop is up to date"));
+    test.write(
+        "compose.yaml",
+        &format!("{start}services: {{other: {{<<: *task, volumes: ['/srv/swarm-none:/x']}}}}"),
+    );
+    let shown = test.swarm("stack diff FILE", false).await;
+    assert!(shown.contains("cannot create /srv/swarm-none, because it may exist on a node"), "{shown}");
 }
 
 impl ProjectCluster {

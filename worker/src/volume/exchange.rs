@@ -118,6 +118,7 @@ impl VolumeExchange {
             VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
             VolumeOrder::Verify { name, history } => self.verify(&name, history).await,
             VolumeOrder::RemoveProjectFolder { name } => self.remove_project_folder(&name, &mut stream).await,
+            VolumeOrder::FindPaths { paths } => self.find_paths(paths, &mut stream).await,
             VolumeOrder::Proceed => return,
         };
         let last = match result {
@@ -181,6 +182,18 @@ impl VolumeExchange {
         blocking(move || projects.delete(&folder)).await?;
         info!(folder = name, "project folder removed");
         Ok(())
+    }
+
+    async fn find_paths(&self, paths: Vec<String>, order: &mut TransportStream) -> OrderResult {
+        // The permit limits the number of threads that a network file system can block.
+        let _turn = timeout(MESSAGE_WAIT, self.measurements.acquire()).await?;
+        // A daemon that does not run as root cannot enter all folders, but the engine can.
+        let exists = |path: &String| match std::fs::metadata(path) {
+            Ok(_) => true,
+            Err(error) => error.kind() == io::ErrorKind::PermissionDenied,
+        };
+        let found = blocking(move || Ok(paths.iter().map(exists).collect())).await?;
+        report(&mut order.send, &VolumeReport::Paths(found)).await
     }
 
     async fn measure(&self, names: &[String], order: &mut TransportStream) -> OrderResult {

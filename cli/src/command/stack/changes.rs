@@ -26,6 +26,7 @@ pub fn print_plan(stack: &str, result: &StackResult) -> io::Result<()> {
 }
 
 pub fn print_warnings(result: &StackResult) {
+    result.notes.iter().for_each(|text| note(text));
     for warning in &result.warnings {
         note(&format!("warning: {warning}"));
     }

@@ -60,7 +60,10 @@ pub async fn add_files(
             if bytes > PROJECT_BYTES_MAX { Err(too_large) } else { Ok(archive) }
         };
         let added = match choice {
-            MountChoice::Host => Ok(()),
+            MountChoice::Host => {
+                project.mount_host_path(request, path);
+                Ok(())
+            }
             MountChoice::Files => archive().map(|archive| project.mount_files(request, path, &archive)),
             MountChoice::Data if deployed.has_volume(path) || *content == LocalContent::Missing => {
                 project.mount_data(request, path, deployed.has_seed(path));

@@ -133,7 +133,7 @@ pub fn authorize_connection(role: AccessRole, tables: &Tables, task: &Task) -> R
 
 /// Returns `true` if callers with this role may not use privileged settings. Only admins may use them, unless
 /// `privileged_operators` is set in the cluster's settings.
-fn is_limited(role: AccessRole, tables: &Tables) -> bool {
+pub fn is_limited(role: AccessRole, tables: &Tables) -> bool {
     let allowed = tables.cluster().is_some_and(|cluster| cluster.spec.privileged_operators);
     role < AccessRole::Admin && !allowed
 }

@@ -15,6 +15,7 @@ use common::object::stack::STACK_LABEL;
 use common::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
 
 use super::draft::too_large;
+use super::host_paths::{self, FoundPaths};
 use super::problems::{StackProblems, object_label};
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
@@ -33,6 +34,8 @@ pub struct StackContent {
     pub services: Vec<ServiceSpec>,
     /// Errors of the objects that could not be converted from the request.
     pub problems: StackProblems,
+    /// Texts for the user about the host paths of the services.
+    pub notes: Vec<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,6 +63,15 @@ impl StackContent {
         configs.into_iter().for_each(|config| reader.payload(PayloadKind::Config, config));
         services.into_iter().for_each(|service| reader.service(service));
         Ok(reader.content)
+    }
+
+    /// Restricts the services to the nodes that have their host paths.
+    pub fn place_at_host_paths(&mut self, tables: &Tables, found: Option<&FoundPaths>) {
+        for spec in &mut self.services {
+            let object = object_label("service", &spec.name);
+            let notes = self.problems.catch(&object, host_paths::place(tables, spec, found));
+            self.notes.extend(notes.into_iter().flatten().map(|note| format!("{object} {note}")));
+        }
     }
 
     /// Returns the content that a rollback to `revision` restores. Removes the registry credentials of existing

@@ -12,8 +12,10 @@ use hyper::StatusCode;
 
 use super::content::StackContent;
 use super::draft::PlanContext;
+use super::find_paths::find_paths;
 use super::plan::{self, DeployOptions};
 use super::{history, remove};
+use crate::access::privileges::is_limited;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::response::{self, ApiResult};
 use crate::image::find_content;
@@ -29,10 +31,16 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let StackDeployRequest { base_revision, prune, dry_run, .. } = request;
     let options = DeployOptions { base_revision, prune, dry_run, restored: None };
     let mut content = StackContent::from_request(&call.name, request)?;
-    let tables = context.control()?.local_tables();
+    let control = context.control()?;
+    let tables = control.local_tables();
     let look_ups: Vec<BoxFuture<'_, Option<ImageContent>>> =
         content.services.iter().map(|spec| new_image(context, &tables, spec).boxed()).collect();
-    let images: Vec<_> = stream::iter(look_ups).buffered(IMAGE_LOOK_UPS_MAX).collect().await;
+    let images = stream::iter(look_ups).buffered(IMAGE_LOOK_UPS_MAX).collect::<Vec<_>>();
+    // Callers who may not mount paths of the nodes must not find out which paths exist.
+    let may_look = !is_limited(call.role(), &tables);
+    let found = find_paths(&*control, &tables, if may_look { &content.services } else { &[] });
+    let (images, found) = tokio::join!(images, found);
+    content.place_at_host_paths(&tables, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;
     }

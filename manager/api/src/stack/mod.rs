@@ -7,13 +7,16 @@
 //! - `content`: what a stack should contain, from a request or from a stored revision.
 //! - `plan`: compares this content with the cluster, and returns the changes. `objects` and `services` plan the
 //!   individual objects, and `draft` collects their changes. `problems` collects all errors of a request.
-//! - `project`: rules for the files of the project that services mount.
+//! - `project`: rules for the files of the project that services mount. `host_paths`: where services with paths of
+//!   the nodes run. `find_paths`: which nodes have these paths.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;
 mod draft;
+mod find_paths;
 pub(crate) mod handlers;
 mod history;
+mod host_paths;
 mod members;
 mod objects;
 pub mod plan;

@@ -48,6 +48,7 @@ pub fn deploy(
     check_base(tables, stack, options.base_revision)?;
     let mut draft = StackDraft::new(tables, stack, context);
     draft.problems = content.problems.clone();
+    draft.result.notes.clone_from(&content.notes);
     // Remove services first, so that other services can publish the ports of the removed services.
     draft.other_services(content, options.prune);
     let removed = draft.result.changes.len();

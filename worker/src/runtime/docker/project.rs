@@ -3,7 +3,7 @@
 //! Not here: the folders themselves (`project`), and how specs refer to archives (`common::object::project`).
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use common::error_chain::Report;
@@ -33,8 +33,15 @@ pub fn with_local_paths(folders: &ProjectFolders, setup: &TaskSetup) -> Result<T
     Ok(local)
 }
 
-/// Unpacks the project files of a task, and fills its new data volumes.
+/// Unpacks the project files of a task, fills its new data volumes, and creates its missing host paths.
 pub async fn provide(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
+    for mount in setup.spec.container.mounts.iter().filter(|mount| mount.kind == MountKind::Bind) {
+        let path = PathBuf::from(&mount.source);
+        if path.is_absolute() && mount.bind.as_ref().is_some_and(|bind| bind.create_mountpoint) {
+            // Engines before version 23 ignore the option. If the path is still missing, the engine reports this.
+            let _ = on_disk("create a host path", move || std::fs::create_dir_all(path)).await;
+        }
+    }
     let mut folders: Vec<(FolderClaim, SensitiveBytes)> = Vec::new();
     for mount in setup.spec.container.mounts.iter().filter(|mount| has_archive(mount)) {
         let archive =

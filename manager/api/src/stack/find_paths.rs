@@ -1,0 +1,50 @@
+//! Queries the nodes for the paths that the services of a stack mount.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use cluster_state::store::Tables;
+use common::object::node::NodeProblemKind;
+use common::object::service::RuntimeKind;
+use common::object::{Node, NodeId, NodeState, ServiceSpec};
+use common::wire::volumes::{VolumeOrder, VolumeReport};
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::host_paths::{FoundPaths, host_paths};
+use crate::host::ClusterControl;
+use crate::volume::NodeOrder;
+
+/// How long a node can take to respond. After this time, it is unknown which paths the node has.
+const FIND_WAIT: Duration = Duration::from_secs(10);
+
+/// Returns which of the mounted paths each node with containers has. Sends no request if there are no such paths.
+pub async fn find_paths(control: &dyn ClusterControl, tables: &Tables, specs: &[ServiceSpec]) -> FoundPaths {
+    let paths = Vec::from_iter(specs.iter().flat_map(host_paths).collect::<BTreeSet<_>>());
+    let nodes = tables.nodes.iter().filter(|node| !paths.is_empty() && has_engine(node));
+    let queries: Vec<_> = nodes.map(|node| query(control, node, &paths)).collect();
+    join_all(queries).await.into_iter().collect()
+}
+
+async fn query(
+    control: &dyn ClusterControl,
+    node: &Node,
+    paths: &[String],
+) -> (NodeId, Option<BTreeSet<String>>) {
+    if node.status.state == NodeState::Down {
+        return (node.id, None);
+    }
+    let order = VolumeOrder::FindPaths { paths: paths.to_vec() };
+    let report = timeout(FIND_WAIT, async { NodeOrder::send(control, node.id, &order).await?.next().await });
+    let Ok(Ok(VolumeReport::Paths(exists))) = report.await else { return (node.id, None) };
+    let found = paths.iter().zip(exists).filter(|(_, exists)| *exists);
+    (node.id, Some(found.map(|(path, _)| path.clone()).collect()))
+}
+
+/// Returns `true` if the node runs containers, or would if its engine responded.
+fn has_engine(node: &Node) -> bool {
+    node.description.as_ref().is_some_and(|description| {
+        description.runtimes.iter().any(|runtime| runtime == RuntimeKind::Container.node_runtime())
+            || description.problems.iter().any(|problem| problem.kind == NodeProblemKind::Engine)
+    })
+}
