@@ -13,6 +13,7 @@
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
 # gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
+# seaweedfs  S3 server for backups of volumes (the program weed); only installed if micromamba is available
 # cargo-deny licences, bans and sources of the dependencies
 #
 # This script does not install the docker command and the Docker Engine (dockerd). Tests that need them print SKIPPED if
@@ -57,6 +58,15 @@ if [ ${#missing[@]} -gt 0 ]; then
   "${as_root[@]}" env RUNLEVEL=1 apt-get -qq install --yes --no-install-recommends "${missing[@]}" >/dev/null
 fi
 
+if ! command -v weed >/dev/null 2>&1 && command -v micromamba >/dev/null 2>&1; then
+  cargo_home=${CARGO_HOME:-$HOME/.cargo}
+  # The version is exact, because the options of the server change often.
+  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/seaweedfs" --channel conda-forge "seaweedfs=4.18"; then
+    mkdir -p "$cargo_home/bin"
+    ln -sf "$cargo_home/seaweedfs/bin/weed" "$cargo_home/bin/"
+  fi
+fi
+
 # A prebuilt cargo-deny from conda-forge saves minutes. If it is not available, the next step builds the program.
 if ! command -v cargo-deny >/dev/null 2>&1 && command -v micromamba >/dev/null 2>&1; then
   cargo_home=${CARGO_HOME:-$HOME/.cargo}
@@ -75,6 +85,6 @@ if ! command -v cargo-deny >/dev/null 2>&1; then
 fi
 
 for tool in ip ps mount faketime gcc g++ git cargo-deny busybox chromium docker dockerd docker-registry nginx wrk \
-  psql redis-server etcd promtool; do
+  psql redis-server etcd promtool weed; do
   printf '%-11s %s\n' "$tool" "$(command -v "$tool" || echo 'absent')"
 done

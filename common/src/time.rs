@@ -31,6 +31,11 @@ impl Timestamp {
             .unwrap_or_else(|| "0001-01-01T00:00:00Z".into())
     }
 
+    /// Formats the time in whole seconds and without separators: `20261120T080000Z`.
+    pub fn to_compact(self) -> String {
+        Self(self.0 - self.0 % 1_000_000_000).to_rfc3339().replace(['-', ':'], "")
+    }
+
     pub fn from_rfc3339(text: &str) -> Option<Self> {
         let nanoseconds = OffsetDateTime::parse(text, &Rfc3339).ok()?.unix_timestamp_nanos();
         u64::try_from(nanoseconds).ok().map(Self)

@@ -247,6 +247,7 @@ impl ManagerHandle {
                     | StreamKind::Engine
                     | StreamKind::ImageSend
                     | StreamKind::ImageTransfer
+                    | StreamKind::VolumeBackup
                     | StreamKind::VolumeOrder
                     | StreamKind::VolumeTransfer
                     | StreamKind::Api,
@@ -281,6 +282,7 @@ impl ManagerHandle {
             | StreamKind::ImageRequest
             | StreamKind::ImageSend
             | StreamKind::ImageTransfer
+            | StreamKind::VolumeBackup
             | StreamKind::VolumeOrder
             | StreamKind::VolumeTransfer
             | StreamKind::Api => false,

@@ -23,13 +23,14 @@ const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Time limit for all commands of a page, on a busy machine.
 const PAGE_DEADLINE: Duration = Duration::from_secs(180);
 /// Pages with a test in this file.
-const PAGES: [&str; 10] = [
+const PAGES: [&str; 11] = [
     "quick-start",
     "stacks",
     "services",
     "networking",
     "secrets",
     "data",
+    "backups",
     "operating",
     "security",
     "troubleshooting",
@@ -161,6 +162,11 @@ async fn secrets_commands_succeed() {
 #[tokio::test]
 async fn data_commands_succeed() {
     run_page("data").await;
+}
+
+#[tokio::test]
+async fn backups_commands_succeed() {
+    run_page("backups").await;
 }
 
 #[tokio::test]

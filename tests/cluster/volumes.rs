@@ -1,8 +1,11 @@
 //! Tasks with volumes on nodes with separate engines: they stay with their data.
 
+mod backup_faults;
+mod backups;
 mod copies;
 mod leases;
 mod postgres;
+mod s3_server;
 mod setup;
 
 use std::time::Duration;

@@ -42,6 +42,8 @@ pub enum Subject {
     Secrets,
     /// Keep the data of databases, and get it back after a failure
     Data,
+    /// Back up and restore volumes
+    Backups,
     /// Maintain, back up and monitor a cluster
     Operating,
     /// Control access, and protect disks and keys
@@ -63,6 +65,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Networking) => page(include_str!("../../guide/networking.md")),
         Some(Subject::Secrets) => page(include_str!("../../guide/secrets.md")),
         Some(Subject::Data) => page(include_str!("../../guide/data.md")),
+        Some(Subject::Backups) => page(include_str!("../../guide/backups.md")),
         Some(Subject::Operating) => page(include_str!("../../guide/operating.md")),
         Some(Subject::Security) => page(include_str!("../../guide/security.md")),
         Some(Subject::Troubleshooting) => page(include_str!("../../guide/troubleshooting.md")),

@@ -23,9 +23,11 @@ pub fn describe(problem: &Problem) -> String {
 
 /// Returns indented lines with the effect, the output of a health check, and the next command. The command is on one
 /// line, so that users can copy it.
-pub fn details(Problem { effect, output, command, .. }: &Problem) -> String {
+pub fn details(Problem { object, effect, output, command, .. }: &Problem) -> String {
     let label = format!("{}: ", command.label);
-    let lines = [("", effect), ("Output of the health check: ", output), (&*label, &command.line)];
+    let source =
+        if object.kind == "volume" { "Output of the command: " } else { "Output of the health check: " };
+    let lines = [("", effect), (source, output), (&*label, &command.line)];
     lines
         .iter()
         .filter(|(_, text)| !text.is_empty())

@@ -3,9 +3,11 @@
 //! - `key`: the encryption key, which is generated or derived from a passphrase. `header`: the unencrypted start of the
 //!   file.
 //! - `file`: reads and writes the encrypted pieces as a stream. `meta`: describes the content of the backup.
+//! - `age_key`: the keys and the encryption of backups of volumes, which nodes write without a secret.
 //!
 //! Not here: the format of the cluster state (`store::format` of the manager), and creating and restoring a backup.
 
+pub mod age_key;
 mod file;
 mod header;
 mod key;

@@ -32,7 +32,7 @@ document! {
         pub task_id: String,
         /// Node of this task.
         pub hostname: String,
-        /// Last output of a failing health check. Hidden from viewers.
+        /// Last output of a failing health check or backup command. Hidden from viewers.
         pub output: String,
     }
 
@@ -54,7 +54,7 @@ document! {
 
     pub struct ProblemObject {
         always:
-        /// Kind of the object that has the problem: `cluster`, `node` or `service`.
+        /// Kind of the object that has the problem: `cluster`, `node`, `service` or `volume`.
         pub kind: String,
         #[serde(rename = "ID")]
         pub id: String,

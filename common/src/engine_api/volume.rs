@@ -1,6 +1,7 @@
 //! `/swarm/x/volumes`, an extension to Docker's API: which node has the data of volumes and folders.
 
 use super::document::document;
+use crate::object::sensitive::Sensitive;
 
 document! {
     /// The data of a volume or folder on one node, as returned by `GET /swarm/x/volumes`.
@@ -33,25 +34,31 @@ document! {
         pub size_bytes: Option<u64>,
         /// The current or the last job that reads this copy.
         pub job: Option<VolumeJobStatus>,
+        /// Start of the last complete backup.
+        pub last_backup_at: String,
+        /// Why the last backup has failed.
+        pub backup_error: String,
     }
 
-    /// Status of a move, a clone or a standby copy, as returned by `GET /swarm/x/volumes/jobs/{id}`.
+    /// Status of a job that copies volumes, as returned by `GET /swarm/x/volumes/jobs/{id}`.
     pub struct VolumeJobStatus {
         always:
         #[serde(rename = "ID")]
         pub id: String,
-        /// `move`, `clone` or `standby`.
+        /// `move`, `clone`, `standby`, `backup` or `restore`.
         pub kind: String,
-        /// `copying`, `stopping`, `stopped`, `done` or `failed`.
+        /// `copying`, `stopping`, `stopped`, `finishing`, `done` or `failed`.
         pub phase: String,
         pub volumes: Vec<String>,
-        /// Hostname of the target node.
+        /// Hostname of the target node, or name of the backup target.
         pub target: String,
         pub sent_bytes: u64,
         pub total_bytes: u64,
 
         when_set:
         pub error: String,
+        /// Last output of a command that has failed. Hidden from viewers.
+        pub output: String,
         /// After a move: the tasks that are not running yet, such as `shop_db.1: preparing`.
         pub starting: Vec<String>,
         /// `true` if one of these tasks cannot start or has failed.
@@ -71,5 +78,47 @@ document! {
         pub to: String,
         /// Name of a clone.
         pub new_name: String,
+        /// Name of the target of a backup or a restore, if it differs from the label.
+        pub target: String,
+        /// Mode of a backup, if it differs from the label.
+        pub mode: String,
+        /// Name of the backup to restore.
+        pub backup: String,
+        /// Key of the backup to restore, in Base64. The client decrypts it from `StoredBackup::header`.
+        pub file_key: Option<Sensitive>,
+        /// Permits a restore of devices and of programs that gain privileges.
+        pub allow_privileged_files: bool,
+    }
+
+    /// A backup, as returned by `GET /swarm/x/volumes/backups` and `POST /swarm/x/volumes/restore/prepare`.
+    pub struct StoredBackup {
+        always:
+        pub name: String,
+        pub target: String,
+        pub volumes: Vec<String>,
+        pub created_at: String,
+        pub size_bytes: u64,
+
+        when_set:
+        /// The first bytes of the backup in Base64. Only set when a restore is prepared.
+        pub header: String,
+    }
+
+    /// A place for backups in `/swarm/x/volumes/targets`: either a folder on a node, or a bucket.
+    pub struct BackupTargetSpec {
+        always:
+        pub name: String,
+        pub public_key: String,
+
+        when_set:
+        /// Name or ID of the node with the folder.
+        pub node: String,
+        pub folder: String,
+        #[serde(rename = "URL")]
+        pub url: String,
+        pub region: String,
+        /// Responses contain neither this key nor the secret key.
+        pub access_key: String,
+        pub secret_key: Option<Sensitive>,
     }
 }

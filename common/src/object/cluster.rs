@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup_target::BackupTarget;
 use super::client::Clients;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
@@ -37,6 +39,9 @@ pub struct Cluster {
     pub at_rest: EncryptionAtRest,
     /// Credentials for image registries, by the host of the registry.
     pub registry_logins: BTreeMap<String, RegistryLogin>,
+    /// Places for the backups of volumes, by their name.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub backup_targets: BTreeMap<String, BackupTarget>,
 }
 
 impl Cluster {
@@ -58,6 +63,7 @@ impl Cluster {
             clients: Clients::default(),
             at_rest: EncryptionAtRest::default(),
             registry_logins: BTreeMap::new(),
+            backup_targets: BTreeMap::new(),
         }
     }
 }

@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use super::backup_policy::{
+    BACKUP_COMMAND_LABEL, BACKUP_LABEL, BackupMode, KEEP_LABEL, MODE_LABEL, RESTORE_COMMAND_LABEL, Retention,
+    TARGET_LABEL,
+};
 use super::dependency::{AFTER_LABEL, ServiceDependency};
 use super::lease::WRITERS_LABEL;
 use super::ports::{
@@ -13,9 +17,10 @@ use super::ports::{
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
 };
 use super::project::{MOUNTS_LABEL, parse_mount_choices};
+use super::schedule::CronSchedule;
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
 use super::task_socket::DOCKER_SOCKET_LABEL;
-use super::volume::{LOST_LABEL, LostDataPolicy};
+use super::volume::{LOST_LABEL, LostDataPolicy, is_volume_name};
 use super::volume_job::{COPY_LABEL, parse_copy_interval};
 use super::{AccessRole, closest_word};
 
@@ -63,7 +68,7 @@ pub struct ConfigLabel {
     is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 13] = [
+pub const SERVICE_LABELS: [ConfigLabel; 19] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -84,6 +89,49 @@ pub const SERVICE_LABELS: [ConfigLabel; 13] = [
         values: "services with the condition started, healthy or completed, such as db:healthy,migrate:completed",
         help: "delays the first start until other services are started, healthy or completed",
         is_valid: |value| value.split(',').all(|entry| ServiceDependency::parse(entry).is_some()),
+    },
+    ConfigLabel {
+        name: BACKUP_COMMAND_LABEL,
+        has_port_suffix: false,
+        values: "a shell command, such as pg_dump -Fc -U postgres shop",
+        help: "backs up the output of this command in a task instead of the files of the volumes",
+        is_valid: |value| !value.trim().is_empty(),
+    },
+    ConfigLabel {
+        name: RESTORE_COMMAND_LABEL,
+        has_port_suffix: false,
+        values: "a shell command that reads a backup from its standard input",
+        help: "restores the output of the backup command in a task",
+        is_valid: |value| !value.trim().is_empty(),
+    },
+    ConfigLabel {
+        name: KEEP_LABEL,
+        has_port_suffix: false,
+        values: "numbers of backups, days, weeks and months, such as 3 7d 4w 6m",
+        help: "selects the backups that are kept. Also valid for volumes",
+        is_valid: parses::<Retention>,
+    },
+    ConfigLabel {
+        name: MODE_LABEL,
+        has_port_suffix: false,
+        values: "command, pause, stop or live",
+        help: "determines how a backup gets consistent data. Also valid for volumes",
+        is_valid: parses::<BackupMode>,
+    },
+    ConfigLabel {
+        name: TARGET_LABEL,
+        has_port_suffix: false,
+        values: "a name from `swarm volume target ls`",
+        help: "selects where backups are stored. Also valid for volumes",
+        is_valid: is_volume_name,
+    },
+    // This label follows the labels that start with its name, which would otherwise count as its suffixes.
+    ConfigLabel {
+        name: BACKUP_LABEL,
+        has_port_suffix: false,
+        values: "a cron schedule in UTC, such as 0 3 * * * or @daily",
+        help: "backs up the volumes on this schedule. Also valid for volumes",
+        is_valid: parses::<CronSchedule>,
     },
     ConfigLabel {
         name: BALANCE_LABEL,
@@ -255,6 +303,9 @@ mod tests {
             ("swarm.proxy-protocol.1", "v2",              None),
             ("swarm.after",            "db",              None),
             ("swarm.after",            "db:healthy, a_b", None),
+            ("swarm.backup",           "0 3 * * *",       None),
+            ("swarm.backup.keep",      "7d 4w",           None),
+            ("swarm.backup.target",    "/etc",            Some("invalid label swarm.backup.target=/etc: use a name from `swarm volume target ls`".into())),
             ("swarm.order",            "slots",           None),
             ("swarm.order-wait",       "1m30s",           None),
             ("swarm.order",            "slot",            Some("invalid label swarm.order=slot: use any or slots".into())),

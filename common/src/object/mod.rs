@@ -3,6 +3,9 @@
 //! `engine_api` contains the same objects in Docker's JSON format, and converts between both.
 
 pub mod attachment;
+pub mod backup_name;
+pub mod backup_policy;
+pub mod backup_target;
 pub mod cidr;
 pub mod client;
 pub mod cluster;
@@ -24,6 +27,7 @@ pub mod project;
 pub mod project_archive;
 pub mod registry;
 pub mod resources;
+pub mod schedule;
 pub mod sensitive;
 pub mod service;
 pub mod slot_order;

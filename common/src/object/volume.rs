@@ -15,7 +15,7 @@ use super::lease::leased_data;
 use super::node::{NodeDescription, Platform};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
-use super::volume_job::{COPY_LABEL, VolumeJob, parse_copy_interval};
+use super::volume_job::{BackupRecord, COPY_LABEL, VolumeJob, parse_copy_interval};
 use super::words::words;
 use super::{NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId};
 use crate::time::Timestamp;
@@ -70,6 +70,8 @@ pub struct VolumeCopy {
     /// For a project folder, some of the files that tasks have changed (see `ChangedFiles`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub changed_files: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub backups: BackupRecord,
 }
 
 impl VolumeCopy {
@@ -88,6 +90,7 @@ impl VolumeCopy {
             is_standby: false,
             job: None,
             changed_files: Vec::new(),
+            backups: BackupRecord::default(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Jobs that copy volumes to another node: moves, clones and standby copies.
+//! Jobs that copy volumes to another place: moves, clones, standby copies, backups and restores.
 //!
 //! Not here: the rules of these jobs (`manager/state/src/decide/volume_jobs`).
 
@@ -7,7 +7,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
+use super::backup_policy::BackupMode;
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// Label of a volume or a service with the interval at which a standby copy on a second node is updated.
 pub const COPY_LABEL: &str = "swarm.copy";
@@ -19,6 +21,7 @@ const COPY_INTERVAL_MIN: Duration = Duration::from_secs(5);
 pub struct VolumeJob {
     pub id: u64,
     pub kind: VolumeJobKind,
+    /// For a backup and a restore, this is the node of the volumes.
     pub target: NodeId,
     pub phase: VolumeJobPhase,
     /// Time at which the phase began.
@@ -27,6 +30,9 @@ pub struct VolumeJob {
     pub attempts: u32,
     pub sent_bytes: u64,
     pub total_bytes: u64,
+    /// Last output of a command that has failed. It can contain secrets, so viewers and logs do not get it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub output: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,14 +40,57 @@ pub enum VolumeJobKind {
     /// The copy on the target becomes the current one.
     Move,
     /// The target gets an independent volume with this name.
-    Clone { name: String },
+    Clone {
+        name: String,
+    },
     /// The target gets a copy that no task uses until a user recovers it.
     Standby,
+    /// Only a scheduled backup deletes old backups afterwards.
+    Backup {
+        target: String,
+        mode: BackupMode,
+        is_scheduled: bool,
+    },
+    Restore(RestoreJob),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreJob {
+    pub target: String,
+    /// Text of a `BackupName`.
+    pub backup: String,
+    pub size_bytes: u64,
+    /// The key of this one backup, encrypted with a key that only exists in the memory of the node's daemon.
+    #[serde(with = "serde_bytes")]
+    pub sealed_key: Vec<u8>,
+    /// `true` if the backup may contain devices and programs that gain privileges.
+    pub allows_privileged_files: bool,
+}
+
+/// Results of backups and restores. They outlive the job, which the next job replaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupRecord {
+    /// Start of the last complete backup.
+    pub last_at: Option<Timestamp>,
+    /// Set if the last backup has failed.
+    pub failure: Option<JobFailure>,
+    /// Set if the last restore has failed.
+    pub restore_failure: Option<JobFailure>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobFailure {
+    /// Times of the first and of the last one of consecutive failures.
+    pub first_at: Timestamp,
+    pub last_at: Timestamp,
+    pub reason: String,
+    /// See `VolumeJob::output`.
+    pub output: String,
 }
 
 /// ```text
-/// Copying ──▶ Stopping ──▶ Stopped ──▶ Done        Only moves stop tasks. A new leader returns to Copying.
-///    └─────────────────────────────────▶┘          Each phase can end in Failed.
+/// Copying ──▶ Stopping ──▶ Stopped ──▶ Finishing ──▶ Done      Jobs skip the phases that they do not need. A new leader
+///                                                              returns to Copying. Each phase can end in Failed.
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeJobPhase {
@@ -50,15 +99,27 @@ pub enum VolumeJobPhase {
     Stopping,
     /// No task uses the volumes, and the last changes are copied.
     Stopped,
+    /// A backup is uploaded, or a command reads a restored backup. Tasks can run.
+    Finishing,
     Done,
     Failed {
         reason: String,
     },
 }
 
+impl VolumeJobKind {
+    /// Returns the name of the target of a backup or a restore.
+    pub fn backup_target(&self) -> Option<&str> {
+        match self {
+            Self::Backup { target, .. } | Self::Restore(RestoreJob { target, .. }) => Some(target),
+            Self::Move | Self::Clone { .. } | Self::Standby => None,
+        }
+    }
+}
+
 impl VolumeJob {
     pub fn is_active(&self) -> bool {
-        self.phase == VolumeJobPhase::Copying || self.excludes_tasks()
+        matches!(self.phase, VolumeJobPhase::Copying | VolumeJobPhase::Finishing) || self.excludes_tasks()
     }
 
     /// Returns `true` if no task may use the volumes of the job.

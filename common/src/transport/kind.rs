@@ -48,6 +48,8 @@ pub enum StreamKind {
     VolumeTransfer = 21,
     /// Stream on which a node requests the lease of a task from the leader.
     Lease = 24,
+    /// Like `VolumeOrder`, for the orders about backups. Their streams also contain the backups themselves.
+    VolumeBackup = 25,
 }
 
 /// Selects one of the two connections to a peer. Bulk transfers have a separate connection, so that they never delay a
@@ -59,7 +61,7 @@ pub enum Lane {
 }
 
 impl StreamKind {
-    pub const ALL: [StreamKind; 18] = [
+    pub const ALL: [StreamKind; 19] = [
         StreamKind::Join,
         StreamKind::Raft,
         StreamKind::RaftAppend,
@@ -78,6 +80,7 @@ impl StreamKind {
         StreamKind::Api,
         StreamKind::VolumeOrder,
         StreamKind::VolumeTransfer,
+        StreamKind::VolumeBackup,
     ];
 
     /// Returns the kind with this number, or `None` if the number is unknown.
@@ -92,6 +95,7 @@ impl StreamKind {
             | StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
+            | StreamKind::VolumeBackup
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
             | StreamKind::Api => Lane::Bulk,
@@ -129,6 +133,7 @@ impl StreamKind {
             | StreamKind::Manager
             | StreamKind::Logs
             | StreamKind::Engine
+            | StreamKind::VolumeBackup
             | StreamKind::VolumeOrder
             | StreamKind::ImageSend => role == Some(NodeRole::Manager),
         }
@@ -144,6 +149,7 @@ impl StreamKind {
             StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
+            | StreamKind::VolumeBackup
             | StreamKind::VolumeOrder
             | StreamKind::ImageSend
             | StreamKind::VolumeTransfer
@@ -187,6 +193,7 @@ impl StreamKind {
             | StreamKind::Logs
             | StreamKind::Mesh
             | StreamKind::Engine
+            | StreamKind::VolumeBackup
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
             | StreamKind::Api => 0,

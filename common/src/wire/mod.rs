@@ -2,6 +2,7 @@
 
 pub mod assignment;
 pub mod attach;
+pub mod backups;
 pub mod codec;
 mod element_count;
 pub mod frame;

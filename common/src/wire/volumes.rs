@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::backups::BackupOrder;
+use crate::identity::ValueEncryptionKey;
 use crate::object::NodeId;
 
 /// Maximum size of each message in this module. Larger messages end their stream.
@@ -54,6 +56,9 @@ pub enum VolumeOrder {
     FindPaths {
         paths: Vec<String>,
     },
+    Backup(BackupOrder),
+    /// The next part of a backup.
+    Chunk(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +89,16 @@ pub enum VolumeReport {
     },
     /// Whether each path of the order exists.
     Paths(Vec<bool>),
+    /// The next part of a backup.
+    Chunk(#[serde(with = "serde_bytes")] Vec<u8>),
+    Key(ValueEncryptionKey),
+    /// A backup in the folder of a target.
+    Stored {
+        backup: String,
+        size_bytes: u64,
+    },
+    /// The last output of a command that has failed. `Failed` follows.
+    Output(String),
 }
 
 /// First message of a transfer. Each pass then contains the records of all volumes, in this order. The target confirms

@@ -24,7 +24,7 @@ use common::object::{
     AccessRole, ClusterSpec, FeatureLevel, NodeAvailability, NodeId, NodeRole, TaskId, TaskState, Version,
 };
 use common::time::Timestamp;
-use common::transport::TransportStream;
+use common::transport::{StreamKind, TransportStream};
 use common::wire::attach::AttachRequest;
 use common::wire::join::KnownManager;
 use common::wire::logs::LogRequest;
@@ -198,7 +198,7 @@ pub trait ClusterControl: Send + Sync + 'static {
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>>;
 
     /// Opens a stream for an order about the volumes of a node.
-    fn open_volumes(&self, _node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open_volumes(&self, _node: NodeId, _: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
         Box::pin(std::future::ready(Err("volumes are not supported".into())))
     }
 

@@ -74,4 +74,4 @@ pub use payload::rules::check_data;
 pub use process::ProcessTaskServer;
 pub use server::{ApiServer, serve};
 pub use stack::plan as stack_rules;
-pub use volume::NodeOrder;
+pub use volume::{BACKUP_PART_BYTES, BackupStorage, NodeOrder};

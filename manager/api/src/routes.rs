@@ -176,6 +176,13 @@ routes! {
     POST   "swarm/x/volumes/cancel"        Operator Always   Request volume::cancel;
     POST   "swarm/x/volumes/remove"        Admin    Always   Handler volume::remove;
     GET    "swarm/x/volumes/jobs/*"        Viewer   Rejected Request volume::inspect_job;
+    POST   "swarm/x/volumes/backup"        Operator Always   Request volume::backups::start;
+    GET    "swarm/x/volumes/backups"       Operator Rejected Request volume::backups::list;
+    POST   "swarm/x/volumes/restore/prepare" Admin  Always   Request volume::backups::prepare_restore;
+    POST   "swarm/x/volumes/restore"       Admin    Always   Request volume::backups::restore;
+    GET    "swarm/x/volumes/targets"       Operator Rejected Request volume::targets::list;
+    POST   "swarm/x/volumes/targets"       Admin    Always   Request volume::targets::create;
+    DELETE "swarm/x/volumes/targets/*"     Admin    Always   Request volume::targets::remove;
     GET    "swarm/x/registries"            Viewer   Rejected Request registries::list;
     POST   "swarm/x/registries"            Operator Always   Request registries::login;
     DELETE "swarm/x/registries/*"          Operator Always   Request registries::logout;
@@ -360,6 +367,7 @@ mod tests {
                 POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, \
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
                 POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \
+                POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
                 POST swarm/x/registries, DELETE swarm/x/registries/r"),
             (Admin, "POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
@@ -370,6 +378,8 @@ mod tests {
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \
+                POST swarm/x/volumes/restore, POST swarm/x/volumes/restore/prepare, POST swarm/x/volumes/targets, \
+                DELETE swarm/x/volumes/targets/t, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

@@ -137,8 +137,8 @@ impl ClusterControl for ManagerHandle {
         Box::new(self.images.permit_fetch(node, image))
     }
 
-    fn open_volumes(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
-        Box::pin(self.open_node(node, StreamKind::VolumeOrder))
+    fn open_volumes(&self, node: NodeId, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
+        Box::pin(self.open_node(node, kind))
     }
 
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {

@@ -1,9 +1,10 @@
 //! Carries out the jobs that copy volumes, for as long as this manager is the leader.
 //!
-//! `transfer` sends the orders of one job to its nodes.
+//! `transfer` sends the orders of one job to its nodes. `backup` does this for backups and restores.
 //!
 //! Not here: the rules and the state of the jobs (`decide::volume_jobs`).
 
+mod backup;
 mod transfer;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +20,11 @@ use tokio::time::timeout;
 
 use self::transfer::JobRunner;
 use crate::api::ClusterControl;
+use crate::decide::volume_jobs::backup::start_due;
 use crate::decide::volume_jobs::start_due_standby;
 use crate::store::AppliedChange;
 
-/// Interval at which a manager checks whether it has become the leader, and whether a standby copy is due.
+/// Interval at which a manager checks whether it has become the leader, and whether a backup or a standby copy is due.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
@@ -39,7 +41,9 @@ pub async fn run_jobs(control: Arc<dyn ClusterControl>, tasks: BackgroundTasks) 
                     tasks.spawn_until_stopped(JobRunner { control: control.clone(), lead, id }.run())
                 });
             }
-            if let Some(changes) = start_due_standby(&tables, SystemRandom.next_u64(), control.now()) {
+            let (id, now) = (SystemRandom.next_u64(), control.now());
+            if let Some(changes) = start_due(&tables, id, now).or_else(|| start_due_standby(&tables, id, now))
+            {
                 let _ = control.propose_in_term(lead, changes).await; // the next check tries again
                 tokio::time::sleep(CONTROL_RETRY).await;
             }

@@ -36,7 +36,7 @@ impl JobRunner {
         let result = match self.record(JobStep::Begin).await {
             Ok(stored) => tokio::select! {
                 biased;
-                copied = self.transfer(&stored) => copied,
+                copied = self.carry_out(&stored) => copied,
                 reason = self.watch() => Err(reason),
             },
             Err(reason) => Err(reason),
@@ -49,10 +49,34 @@ impl JobRunner {
         };
         let volumes: Vec<&str> = copies.iter().map(|copy| copy.data.name()).collect();
         match (&job.phase, &job.kind) {
+            (VolumeJobPhase::Failed { reason }, VolumeJobKind::Restore(_)) => {
+                warn!(?volumes, reason, "restore failed")
+            }
+            (VolumeJobPhase::Done, VolumeJobKind::Restore(job)) => {
+                info!(?volumes, job.backup, "backup restored")
+            }
             (VolumeJobPhase::Failed { reason }, kind) => warn!(?volumes, ?kind, reason, "volume job failed"),
             (VolumeJobPhase::Done, VolumeJobKind::Standby) => debug!(?volumes, "standby copy updated"),
             (VolumeJobPhase::Done, kind) => info!(node.id = %job.target, ?volumes, ?kind, "volumes copied"),
-            (VolumeJobPhase::Copying | VolumeJobPhase::Stopping | VolumeJobPhase::Stopped, _) => {}
+            (
+                VolumeJobPhase::Copying
+                | VolumeJobPhase::Stopping
+                | VolumeJobPhase::Stopped
+                | VolumeJobPhase::Finishing,
+                _,
+            ) => {}
+        }
+    }
+
+    async fn carry_out(&self, stored: &StoredJob) -> Result<JobStep, String> {
+        match &stored.job.kind {
+            VolumeJobKind::Backup { target, mode, is_scheduled } => {
+                self.back_up(stored, target, *mode, *is_scheduled).await
+            }
+            VolumeJobKind::Restore(job) => self.restore(stored, job).await,
+            VolumeJobKind::Move | VolumeJobKind::Clone { .. } | VolumeJobKind::Standby => {
+                self.transfer(stored).await
+            }
         }
     }
 
@@ -72,8 +96,7 @@ impl JobRunner {
         let sending = async {
             self.follow(&mut source, VolumeReport::Ready, stored).await?;
             if is_move {
-                self.record(JobStep::Stop).await?;
-                timeout(STOP_WAIT, self.stopped()).await.map_err(|_| "the tasks did not stop in time")??;
+                self.stop_tasks().await?;
             }
             let copied_at = self.control.now();
             source.proceed().await?;
@@ -108,12 +131,24 @@ impl JobRunner {
     }
 
     /// Records the progress of the source until it sends the report `wanted`.
-    async fn follow(
+    pub(super) async fn follow(
         &self,
         source: &mut NodeOrder,
         wanted: VolumeReport,
         stored: &StoredJob,
     ) -> Result<(), String> {
+        match self.next_result(source, stored).await? == wanted {
+            true => Ok(()),
+            false => Err("unexpected response from the source".into()),
+        }
+    }
+
+    /// Records the progress of the source, and returns its next other report.
+    pub(super) async fn next_result(
+        &self,
+        source: &mut NodeOrder,
+        stored: &StoredJob,
+    ) -> Result<VolumeReport, String> {
         let (mut known_steps, mut changed_at, mut recorded_at) = (0, Instant::now(), None::<Instant>);
         loop {
             let report = timeout_at(changed_at + VOLUME_STALL_MAX, source.next()).await;
@@ -127,10 +162,18 @@ impl JobRunner {
                     }
                 }
                 VolumeReport::Progress { .. } => {}
-                report if report == wanted => return Ok(()),
-                _ => return Err("unexpected response from the source".into()),
+                VolumeReport::Output(output) => {
+                    self.record(JobStep::Output(output)).await?;
+                    return source.next_in_time().await;
+                }
+                report => return Ok(report),
             }
         }
+    }
+
+    pub(super) async fn stop_tasks(&self) -> Result<(), String> {
+        self.record(JobStep::Stop).await?;
+        timeout(STOP_WAIT, self.stopped()).await.map_err(|_| "the tasks did not stop in time")?
     }
 
     /// Waits until the planner has recorded that no task uses the volumes.
@@ -157,7 +200,7 @@ impl JobRunner {
     }
 
     /// Writes a step, and returns the job if it is still active afterwards.
-    async fn record(&self, step: JobStep) -> Result<StoredJob, String> {
+    pub(super) async fn record(&self, step: JobStep) -> Result<StoredJob, String> {
         for _ in 0..WRITE_ATTEMPTS_MAX {
             self.active()?;
             let (tables, now) = (self.control.local_tables(), self.control.now());

@@ -1,4 +1,5 @@
-//! Moves PostgreSQL under load, and compares the interruption with that of a stop, `tar` and a start.
+//! Moves PostgreSQL under load, and compares the interruption with that of a stop, `tar` and a start. Also restores
+//! PostgreSQL from a backup.
 //!
 //! `SWARM_VOLUME_MEGABYTES` sets the size of the table.
 
@@ -11,6 +12,7 @@ use std::time::Duration;
 use common::time::{Clock, Monotonic, SystemClock};
 use harness::run;
 use harness::sample::is_left_out;
+use harness::services::TestSpec;
 use harness::skip::skipped;
 use harness::wait::wait_until;
 use serde_json::json;
@@ -35,15 +37,7 @@ async fn postgres_under_load_loses_no_committed_row_in_a_move() {
     let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
     let megabytes: u32 = std::env::var("SWARM_VOLUME_MEGABYTES").map_or(100, |text| text.parse().unwrap());
     let deadline = LATER * (1 + megabytes / 500);
-    // The container runs the programs of this machine.
-    let folders = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
-    let mounts =
-        folders.map(|path| json!({ "Type": "bind", "Source": path, "Target": path, "ReadOnly": true }));
-    let script = "echo db:x:70:70::/:/bin/sh >/etc/passwd; chown 70 /data; cd $(ls -d /usr/lib/postgresql/*/bin | tail -1)
-        user='/usr/bin/setpriv --reuid 70 --regid 70 --clear-groups'
-        [ -e /data/db ] || $user ./initdb -D /data/db -U postgres -A trust --locale=C
-        exec $user ./postgres -D /data/db -c listen_addresses= -k /shared";
-    test.cluster.client(0).create_service(&test.service(script, mounts.collect())).await.unwrap();
+    test.cluster.client(0).create_service(&postgres(&test)).await.unwrap();
     let target = test.other_worker(test.node_of_task().await);
     wait_until("the database responds", LATER, async || sql(&test, "select").await).await.unwrap();
     let fill = format!(
@@ -100,6 +94,51 @@ async fn postgres_under_load_loses_no_committed_row_in_a_move() {
         "{megabytes} MB, {} rows: a move interrupts for {moved:.1?}, stop and tar for {archived:.1?}",
         commits.len()
     );
+}
+
+/// Uses the commands of the guide, while another client is connected.
+#[tokio::test]
+async fn postgres_is_restored_from_its_dump() {
+    const TEST: &str = "postgres_is_restored_from_its_dump";
+    if is_left_out(TEST) {
+        return;
+    }
+    if !Path::new("/usr/lib/postgresql").exists() {
+        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
+    }
+    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let folder = "$(ls -d /usr/lib/postgresql/*/bin | tail -1)";
+    let labels = json!({
+        "swarm.backup.command": format!("{folder}/pg_dump -h /shared -U postgres -Fc postgres"),
+        "swarm.restore.command":
+            format!("{folder}/pg_restore -h /shared -U postgres -d postgres --clean --if-exists --single-transaction"),
+    });
+    test.cluster.client(0).create_service(&postgres(&test).with("Labels", labels)).await.unwrap();
+    let (_, key) = test.add_folder_target(test.node_of_task().await).await;
+    wait_until("the database responds", LATER, async || sql(&test, "select").await).await.unwrap();
+    let _connected = psql(&test).stdin(Stdio::piped()).spawn().unwrap();
+    sql(&test, "create table rows as select n, md5(n::text) from generate_series(1, 200000) n")
+        .await
+        .unwrap();
+    let summary =
+        async || sql(&test, "select count(*), md5(string_agg(md5, '' order by n)) from rows").await.unwrap();
+    let saved = summary().await;
+    test.swarm("volume backup data", true).await;
+    sql(&test, "delete from rows where n > 10").await.unwrap();
+    test.swarm(&format!("volume restore data --key-file {key}"), true).await;
+    assert_eq!(summary().await, saved);
+}
+
+fn postgres(test: &VolumeCluster) -> TestSpec {
+    // The container runs the programs of this machine.
+    let folders = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
+    let mounts =
+        folders.map(|path| json!({ "Type": "bind", "Source": path, "Target": path, "ReadOnly": true }));
+    let script = "echo db:x:70:70::/:/bin/sh >/etc/passwd; chown 70 /data; cd $(ls -d /usr/lib/postgresql/*/bin | tail -1)
+        user='/usr/bin/setpriv --reuid 70 --regid 70 --clear-groups'
+        [ -e /data/db ] || $user ./initdb -D /data/db -U postgres -A trust --locale=C
+        exec $user ./postgres -D /data/db -c listen_addresses= -k /shared";
+    test.service(script, mounts.collect())
 }
 
 /// Returns the longest time without a commit around `operation`.

@@ -8,9 +8,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use common::error_chain::Report;
+use common::identity::ValueDecryptionKey;
 use common::limits::ENGINE_RETRY_MAX;
 use common::object::NodeId;
 use common::object::project::ProjectFolderName;
+use common::random::SystemRandom;
 use common::shutdown::BackgroundTasks;
 use common::transport::{TransportError, TransportStream};
 use common::wire::frame::{MessageError, expect_message, write_message};
@@ -51,6 +53,8 @@ pub struct VolumeExchange {
     /// The holder of a volume's lock may replace or remove the volume.
     pub(super) locks: KeyedLocks<String>,
     measurements: Semaphore,
+    /// Decrypts the keys of the backups that this node restores.
+    pub(super) restore_key: ValueDecryptionKey,
 }
 
 pub(super) type IncomingTransfer = (VolumeTransferStart, TransportStream);
@@ -92,6 +96,7 @@ impl VolumeExchange {
             superseded: broadcast::Sender::new(256),
             locks: KeyedLocks::default(),
             measurements: Semaphore::new(MEASUREMENTS_MAX),
+            restore_key: ValueDecryptionKey::generate(&mut SystemRandom),
         }
     }
 
@@ -119,7 +124,8 @@ impl VolumeExchange {
             VolumeOrder::Verify { name, history } => self.verify(&name, history).await,
             VolumeOrder::RemoveProjectFolder { name } => self.remove_project_folder(&name, &mut stream).await,
             VolumeOrder::FindPaths { paths } => self.find_paths(paths, &mut stream).await,
-            VolumeOrder::Proceed => return,
+            VolumeOrder::Backup(order) => self.serve_backup(order, &mut stream).await,
+            VolumeOrder::Proceed | VolumeOrder::Chunk(_) => return,
         };
         let last = match result {
             Ok(()) => VolumeReport::Done,
@@ -275,7 +281,7 @@ pub(super) async fn cancelled(order: &mut (impl AsyncRead + Unpin)) -> VolumeOrd
     refused("the order was cancelled")
 }
 
-async fn read_order(order: &mut (impl AsyncRead + Unpin)) -> Result<VolumeOrder, MessageError> {
+pub(super) async fn read_order(order: &mut (impl AsyncRead + Unpin)) -> Result<VolumeOrder, MessageError> {
     expect_message(order, VOLUME_MESSAGE_BYTES_MAX).await
 }
 

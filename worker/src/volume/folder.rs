@@ -61,6 +61,16 @@ impl VolumeFolder {
         Ok(rustix::fs::renameat_with(CWD, self.incoming(), CWD, &self.data, RenameFlags::EXCHANGE)?)
     }
 
+    /// Replaces all volumes or none, because they belong together.
+    pub fn replace_all(folders: &[Self]) -> io::Result<()> {
+        for (replaced, folder) in folders.iter().enumerate() {
+            if let Err(error) = folder.replace() {
+                return folders[..replaced].iter().try_for_each(Self::replace).and(Err(error));
+            }
+        }
+        folders.iter().try_for_each(Self::sync)
+    }
+
     pub fn sync(&self) -> io::Result<()> {
         FileHandle::open(&self.data)?.sync_file_system()
     }

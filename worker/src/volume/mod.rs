@@ -1,4 +1,4 @@
-//! Copies volumes between nodes.
+//! Copies volumes between nodes, and writes and restores their backups.
 //!
 //! - `pack`, `unpack`: convert a folder to a stream of records and back. Later passes only contain changes. Records flow
 //!   in one direction, so they can also be written to a file.
@@ -6,10 +6,17 @@
 //!   `survey`: the size of a folder, and digests of its entries.
 //! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `folder`: the files next
 //!   to the data of a volume.
+//! - `backup`, `restore`: the orders for backups. `archive`: their compressed and encrypted files. `backup_folder`: a target
+//!   on this node.
 //!
 //! Not here: which volumes are copied, and when tasks stop (`manager/state/src/decide/volume_jobs`).
 
+mod archive;
+#[cfg(test)]
+mod archive_test;
 mod attributes;
+mod backup;
+mod backup_folder;
 mod exchange;
 mod folder;
 pub(crate) mod handle;
@@ -17,6 +24,7 @@ mod pack;
 #[cfg(test)]
 mod pack_test;
 mod receive;
+mod restore;
 mod send;
 mod survey;
 mod unpack;

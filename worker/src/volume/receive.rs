@@ -128,16 +128,7 @@ impl VolumeExchange {
             self.check_replaceable(&volume.name, volume.history, volume.folder.clone()).await?;
         }
         let folders: Vec<VolumeFolder> = volumes.iter().map(|volume| volume.folder.clone()).collect();
-        blocking(move || {
-            // Volumes belong together, so all of them are replaced, or none.
-            for (replaced, folder) in folders.iter().enumerate() {
-                if let Err(error) = folder.replace() {
-                    return folders[..replaced].iter().try_for_each(VolumeFolder::replace).and(Err(error));
-                }
-            }
-            folders.iter().try_for_each(VolumeFolder::sync)
-        })
-        .await?;
+        blocking(move || VolumeFolder::replace_all(&folders)).await?;
         for volume in volumes {
             volume.is_new = false;
             info!(volume = volume.name, "volume received");

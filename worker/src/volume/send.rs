@@ -37,22 +37,22 @@ const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Number of attempts to let a paused container continue.
 const CONTINUE_ATTEMPTS_MAX: usize = 3;
 /// How long the source waits for `Proceed`. The leader gives up earlier if the tasks do not stop.
-const PROCEED_WAIT: Duration = Duration::from_secs(3_600);
+pub(super) const PROCEED_WAIT: Duration = Duration::from_secs(3_600);
 /// Maximum number of records that wait for the network. The packer waits if the queue is full.
 const RECORDS_WAITING_MAX: usize = 32;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
 
-struct OutgoingTransfer {
-    stream: TransportStream,
-    packers: Vec<FolderPacker>,
-    progress: Arc<SendProgress>,
+pub(super) struct OutgoingTransfer {
+    pub stream: TransportStream,
+    pub packers: Vec<FolderPacker>,
+    pub progress: Arc<SendProgress>,
 }
 
 #[derive(Default)]
-struct SendProgress {
-    sent_bytes: AtomicU64,
-    total_bytes: AtomicU64,
-    steps: AtomicU64,
+pub(super) struct SendProgress {
+    pub sent_bytes: AtomicU64,
+    pub total_bytes: AtomicU64,
+    pub steps: AtomicU64,
 }
 
 struct ChannelSink {
@@ -112,15 +112,7 @@ impl VolumeExchange {
         timeout(MESSAGE_WAIT, write_message(&mut stream.send, &start)).await??;
         let packers = folders.iter().map(|folder| FolderPacker::new(&folder.data)).collect();
         let mut outgoing = OutgoingTransfer { stream, packers, progress };
-        let mut previous = u64::MAX;
-        for _ in 0..LIVE_PASSES_MAX {
-            let sent = outgoing.pass(PackPass::Live { now: SystemClock.now() }).await?;
-            outgoing.confirmed().await?;
-            if sent == 0 || sent > previous / 2 {
-                break;
-            }
-            previous = sent;
-        }
+        outgoing.live_passes().await?;
         Ok((outgoing, folders))
     }
 
@@ -157,7 +149,7 @@ impl VolumeExchange {
 
     /// Sends the last pass while all containers of the volumes are paused. The copy then has the same state as after a
     /// power failure.
-    async fn send_paused(
+    pub(super) async fn send_paused(
         &self,
         transfer: &VolumeTransfer,
         outgoing: &mut OutgoingTransfer,
@@ -248,8 +240,22 @@ async fn pause(
 }
 
 impl OutgoingTransfer {
+    /// Sends passes while the volumes are in use, until few changes are left.
+    pub async fn live_passes(&mut self) -> OrderResult {
+        let mut previous = u64::MAX;
+        for _ in 0..LIVE_PASSES_MAX {
+            let sent = self.pass(PackPass::Live { now: SystemClock.now() }).await?;
+            self.confirmed().await?;
+            if sent == 0 || sent > previous / 2 {
+                break;
+            }
+            previous = sent;
+        }
+        Ok(())
+    }
+
     /// Sends one pass over all volumes, and returns the number of bytes of file content in it.
-    async fn pass(&mut self, pass: PackPass) -> OrderResult<u64> {
+    pub async fn pass(&mut self, pass: PackPass) -> OrderResult<u64> {
         let before = self.progress.sent_bytes.load(Relaxed);
         let (records, mut queue) = mpsc::channel(RECORDS_WAITING_MAX);
         let mut sink = ChannelSink { records, progress: self.progress.clone() };
@@ -273,7 +279,7 @@ impl OutgoingTransfer {
 
 impl SendProgress {
     /// Reports the progress regularly. Only returns with an error.
-    async fn report(&self, order: &mut (impl AsyncWrite + Unpin)) -> OrderResult {
+    pub async fn report(&self, order: &mut (impl AsyncWrite + Unpin)) -> OrderResult {
         loop {
             tokio::time::sleep(PROGRESS_PERIOD).await;
             let [sent_bytes, total_bytes, steps] =

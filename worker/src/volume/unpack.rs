@@ -80,20 +80,7 @@ impl FolderUnpacker {
 
     /// Returns an error if the disk has no room for `bytes` in addition to the reserve.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
-        let disk = rustix::fs::statvfs(self.top.path())?;
-        let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
-        let (free, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), bytes.saturating_add(reserve));
-        let reason = if free < needed {
-            let (needed, free) = (needed.div_ceil(1_000_000), free / 1_000_000);
-            format!(
-                "not enough free space: {needed} MB are needed, including a reserve, but {free} MB are free"
-            )
-        } else if disk.f_files > 0 && disk.f_favail < RESERVE_INODES {
-            "not enough free inodes".into()
-        } else {
-            return Ok(());
-        };
-        Err(io::Error::new(io::ErrorKind::StorageFull, reason))
+        check_space(&self.top.path(), bytes)
     }
 
     fn current(&self) -> &FileHandle {
@@ -174,6 +161,22 @@ impl FolderUnpacker {
             )),
         }
     }
+}
+
+/// Returns an error if the disk of a folder has no room for `bytes` in addition to the reserve.
+pub fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
+    let disk = rustix::fs::statvfs(folder)?;
+    let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
+    let (free, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), bytes.saturating_add(reserve));
+    let reason = if free < needed {
+        let (needed, free) = (needed.div_ceil(1_000_000), free / 1_000_000);
+        format!("not enough free space: {needed} MB are needed, including a reserve, but {free} MB are free")
+    } else if disk.f_files > 0 && disk.f_favail < RESERVE_INODES {
+        "not enough free inodes".into()
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::new(io::ErrorKind::StorageFull, reason))
 }
 
 fn regular_file(found: Option<FileHandle>) -> io::Result<FileHandle> {

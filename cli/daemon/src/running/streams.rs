@@ -44,11 +44,13 @@ impl TaskStreams {
             (StreamKind::Mesh, _) => self.mesh.serve(sender, stream).await,
             (StreamKind::ImageSend, Some(images)) => images.serve_order(stream).await,
             (StreamKind::ImageTransfer, Some(images)) => images.serve_transfer(sender.node, stream).await,
-            (StreamKind::VolumeOrder | StreamKind::VolumeTransfer, _) => match self.volumes {
-                Some(volumes) if kind == StreamKind::VolumeOrder => volumes.serve_order(stream).await,
-                Some(volumes) => volumes.serve_transfer(sender.node, stream).await,
-                None => {}
-            },
+            (StreamKind::VolumeOrder | StreamKind::VolumeBackup | StreamKind::VolumeTransfer, _) => {
+                match self.volumes {
+                    Some(volumes) if kind != StreamKind::VolumeTransfer => volumes.serve_order(stream).await,
+                    Some(volumes) => volumes.serve_transfer(sender.node, stream).await,
+                    None => {}
+                }
+            }
             _ => {}
         }
     }
@@ -144,6 +146,7 @@ impl RunningNode {
             | StreamKind::Engine
             | StreamKind::ImageSend
             | StreamKind::ImageTransfer
+            | StreamKind::VolumeBackup
             | StreamKind::VolumeOrder
             | StreamKind::VolumeTransfer
             | StreamKind::Mesh => {

@@ -1,4 +1,4 @@
-//! Starts a move or a clone of a volume, and shows its progress until it has ended.
+//! Starts a move, clone, backup or restore of a volume, and shows its progress until it has ended.
 
 use std::time::Duration;
 
@@ -13,9 +13,10 @@ use crate::client::ApiClient;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::load_view::rows::bytes;
 use crate::output::note;
+use crate::output::problem::printable;
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 
-/// Starts a job. `action` is `move` or `clone`.
+/// Starts a job. `action` is `move`, `clone`, `backup` or `restore`.
 pub async fn start(client: &ApiClient, action: &str, request: &VolumeRequest) -> anyhow::Result<String> {
     let started: VolumeJobStatus = client.post_for(&format!("{PATH}/{action}"), request).await?;
     Ok(started.id)
@@ -63,12 +64,18 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
 /// Describes what a job is doing.
 pub fn describe(job: &VolumeJobStatus) -> String {
     let target = &job.target;
+    let (sent, total) = (bytes(job.sent_bytes), bytes(job.total_bytes));
     match job.phase.as_str() {
+        "copying" | "stopped" if job.kind == "backup" => format!("reading the data: {sent}"),
+        "finishing" if job.kind == "backup" => format!("uploading to {target}: {sent} of {total}"),
+        "copying" if job.kind == "restore" => format!("downloading and checking the backup: {sent}"),
+        "stopped" | "finishing" if job.kind == "restore" => "replacing the data".into(),
+        "done" if job.kind == "restore" => format!("restored from {target}"),
         "copying" if job.total_bytes == 0 => format!("copying to {target}"),
         "copying" if job.sent_bytes >= job.total_bytes => {
-            format!("copying changes to {target}: {}", bytes(job.sent_bytes))
+            format!("copying changes to {target}: {sent}")
         }
-        "copying" => format!("copying to {target}: {} of {}", bytes(job.sent_bytes), bytes(job.total_bytes)),
+        "copying" => format!("copying to {target}: {sent} of {total}"),
         "stopping" => "stopping the tasks".into(),
         "stopped" => format!("copying the last changes to {target}"),
         "done" if !job.starting.is_empty() => format!("starting on {target} ({})", job.starting.join(", ")),
@@ -83,6 +90,16 @@ fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandF
     let (volumes, target) = (job.volumes.join(", "), &job.target);
     let (reason, text) = match job.phase.as_str() {
         "done" if job.starting.is_empty() => return Some(Ok(())),
+        "failed" if matches!(&*job.kind, "backup" | "restore") => {
+            let output = if job.output.is_empty() { "" } else { "\nOutput of the command: " };
+            let text = format!(
+                "the {} of {volumes} has failed.\n{}{output}{}",
+                job.kind,
+                job.error,
+                printable(&job.output)
+            );
+            (ExitReason::Failed, text)
+        }
         "failed" => {
             let text = format!(
                 "cannot {} {volumes} to {target}.\n{}\nThe data is unchanged on its node.",

@@ -1,7 +1,10 @@
-//! `swarm volume`: shows which node has the data of services, moves this data, and continues after the loss of a node.
+//! `swarm volume`: shows which node has the data of services, moves and backs up this data, and continues after the loss of
+//! a node.
 
+mod backup;
 pub mod drain;
 mod job;
+mod target;
 
 use clap::Subcommand;
 use common::engine_api::volume::{VolumeCopySummary, VolumeRequest};
@@ -19,6 +22,14 @@ pub enum Command {
     Ls(ListVolumesArgs),
     Move(MoveArgs),
     Clone(CloneArgs),
+    Backup(backup::BackUpVolumeArgs),
+    Backups(backup::ListBackupsArgs),
+    Restore(backup::RestoreVolumeArgs),
+    /// Manage the places for backups
+    Target {
+        #[command(subcommand)]
+        command: target::Command,
+    },
     Cancel(CancelArgs),
     Release(ReleaseArgs),
     Recover(RecoverArgs),
@@ -33,7 +44,7 @@ pub enum Command {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Columns for --format:
-  .Name .Kind .Node .NodeState .UsedBy .Size .Status")]
+  .Name .Kind .Node .NodeState .UsedBy .Size .LastBackup .Status")]
 pub struct ListVolumesArgs {
     #[command(flatten)]
     pub list: ListFlags,
@@ -102,9 +113,9 @@ pub struct CopyOptions {
     pub quiet: bool,
 }
 
-/// Cancel a move or a clone
+/// Cancel a move, clone, backup or restore
 ///
-/// The data stays on its node, and tasks that the move has stopped start there again.
+/// The data stays on its node, and tasks that were stopped start there again.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Example:
@@ -170,9 +181,10 @@ const LISTING: Listing<'_> = Listing {
         ("NodeState", "NODE STATE"),
         ("UsedBy", "USED BY"),
         ("Size", "SIZE"),
+        ("LastBackup", "LAST BACKUP"),
         ("Status", "STATUS"),
     ],
-    table: "{{.Name}}\t{{.Node}}\t{{.NodeState}}\t{{.UsedBy}}\t{{.Size}}\t{{.Status}}",
+    table: "{{.Name}}\t{{.Node}}\t{{.NodeState}}\t{{.UsedBy}}\t{{.Size}}\t{{.LastBackup}}\t{{.Status}}",
 };
 
 const PATH: &str = "/swarm/x/volumes";
@@ -185,6 +197,10 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
             return copy(client, args.volume, Some(args.name), args.to, args.options).await;
         }
         Command::Recover(args) => return recover(args, client).await,
+        Command::Backup(args) => return backup::back_up(args, client).await,
+        Command::Backups(args) => return backup::ls(&args, client).await,
+        Command::Restore(args) => return backup::restore(args, client).await,
+        Command::Target { command } => return target::run(command, client).await,
         Command::Cancel(args) => (args.volume, None, "cancel"),
         Command::Release(args) => (args.volume, None, "release"),
         Command::Rm(args) => (args.volume, args.node, "remove"),
@@ -204,7 +220,9 @@ async fn copy(
 ) -> anyhow::Result<()> {
     let (action, result) = new_name.clone().map_or(("move", name.clone()), |new_name| ("clone", new_name));
     let [node, to, new_name] = [options.from, to, new_name].map(Option::unwrap_or_default);
-    let id = job::start(client, action, &VolumeRequest { name, node, to, new_name }).await?;
+    let id =
+        job::start(client, action, &VolumeRequest { name, node, to, new_name, ..VolumeRequest::default() })
+            .await?;
     if !options.detach {
         job::wait(client, &id, options.quiet).await?;
     }
@@ -236,6 +254,9 @@ fn status(copy: &VolumeCopySummary, now: Timestamp) -> String {
     match copy.job.as_ref().filter(|job| !copy.outdated && job.phase != "done") {
         Some(job) if job.phase == "failed" => format!("{state}, last {} failed: {}", job.kind, job.error),
         Some(job) => format!("{state}, {}: {}", job.kind, job::describe(job)),
+        None if !copy.outdated && !copy.backup_error.is_empty() => {
+            format!("{state}, last backup failed: {}", copy.backup_error)
+        }
         None if copy.copied_at.is_empty() => state.into(),
         None => format!("{state}, copied {}", human::ago(&copy.copied_at, now).to_lowercase()),
     }
@@ -251,6 +272,10 @@ async fn ls(args: &ListVolumesArgs, client: &ApiClient) -> anyhow::Result<()> {
             "NodeState": copy.node_state,
             "UsedBy": copy.used_by.join(", "),
             "Size": copy.size_bytes.map_or("-".into(), bytes),
+            "LastBackup": match copy.last_backup_at.as_str() {
+                "" => "-".into(),
+                at => human::ago(at, SystemClock.now()),
+            },
             "Status": status(copy, SystemClock.now()),
         })
     };

@@ -442,6 +442,7 @@ fn is_open_to_key_only(kind: StreamKind) -> bool {
         | StreamKind::ImageRequest
         | StreamKind::ImageSend
         | StreamKind::ImageTransfer
+        | StreamKind::VolumeBackup
         | StreamKind::VolumeOrder
         | StreamKind::VolumeTransfer
         | StreamKind::Api => false,

@@ -18,7 +18,7 @@ use common::engine_api::secret_provider::SecretAnswer;
 use common::engine_api::service::ServiceSpec;
 use common::engine_api::stack::{StackDeployRequest, StackRollbackRequest};
 use common::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey};
-use common::engine_api::volume::VolumeRequest;
+use common::engine_api::volume::{BackupTargetSpec, VolumeRequest};
 use serde::Deserializer;
 use serde::de::value::SeqDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, MapAccess, Visitor};
@@ -41,6 +41,7 @@ macro_rules! request_bodies {
 }
 
 request_bodies!(
+    BackupTargetSpec,
     ClientCertRequest,
     CreateRequest,
     ExecCreateRequest,

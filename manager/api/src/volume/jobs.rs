@@ -11,6 +11,7 @@ use common::object::{TaskSlot, TaskState, VolumeCopy};
 use common::random::{Random, SystemRandom};
 
 use super::{find, select_copy};
+use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
@@ -39,6 +40,10 @@ async fn start(context: &ApiContext, request: &VolumeRequest, kind: VolumeJobKin
         Ok((changes.map_err(|reason| ApiError::conflict(format!("{action}: {reason}")))?, ()))
     })
     .await?;
+    started(id)
+}
+
+pub(super) fn started(id: u64) -> ApiResult {
     response::created(&VolumeJobStatus { id: format!("{id:016x}"), ..VolumeJobStatus::default() })
 }
 
@@ -62,6 +67,7 @@ pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResul
     let stored =
         stored.ok_or_else(|| ApiError::not_found("the job is no longer known: see `swarm volume ls`"))?;
     let mut status = status(&view.tables, &stored.job);
+    status.output = redact::output(call.role(), &stored.job.output);
     status.volumes = stored.copies.iter().map(|copy| copy.data.name().into()).collect();
     if (&stored.job.kind, &stored.job.phase) == (&VolumeJobKind::Move, &VolumeJobPhase::Done) {
         add_starting_tasks(&view.tables, &stored.job, &stored.copies, &mut status);
@@ -75,6 +81,7 @@ pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
         VolumeJobPhase::Copying => ("copying", ""),
         VolumeJobPhase::Stopping => ("stopping", ""),
         VolumeJobPhase::Stopped => ("stopped", ""),
+        VolumeJobPhase::Finishing => ("finishing", ""),
         VolumeJobPhase::Done => ("done", ""),
         VolumeJobPhase::Failed { reason } => ("failed", reason.as_str()),
     };
@@ -82,7 +89,7 @@ pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
         id: format!("{:016x}", job.id),
         kind: kind_word(&job.kind).into(),
         phase: phase.into(),
-        target: tables.hostname_or_id(job.target),
+        target: job.kind.backup_target().map_or_else(|| tables.hostname_or_id(job.target), Into::into),
         sent_bytes: job.sent_bytes,
         total_bytes: job.total_bytes,
         error: error.into(),
@@ -95,6 +102,8 @@ fn kind_word(kind: &VolumeJobKind) -> &'static str {
         VolumeJobKind::Move => "move",
         VolumeJobKind::Clone { .. } => "clone",
         VolumeJobKind::Standby => "standby",
+        VolumeJobKind::Backup { .. } => "backup",
+        VolumeJobKind::Restore(_) => "restore",
     }
 }
 

@@ -93,5 +93,7 @@ pub(super) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
         copied_at: copy.copied_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
         size_bytes: None,
         job: copy.job.as_ref().map(|job| jobs::status(tables, job)),
+        last_backup_at: copy.backups.last_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
+        backup_error: copy.backups.failure.as_ref().map(|failure| failure.reason.clone()).unwrap_or_default(),
     }
 }

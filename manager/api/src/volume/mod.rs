@@ -1,14 +1,22 @@
 //! Endpoints `/swarm/x/volumes`: which node has the data of tasks, and how to continue if this node is lost.
 //!
 //! `list` shows the copies, `jobs` moves and clones them, and `remove` deletes them. `order` sends orders to nodes.
+//! `backups` lists, starts and restores backups. `targets` defines their places, which `storage` and `s3` access.
 //!
 //! Not here: the volumes of the Docker Engines (`cluster_view`), and where a task runs because of its data
 //! (`cluster_state::decide`).
 
+pub(crate) mod backups;
 mod jobs;
 mod list;
 mod order;
 mod remove;
+mod s3;
+mod s3_request;
+#[cfg(test)]
+mod s3_test;
+mod storage;
+pub(crate) mod targets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +35,7 @@ pub(crate) use self::jobs::{cancel, inspect_job, start_clone, start_move};
 pub(crate) use self::list::list;
 pub use self::order::NodeOrder;
 pub(crate) use self::remove::remove;
+pub use self::storage::{BACKUP_PART_BYTES, BackupStorage};
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;

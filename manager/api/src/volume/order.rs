@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use common::object::NodeId;
-use common::transport::TransportStream;
+use common::transport::{StreamKind, TransportStream};
+use common::wire::backups::BACKUP_CHUNK_BYTES;
 use common::wire::frame::{expect_message, write_message};
-use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VolumeOrder, VolumeReport};
+use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::timeout;
 
 use crate::host::ClusterControl;
@@ -26,7 +27,13 @@ impl NodeOrder {
         order: &VolumeOrder,
     ) -> Result<Self, String> {
         let hostname = control.local_tables().hostname_or_id(node);
-        let opened = timeout(SEND_WAIT, control.open_volumes(node)).await.unwrap_or(Err("timeout".into()));
+        let kind = if matches!(order, VolumeOrder::Backup(_)) {
+            StreamKind::VolumeBackup
+        } else {
+            StreamKind::VolumeOrder
+        };
+        let opened =
+            timeout(SEND_WAIT, control.open_volumes(node, kind)).await.unwrap_or(Err("timeout".into()));
         let stream = opened.map_err(|reason| format!("{hostname} is unreachable: {reason}"))?;
         let mut sent = Self { hostname, stream };
         sent.write(order).await?;
@@ -53,6 +60,48 @@ impl NodeOrder {
             Ok(Err(reason)) => Err(reason),
             Err(_) => Err(format!("{} did not respond in time", self.hostname)),
         }
+    }
+
+    /// Like `next`, but fails if the node is silent for too long.
+    pub async fn next_in_time(&mut self) -> Result<VolumeReport, String> {
+        let report = timeout(VOLUME_STALL_MAX, self.next()).await;
+        report.map_err(|_| format!("{} did not respond in time", self.hostname))?
+    }
+
+    /// Sends a part of a backup.
+    pub async fn send_bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
+        for chunk in bytes.chunks(BACKUP_CHUNK_BYTES) {
+            let order = VolumeOrder::Chunk(chunk.into());
+            if !matches!(
+                timeout(VOLUME_STALL_MAX, write_message(&mut self.stream.send, &order)).await,
+                Ok(Ok(()))
+            ) {
+                // A node reports its reason before it ends the stream.
+                let reason = timeout(SEND_WAIT, self.next()).await.ok().and_then(Result::err);
+                return Err(
+                    reason.unwrap_or_else(|| format!("{} did not accept the backup in time", self.hostname))
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Receives chunks of a backup until they contain `length` bytes, and returns exactly these. `rest` keeps further bytes
+    /// for the next call.
+    pub async fn receive_bytes(&mut self, length: usize, rest: &mut Vec<u8>) -> Result<Vec<u8>, String> {
+        let receiving = async {
+            while rest.len() < length {
+                let VolumeReport::Chunk(chunk) = self.next().await? else { break };
+                rest.extend(chunk);
+            }
+            Ok::<(), String>(())
+        };
+        timeout(VOLUME_STALL_MAX, receiving).await.unwrap_or(Ok(()))?;
+        if rest.len() < length {
+            return Err(format!("{} did not send the whole backup in time", self.hostname));
+        }
+        let further = rest.split_off(length);
+        Ok(std::mem::replace(rest, further))
     }
 
     async fn write(&mut self, order: &VolumeOrder) -> Result<(), String> {

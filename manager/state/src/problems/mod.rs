@@ -5,11 +5,13 @@
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
+//! - `backups`: late and failed backups of volumes, and failed restores.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
 
 mod advice;
+pub(crate) mod backups;
 mod causes;
 mod cluster;
 mod data;
@@ -19,7 +21,7 @@ mod ports;
 mod services;
 pub mod slots;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod updates;
 mod verdict;
 mod words;
@@ -51,7 +53,13 @@ pub struct ProblemView<'a> {
 /// Returns all problems: the most severe first, then the newest. A lost quorum precedes all others, because most of them
 /// can only be solved with a quorum.
 pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
-    let parts = [cluster::problems, nodes::problems, services::problems, data::failed_standby_copies];
+    let parts = [
+        cluster::problems,
+        nodes::problems,
+        services::problems,
+        data::failed_standby_copies,
+        backups::problems,
+    ];
     let mut problems = parts.map(|part| part(view)).concat();
     for Problem { object, summary, effect, .. } in &mut problems {
         [&mut object.name, summary, effect].into_iter().for_each(make_printable);

@@ -156,6 +156,7 @@ prop_compose! {
                 data_key_version,
             },
             clients: Default::default(),
+            backup_targets: Default::default(),
             registry_logins: logins.into_iter().map(|(host, (username, auth, at))| {
                 let login = RegistryLogin { username, auth: Sensitive::new(auth), updated_at: Timestamp(at) };
                 (host, login)

@@ -1,20 +1,25 @@
-//! Executes commands inside a container, such as readiness checks and pre-stop commands.
+//! Executes commands inside a container, such as readiness checks, pre-stop commands and backup commands.
 //!
 //! The engine offers neither a time limit for such commands nor a way to stop them. If a command takes too long, it is
 //! killed by its process ID. This requires the necessary permissions, and the process must belong to the container.
 
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use bollard::container::LogOutput;
 use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::ExecConfig;
 use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MIN};
+use common::wire::backups::TaskCommand;
 use futures_util::StreamExt;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 
-use super::engine::{EngineCallKind, EngineClient};
+use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
+use super::{NamedVolumes, names, watch};
 use crate::runtime::{CommandResult, RunError};
 
 /// Maximum size of the output that is kept of a command in a container. If the output is longer, only its end is kept.
@@ -61,10 +66,90 @@ async fn carry_out(client: &bollard::Docker, id: &str) -> Result<CommandResult, 
         }
         drop(input);
     }
+    exited(client, id, &end).await
+}
+
+impl NamedVolumes {
+    /// Runs a shell command in the container of a task, and adds the bytes of its standard input and output to `moved`. The
+    /// result contains the end of its standard error. If `stop` completes first, kills the command and returns that value.
+    pub async fn run_in_task<T>(
+        &self,
+        command: &TaskCommand,
+        mut source: impl AsyncRead + Unpin,
+        mut sink: impl AsyncWrite + Unpin,
+        moved: &AtomicU64,
+        stop: impl Future<Output = T>,
+    ) -> Result<Result<CommandResult, T>, EngineCallError> {
+        let found = watch::list_filtered(&self.engine, names::filter(self.node, Some(command.task))).await?;
+        let missing =
+            || EngineCallError::Refused { status: NOT_FOUND, message: "the task has no container".into() };
+        let container = found.into_iter().find_map(|found| found.id).ok_or_else(missing)?;
+        let config = ExecConfig {
+            cmd: Some(vec!["sh".into(), "-c".into(), command.line.clone()]),
+            attach_stdin: Some(true),
+            attach_stdout: Some(true),
+            attach_stderr: Some(true),
+            ..ExecConfig::default()
+        };
+        let start = async |client: bollard::Docker| {
+            let id = client.create_exec(&container, config).await?.id;
+            client
+                .start_exec(&id, Some(StartExecOptions::default()))
+                .await
+                .map(|started| (client, id, started))
+        };
+        let (client, id, started) =
+            self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, start).await?;
+        let StartExecResults::Attached { mut output, mut input } = started else { return Err(missing()) };
+        let mut errors = Vec::new();
+        // A command that stops reading has exited, and its exit code is the result.
+        let feeding = async {
+            let mut bytes = vec![0; 64 << 10];
+            while let Ok(length @ 1..) = source.read(&mut bytes).await
+                && input.write_all(&bytes[..length]).await.is_ok()
+            {
+                moved.fetch_add(length as u64, Relaxed);
+            }
+            let _ = input.shutdown().await;
+            std::future::pending().await
+        };
+        let reading = async {
+            while let Some(part) = output.next().await {
+                match part? {
+                    LogOutput::StdOut { message } => {
+                        moved.fetch_add(message.len() as u64, Relaxed);
+                        sink.write_all(&message).await?;
+                    }
+                    other => keep_end(&mut errors, &other.into_bytes()),
+                }
+            }
+            Ok::<_, bollard::errors::Error>(None)
+        };
+        let stopped = tokio::select! {
+            read = reading => read,
+            never = feeding => never,
+            value = stop => Ok(Some(value)),
+        };
+        // The input is still open, so that a killed command cannot take a part of it for all of it.
+        let finish = async |_| match stopped {
+            Ok(None) => exited(&client, &id, &errors).await.map(Ok),
+            Ok(Some(value)) => end(&client, &container, &id).await.map(|()| Err(value)),
+            Err(error) => end(&client, &container, &id).await.and(Err(error)),
+        };
+        self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, finish).await
+    }
+}
+
+/// Waits for the exit code of a command whose output has ended with `end`.
+async fn exited(
+    client: &bollard::Docker,
+    id: &str,
+    end: &[u8],
+) -> Result<CommandResult, bollard::errors::Error> {
     loop {
         let found = client.inspect_exec(id).await?;
         if let (Some(false), Some(code)) = (found.running, found.exit_code) {
-            return Ok(CommandResult { code, output: String::from_utf8_lossy(&end).into_owned() });
+            return Ok(CommandResult { code, output: String::from_utf8_lossy(end).into_owned() });
         }
         // The engine can register the exit of the command slightly later than the end of its output, so check again.
         sleep(ENGINE_RETRY_MIN / 10).await;

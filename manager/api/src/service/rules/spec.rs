@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use common::limits::SERVICE_SPEC_BYTES_MAX;
+use common::object::backup_policy::{BACKUP_LABEL, check_backup_labels};
 use common::object::container::{ContainerSpec, Mount, MountKind};
 use common::object::labels::check_labels;
 use common::object::lease::WRITERS_LABEL;
@@ -34,6 +35,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_project_mounts(spec)?;
     ports::check(spec.endpoint.as_ref())?;
     check_labels(&spec.labels).map_err(ApiError::invalid)?;
+    check_backup_labels(spec).map_err(ApiError::invalid)?;
     references::check(&spec.task)?;
     let bytes = encoded_bytes(spec);
     if bytes > SERVICE_SPEC_BYTES_MAX {
@@ -133,15 +135,12 @@ fn format_like_go(value: f64) -> String {
 fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
     let mut targets = BTreeSet::new();
     for Mount { kind, target, volume, .. } in &container.mounts {
-        if let Some(value) = volume.as_ref().and_then(|options| options.labels.get(WRITERS_LABEL)) {
-            check_labels(&[(WRITERS_LABEL.into(), value.clone())].into()).map_err(ApiError::invalid)?;
-        }
-        // With an invalid value, the user would rely on a standby copy that does not exist.
-        if let Some((label, value)) =
-            volume.as_ref().and_then(|options| options.labels.get_key_value(COPY_LABEL))
-        {
-            check_labels(&[(label.clone(), value.clone())].into()).map_err(ApiError::invalid)?;
-        }
+        // With an invalid label, the user would rely on a standby copy, a lease or a backup that does not exist.
+        let mut labels = volume.as_ref().map(|options| options.labels.clone()).unwrap_or_default();
+        labels.retain(|label, _| {
+            label == COPY_LABEL || label == WRITERS_LABEL || label.starts_with(BACKUP_LABEL)
+        });
+        check_labels(&labels).map_err(ApiError::invalid)?;
         if target.is_empty() {
             return Err(ApiError::invalid(format!(
                 "invalid mount config for type {:?}: field Target must not be empty",

@@ -138,6 +138,9 @@ fn describe_exclusion(tables: &Tables, data: &LocalData, node: NodeId) -> String
         .find(|copy| copy.node == node && !copy.is_outdated)
         .and_then(|copy| copy.active_job())
     {
+        Some(job) if job.kind.backup_target().is_some() => {
+            format!("the {data} is being backed up or restored")
+        }
         Some(job) => format!("the {data} is moving to {}", tables.hostname_or_id(job.target)),
         None => format!("{} has an outdated copy of the {data}", tables.hostname_or_id(node)),
     }

@@ -1,14 +1,19 @@
-//! Jobs that copy volumes to another node: moves, clones and standby copies. This folder is pure.
+//! Jobs that copy volumes to another place: moves, clones, standby copies, backups and restores. This folder is pure.
 //!
 //! - `group`: which volumes belong together, and which tasks use them. `rules`: whether a job is safe.
 //! - `steps`: the changes for each step of a job. `stop`: stops the tasks of a move. `standby`: when a standby copy is due.
+//! - `backup`: the labels that apply to a volume, and when its backup is due. `restore`: which backup replaces which volumes.
 //!
 //! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
 //! time, and the tasks then continue on the source.
 //!
 //! Not here: the orders to the nodes (`manager/src/volumes`).
 
+pub mod backup;
+#[cfg(test)]
+mod backup_test;
 mod group;
+pub mod restore;
 mod rules;
 mod standby;
 mod steps;
@@ -50,7 +55,10 @@ impl StoredJob {
     pub fn on_target(&self, copy: &VolumeCopy) -> (LocalData, u64) {
         match &self.job.kind {
             VolumeJobKind::Clone { name } => (LocalData::Volume(name.clone()), self.job.id),
-            VolumeJobKind::Move | VolumeJobKind::Standby => (copy.data.clone(), copy.history()),
+            VolumeJobKind::Move
+            | VolumeJobKind::Standby
+            | VolumeJobKind::Backup { .. }
+            | VolumeJobKind::Restore(_) => (copy.data.clone(), copy.history()),
         }
     }
 }

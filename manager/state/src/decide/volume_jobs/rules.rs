@@ -7,7 +7,7 @@ use common::object::volume_job::VolumeJobKind;
 use common::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, ServiceMode, VolumeCopy};
 
 use super::group::{CopyUser, group, tasks_using, users};
-use super::{StoredJob, copy_on};
+use super::{StoredJob, backup, copy_on};
 use crate::decide::place;
 use crate::store::Tables;
 
@@ -32,8 +32,11 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
             LocalData::Volume(name) if is_volume_name(name) => {}
             data => return Err(format!("the {data} belongs to its node: only named volumes can be copied")),
         }
-        check_vacant(tables, stored, copy)?;
     }
+    if let Some(target) = job.kind.backup_target() {
+        return backup::check(tables, stored, target);
+    }
+    copies.iter().try_for_each(|copy| check_vacant(tables, stored, copy))?;
     if matches!(job.kind, VolumeJobKind::Clone { .. }) {
         return Ok(());
     }
@@ -54,7 +57,7 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
     Ok(())
 }
 
-fn reachable(tables: &Tables, id: NodeId) -> Result<&Node, String> {
+pub(super) fn reachable(tables: &Tables, id: NodeId) -> Result<&Node, String> {
     match tables.nodes.get(id) {
         Some(node) if node.status.state != NodeState::Down => Ok(node),
         Some(node) => Err(format!("{} is down", node.hostname_or_id())),

@@ -9,7 +9,7 @@ use common::time::Timestamp;
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{StoredJob, copy_on};
+use super::{StoredJob, backup, copy_on, restore};
 use crate::decide::place;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -37,6 +37,12 @@ pub enum JobStep {
     },
     /// Only the last changes are missing, so the tasks of a move must stop.
     Stop,
+    /// Stopped tasks can start again, because a backup is in a local file. Or a command begins to read a restored backup.
+    Finishing {
+        total_bytes: u64,
+    },
+    /// A command has failed with this output.
+    Output(String),
     /// The target has all data as it was at this time.
     Finish {
         copied_at: Timestamp,
@@ -48,14 +54,7 @@ pub enum JobStep {
 /// standby copy in progress.
 pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec<ProposedChange>, String> {
     let mut stored = new_job(tables, &request, now);
-    let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, copy.active_job()?)));
-    if let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) {
-        return Err(format!(
-            "the {} is already being copied to {}",
-            copy.data,
-            tables.hostname_or_id(job.target)
-        ));
-    }
+    check_idle(tables, &stored)?;
     let mut first_refusal = None;
     for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
         stored.job.target = target;
@@ -68,6 +67,19 @@ pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec
         (Some(reason), Some(_)) => reason,
         (Some(reason), None) => format!("no suitable node ({reason})"),
         (None, _) => "the cluster has no other node".into(),
+    })
+}
+
+/// Returns an error if a job other than a standby copy is using the volumes.
+pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
+    let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, copy.active_job()?)));
+    let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) else { return Ok(()) };
+    let (data, name) = (&copy.data, copy.data.name());
+    Err(match job.kind.backup_target() {
+        Some(_) => format!(
+            "a backup or restore of the {data} is in progress. Wait, or use `swarm volume cancel {name}`"
+        ),
+        None => format!("the {data} is already being copied to {}", tables.hostname_or_id(job.target)),
     })
 }
 
@@ -96,10 +108,24 @@ pub fn advance(
             (job.sent_bytes, job.total_bytes) = (sent_bytes, total_bytes)
         }
         JobStep::Stop => (job.phase, job.since) = (VolumeJobPhase::Stopping, now),
+        JobStep::Finishing { total_bytes } => {
+            (job.phase, job.since) = (VolumeJobPhase::Finishing, now);
+            (job.sent_bytes, job.total_bytes) = (0, total_bytes);
+        }
+        JobStep::Output(output) => {
+            job.output =
+                output.chars().skip(output.chars().count().saturating_sub(REASON_CHARS_MAX)).collect()
+        }
+        JobStep::Finish { copied_at } if job.kind.backup_target().is_some() => {
+            (job.phase, job.since) = (VolumeJobPhase::Done, now);
+            backup::record_result(tables, &mut stored, copied_at);
+        }
         JobStep::Fail(reason) => {
-            let reason =
+            let mut reason: String =
                 reason.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect();
+            reason.push_str(restore::state_after_failure(job));
             (job.phase, job.since) = (VolumeJobPhase::Failed { reason }, now);
+            backup::record_result(tables, &mut stored, now);
         }
         JobStep::Finish { copied_at } => {
             (job.phase, job.since) = (VolumeJobPhase::Done, now);
@@ -118,7 +144,8 @@ pub fn advance(
 /// Returns a job that is not stored yet. Its target is the source until a target is selected.
 pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> StoredJob {
     let copies = match request.kind {
-        VolumeJobKind::Clone { .. } => vec![request.copy.clone()],
+        VolumeJobKind::Clone { .. } | VolumeJobKind::Restore(_) => vec![request.copy.clone()],
+        VolumeJobKind::Backup { .. } => backup::volumes_together(tables, &request.copy),
         VolumeJobKind::Move | VolumeJobKind::Standby => group(tables, &request.copy),
     };
     let job = VolumeJob {
@@ -130,6 +157,7 @@ pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> 
         attempts: 0,
         sent_bytes: 0,
         total_bytes: 0,
+        output: String::new(),
     };
     StoredJob { job, source: request.copy.node, copies }
 }
@@ -140,13 +168,14 @@ pub(super) fn write_job(stored: &StoredJob) -> Vec<ProposedChange> {
     stored.copies.iter().map(|copy| ProposedChange::VolumeCopy(ObjectWrite::update(with_job(copy)))).collect()
 }
 
-/// Removes the standby job that a clone replaces from its other volumes.
-fn clear_replaced(tables: &Tables, stored: &StoredJob) -> Vec<ProposedChange> {
-    let [copy] = &stored.copies[..] else { return Vec::new() };
-    let replaced = copy.active_job().and_then(|job| StoredJob::find(tables, job.id));
-    let others =
-        replaced.into_iter().flat_map(|replaced| replaced.copies).filter(|other| other.id != copy.id);
-    let cleared = others.map(|other| VolumeCopy { job: None, ..VolumeCopy::clone(&other) });
+/// Removes the standby jobs that this job replaces from their other volumes.
+pub(super) fn clear_replaced(tables: &Tables, stored: &StoredJob) -> Vec<ProposedChange> {
+    let replaced: Vec<u64> = stored.copies.iter().filter_map(|copy| Some(copy.active_job()?.id)).collect();
+    let others = tables.volume_copies.iter().filter(|other| {
+        other.active_job().is_some_and(|job| replaced.contains(&job.id))
+            && !stored.copies.iter().any(|copy| copy.id == other.id)
+    });
+    let cleared = others.map(|other| VolumeCopy { job: None, ..VolumeCopy::clone(other) });
     cleared.map(|other| ProposedChange::VolumeCopy(ObjectWrite::update(other))).collect()
 }
 
@@ -195,12 +224,16 @@ fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> Result<(),
         JobStep::Begin if stored.job.attempts >= ATTEMPTS_MAX => {
             Err("the leader has changed too often".into())
         }
+        // Tasks may have written to the restored data already, so a second restore could lose their changes.
+        JobStep::Begin if restore::may_have_changed_data(&stored.job) => Err("the leader has changed".into()),
         JobStep::Finish { .. } if stored.job.kind == VolumeJobKind::Move && !may_switch() => {
             Err("a task has used the volume during the last pass".into())
         }
         JobStep::Begin
         | JobStep::Progress { .. }
         | JobStep::Stop
+        | JobStep::Finishing { .. }
+        | JobStep::Output(_)
         | JobStep::Finish { .. }
         | JobStep::Fail(_) => Ok(()),
     }
@@ -228,6 +261,7 @@ fn received(
         job: present.filter(|_| is_standby).and_then(|present| present.job.clone()),
         inherited_history: Some(history),
         copied_at: is_standby.then_some(copied_at),
+        backups: if data == copy.data { copy.backups.clone() } else { Default::default() },
         ..VolumeCopy::new(id, data.clone(), target)
     };
     ProposedChange::VolumeCopy(if present.is_some() {

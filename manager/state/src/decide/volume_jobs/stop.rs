@@ -1,4 +1,4 @@
-//! Stops the tasks whose volumes are about to move, and records when all of them have ended.
+//! Stops the tasks whose volumes are about to move, to be backed up or to be restored, and records when all of them have ended.
 //!
 //! This is a step of the planner, so no task is assigned to the source at the same time. The replacements wait
 //! (`place::data`), and start on the target after the move, or on the source after an error.
@@ -51,7 +51,7 @@ fn replace(pass: &mut PlanningPass, task: &Task) {
     if service.removed || !matches!(service.spec().mode, ServiceMode::Replicated { .. }) {
         return;
     }
-    pass.because(task.service, Some(task.id), "task stops because its volume moves");
+    pass.because(task.service, Some(task.id), "task stops because its volume is copied");
     pass.stop(task.id);
     if !pass.tables().tasks_of_slot(task.service, task.slot).any(|other| other.should_run()) {
         let next = NewTask { spec: task.spec, start: StartCondition::AfterPredecessor, restarts: None };

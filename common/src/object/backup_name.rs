@@ -1,0 +1,92 @@
+//! Names of the backups of volumes. Pure.
+//!
+//! A name contains everything that listings and retention need, because the cluster cannot decrypt a backup, and a new
+//! cluster has no records: `shop_data/20261120T030000Z_shop_db.1_00000000000004d2.files.age`.
+
+use std::fmt;
+
+use super::volume::is_volume_name;
+use crate::time::Timestamp;
+
+/// Joins the names of volumes that are backed up together. It needs no escaping in URLs, and no volume name contains it.
+const SEPARATOR: &str = "~";
+/// Limit of file systems for each part of a path.
+const PART_BYTES_MAX: usize = 255;
+
+/// Names are ordered by their time.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BackupName {
+    /// Start of the backup. The text of the name only contains whole seconds.
+    pub time: Timestamp,
+    pub volumes: Vec<String>,
+    /// A slot that has used the volumes, such as `shop_db.1`.
+    pub user: String,
+    /// `VolumeCopy::history` of the first volume. It differs between replicas, between clusters, and after a service has
+    /// started again without its data.
+    pub history: u64,
+    /// `true` if the backup contains the output of a command instead of files.
+    pub is_dump: bool,
+}
+
+impl BackupName {
+    /// Returns `None` for all names that `Display` does not create. A valid name cannot leave its folder.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (folder, file) = text.split_once('/')?;
+        let (rest, kind) = file.strip_suffix(".age")?.rsplit_once('.')?;
+        let (stamp, rest) = rest.split_once('_')?;
+        let (user, history) = rest.rsplit_once('_')?;
+        let [year, month, day, minute, second] =
+            [0..4, 4..6, 6..11, 11..13, 13..16].map(|part| stamp.get(part));
+        let name = Self {
+            time: Timestamp::from_rfc3339(&format!("{}-{}-{}:{}:{}", year?, month?, day?, minute?, second?))?,
+            volumes: folder.split(SEPARATOR).map(Into::into).collect(),
+            user: user.into(),
+            history: u64::from_str_radix(history, 16).ok()?,
+            is_dump: kind == "dump",
+        };
+        let is_safe = name.volumes.iter().chain([&name.user]).all(|part| is_volume_name(part));
+        (is_safe && folder.len().max(file.len()) <= PART_BYTES_MAX && name.to_string() == text)
+            .then_some(name)
+    }
+
+    pub fn folder(&self) -> String {
+        self.volumes.join(SEPARATOR)
+    }
+
+    /// Returns `true` if both are backups of the same data in the same form, so that the newer one can replace the other.
+    pub fn is_same_series(&self, other: &Self) -> bool {
+        (&self.volumes, self.history, self.is_dump) == (&other.volumes, other.history, other.is_dump)
+    }
+}
+
+impl fmt::Display for BackupName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (stamp, kind) = (self.time.to_compact(), if self.is_dump { "dump" } else { "files" });
+        write!(f, "{}/{stamp}_{}_{:016x}.{kind}.age", self.folder(), self.user, self.history)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_of_backups_are_parsed() {
+        let text = "data~log/20261120T030405Z_shop_db.1_00000000000004d2.dump.age";
+        let name = BackupName::parse(text).unwrap();
+        assert_eq!(name.time.to_rfc3339(), "2026-11-20T03:04:05Z");
+        assert_eq!(
+            (name.volumes.len(), &*name.user, name.history, name.is_dump),
+            (2, "shop_db.1", 1234, true)
+        );
+        #[rustfmt::skip]
+        let changes = [
+            ("data~log", ".."), ("data~log", ""), ("data~log", "a1/b1"), ("shop_db", "x/../../y"), ("shop_db", "a\nb"),
+            ("dump", "other"), (".age", ".age.partial"), ("1120", "1320"), ("0405Z", "040äZ"), ("04d2", "4d2"),
+            ("log", &"x".repeat(255)),
+        ];
+        for (old, new) in changes {
+            assert_eq!(BackupName::parse(&text.replace(old, new)), None, "{new}");
+        }
+    }
+}

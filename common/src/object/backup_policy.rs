@@ -1,0 +1,251 @@
+//! The labels that configure backups of volumes, and which backups are kept. Pure.
+//!
+//! Not here: when a backup starts (`manager/state/src/decide/volume_jobs/backup.rs`).
+
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::backup_name::BackupName;
+use super::schedule::CronSchedule;
+use super::volume::{local_data, local_data_of_slot};
+use super::words::words;
+use super::{LocalData, ServiceId, ServiceSpec};
+use crate::time::Timestamp;
+
+pub const BACKUP_LABEL: &str = "swarm.backup";
+pub const TARGET_LABEL: &str = "swarm.backup.target";
+pub const KEEP_LABEL: &str = "swarm.backup.keep";
+pub const MODE_LABEL: &str = "swarm.backup.mode";
+pub const BACKUP_COMMAND_LABEL: &str = "swarm.backup.command";
+pub const RESTORE_COMMAND_LABEL: &str = "swarm.restore.command";
+/// Name of the target if no label selects one.
+pub const DEFAULT_TARGET: &str = "default";
+
+/// How one volume is backed up. Labels of the volume take precedence over labels of the service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BackupPolicy {
+    /// `None` if only users start backups.
+    pub schedule: Option<CronSchedule>,
+    pub target: String,
+    pub keep: Retention,
+    pub mode: BackupMode,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupMode {
+    /// The backup is the output of a command in a task.
+    Command,
+    /// The containers are paused while the last changes are copied.
+    Pause,
+    /// The tasks are stopped while the last changes are copied.
+    Stop,
+    /// The files are copied once while they are in use.
+    Live,
+}
+
+words!(
+    BackupMode,
+    "backup mode",
+    "command, pause, stop or live",
+    Command = "command",
+    Pause = "pause",
+    Stop = "stop",
+    Live = "live"
+);
+
+/// How many backups are kept: the newest ones, and the newest one of each of the last days, weeks and months that have a
+/// backup. Periods without backups do not count, so an outage deletes nothing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Retention([usize; 4]);
+
+impl Default for BackupPolicy {
+    fn default() -> Self {
+        Self {
+            schedule: None,
+            target: DEFAULT_TARGET.into(),
+            keep: Retention([3, 7, 4, 6]),
+            mode: BackupMode::Pause,
+        }
+    }
+}
+
+impl BackupPolicy {
+    /// Returns the policy that the labels of a service define for a volume of one slot.
+    pub fn of(spec: &ServiceSpec, service: ServiceId, slot: u64, data: &LocalData) -> Self {
+        let mut mounts = spec.task.container.mounts.iter();
+        let mount = mounts.find(|mount| {
+            mount.source == data.name()
+                || mount.source.contains("{{") && {
+                    let mut single = spec.clone();
+                    single.task.container.mounts = vec![(*mount).clone()];
+                    local_data_of_slot(&single, service, slot).contains(data)
+                }
+        });
+        let own = mount.and_then(|mount| mount.volume.as_ref());
+        let label = |name: &str| own.and_then(|own| own.labels.get(name)).or_else(|| spec.labels.get(name));
+        let default = Self::default();
+        let mode =
+            if spec.labels.contains_key(BACKUP_COMMAND_LABEL) { BackupMode::Command } else { default.mode };
+        Self {
+            schedule: label(BACKUP_LABEL).and_then(|text| text.parse().ok()),
+            target: label(TARGET_LABEL).cloned().unwrap_or(default.target),
+            keep: label(KEEP_LABEL).and_then(|text| text.parse().ok()).unwrap_or(default.keep),
+            mode: label(MODE_LABEL).and_then(|text| text.parse().ok()).unwrap_or(mode),
+        }
+    }
+}
+
+/// Returns an error if users would rely on backups that the labels of this service can never cause.
+pub fn check_backup_labels(spec: &ServiceSpec) -> Result<(), String> {
+    let is_recorded = |data: &LocalData| {
+        let is_fixed = !data.name().contains(".Node.")
+            && !data.name().contains(".Task.ID")
+            && !data.name().contains(".Task.Name");
+        matches!(data, LocalData::Volume(_)) && is_fixed && !spec.mode.is_global()
+    };
+    let mut is_possible =
+        !spec.labels.contains_key(BACKUP_LABEL) || local_data(&spec.task.container).iter().any(is_recorded);
+    for mount in &spec.task.container.mounts {
+        let has =
+            |label: &str| mount.volume.as_ref().is_some_and(|options| options.labels.contains_key(label));
+        if let Some(label) =
+            [BACKUP_COMMAND_LABEL, RESTORE_COMMAND_LABEL].into_iter().find(|label| has(label))
+        {
+            return Err(format!(
+                "{label} is a label of services: remove it from the volume {}",
+                mount.source
+            ));
+        }
+        is_possible &= !has(BACKUP_LABEL) || LocalData::of_mount(mount).as_ref().is_some_and(is_recorded);
+    }
+    is_possible.then_some(()).ok_or_else(|| {
+        format!("the label {BACKUP_LABEL} needs a named volume with the driver local, in a service that is not global")
+    })
+}
+
+impl Retention {
+    /// Returns the backups to delete after `newest` was stored. They are older backups of the same series. Backups with a
+    /// later time are ignored, so that a wrong clock cannot displace good backups.
+    pub fn expired(self, newest: &BackupName, mut stored: Vec<BackupName>) -> Vec<BackupName> {
+        stored.retain(|other| other.is_same_series(newest) && other.time < newest.time);
+        stored.sort_by(|one, other| other.cmp(one));
+        let mut periods = periods_of(newest.time).map(|period| BTreeSet::from([period]));
+        stored.retain(|backup| {
+            let mut is_kept = false;
+            for ((kept, period), count) in periods.iter_mut().zip(periods_of(backup.time)).zip(self.0) {
+                is_kept |= kept.len() < count && kept.insert(period);
+            }
+            !is_kept
+        });
+        stored
+    }
+}
+
+/// Returns numbers that identify a time, and its day, week and month. Weeks start on Monday.
+fn periods_of(time: Timestamp) -> [u64; 4] {
+    let day = time.since(Timestamp(0)).as_secs() / 86_400;
+    let month = time.to_compact().get(..6).and_then(|digits| digits.parse().ok());
+    [time.0, day, (day + 3) / 7, month.unwrap_or_default()]
+}
+
+impl FromStr for Retention {
+    type Err = ();
+
+    /// Parses a text such as `3 7d 4w 6m`.
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let mut counts = [0; 4];
+        for word in text.split_whitespace() {
+            let digits = word.trim_end_matches(char::is_alphabetic);
+            let index =
+                ["", "d", "w", "m"].iter().position(|unit| *unit == &word[digits.len()..]).ok_or(())?;
+            counts[index] = digits.parse().ok().filter(|count| *count > 0 && counts[index] == 0).ok_or(())?;
+        }
+        if counts == [0; 4] { Err(()) } else { Ok(Self(counts)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::object::ServiceMode;
+    use crate::object::container::{Mount, MountKind, VolumeOptions};
+
+    fn backup(time: &str) -> BackupName {
+        BackupName::parse(&format!("data/2026{time}0000Z_db.1_0000000000000001.files.age")).unwrap()
+    }
+
+    #[test]
+    fn retention_keeps_the_newest_backup_of_each_period() {
+        let older = ["1120T03", "1119T15", "1119T03", "1116T03", "1115T03", "1001T03", "0901T03"];
+        #[rustfmt::skip]
+        let cases = [ // label, kept backups in addition to the newest one
+            ("1",       ""),
+            ("3",       "1120T03 1119T15"),
+            ("3d",      "1119T15 1116T03"),
+            ("2w",      "1115T03"),
+            ("2 1d 2m", "1120T03 1001T03"),
+        ];
+        for (keep, expected) in cases {
+            let stored = older.iter().chain(&["1120T15"]).map(|time| backup(time)).collect();
+            let expired = keep.parse::<Retention>().unwrap().expired(&backup("1120T15"), stored);
+            let kept: Vec<_> = older.into_iter().filter(|time| !expired.contains(&backup(time))).collect();
+            assert_eq!(
+                (kept.join(" "), expired.len()),
+                (expected.into(), older.len() - kept.len()),
+                "{keep}"
+            );
+        }
+        for invalid in ["", "0", "7x", "d", "7d 8d", "-1", "7dd"] {
+            assert_eq!(invalid.parse::<Retention>(), Err(()), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn retention_ignores_other_data_and_later_backups() {
+        let old = backup("0101T03");
+        let stored = vec![
+            BackupName { history: 2, ..old.clone() },
+            BackupName { volumes: vec!["data".into(), "log".into()], ..old.clone() },
+            BackupName { is_dump: true, ..old.clone() },
+            backup("1231T03"),
+            old.clone(),
+        ];
+        assert_eq!(Retention([1, 0, 0, 0]).expired(&backup("1120T03"), stored), [old]);
+    }
+
+    fn spec(source: &str, label: &str, value: &str) -> ServiceSpec {
+        let mut spec = ServiceSpec::default();
+        let volume =
+            Some(VolumeOptions { labels: [(label.into(), value.into())].into(), ..VolumeOptions::default() });
+        spec.task.container.mounts =
+            vec![Mount { kind: MountKind::Volume, source: source.into(), volume, ..Mount::default() }];
+        spec
+    }
+
+    #[test]
+    fn labels_of_volumes_take_precedence_also_with_templates() {
+        let mut spec = spec("data-{{.Task.Slot}}", MODE_LABEL, "live");
+        spec.labels = [(BACKUP_COMMAND_LABEL.into(), "dump".into())].into();
+        let mode =
+            |name: &str| BackupPolicy::of(&spec, ServiceId(1), 2, &LocalData::Volume(name.into())).mode;
+        assert_eq!([mode("data-2"), mode("other")], [BackupMode::Live, BackupMode::Command]);
+    }
+
+    #[test]
+    fn labels_without_an_effect_are_rejected() {
+        let valid = spec("data", BACKUP_LABEL, "@daily");
+        assert_eq!(check_backup_labels(&valid), Ok(()));
+        let invalid = [
+            ServiceSpec { mode: ServiceMode::Global, ..valid },
+            ServiceSpec { labels: [(BACKUP_LABEL.into(), "@daily".into())].into(), ..ServiceSpec::default() },
+            spec("", BACKUP_LABEL, "@daily"),
+            spec("data-{{.Node.ID}}", BACKUP_LABEL, "@daily"),
+            spec("data", BACKUP_COMMAND_LABEL, "dump"),
+        ];
+        for spec in invalid {
+            assert!(check_backup_labels(&spec).is_err(), "{spec:?}");
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Places for the backups of volumes. Only admins define them, and labels refer to them by name.
+
+use serde::{Deserialize, Serialize};
+
+use super::NodeId;
+use super::sensitive::Sensitive;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupTarget {
+    /// Key with which nodes encrypt backups, such as `age1…`. The cluster never has the private key.
+    pub public_key: String,
+    pub location: BackupLocation,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupLocation {
+    Folder { node: NodeId, path: String },
+    S3(S3Location),
+}
+
+/// A bucket with its credentials, which never leave the managers.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct S3Location {
+    /// `https://HOST/BUCKET`, and optionally a folder in the bucket.
+    pub url: String,
+    pub region: String,
+    pub access_key: String,
+    pub secret_key: Sensitive,
+}

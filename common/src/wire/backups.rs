@@ -1,0 +1,61 @@
+//! Orders for the backups of volumes, and the content of a backup.
+//!
+//! ```text
+//! node of the volume ◀── encrypted chunks ──▶ leader ◀──▶ S3, or the node with the folder of the target
+//! ```
+//!
+//! After decryption and decompression, a backup consists of a frame with its name, and then either the output of a
+//! command, or frames with the `VolumeRecord`s of one or more passes. Each pass contains all volumes in the name.
+
+use serde::{Deserialize, Serialize};
+
+use crate::object::TaskId;
+use crate::object::backup_policy::BackupMode;
+use crate::object::volume_job::RestoreJob;
+
+/// Maximum amount of a backup in one message.
+pub const BACKUP_CHUNK_BYTES: usize = 256 << 10;
+/// Maximum number of backups in a listing. A listing of a target with more backups fails.
+pub const BACKUPS_LISTED_MAX: usize = 100_000;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BackupOrder {
+    /// Write a backup to a local file. Report `Ready` before the last pass, and wait for `Proceed`. Then report the `Size`
+    /// of the file, and send it.
+    Create { backup: String, public_key: String, mode: BackupMode, command: Option<TaskCommand> },
+    /// Report the `Key` for `RestoreJob::sealed_key`.
+    Key,
+    /// Receive a backup, check all of it, and report `Ready`. After `Proceed`, replace the content of the volumes, or pass
+    /// the backup to the command. Each volume has a flag that is `true` if it may contain data.
+    Restore { job: RestoreJob, volumes: Vec<(String, bool)>, command: Option<TaskCommand> },
+    /// Access the folder of a target.
+    Folder { path: String, action: FolderAction },
+}
+
+/// A shell command for the container of a task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskCommand {
+    pub task: TaskId,
+    pub line: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FolderAction {
+    /// Report each backup whose name has this prefix as `Stored`.
+    List {
+        prefix: String,
+    },
+    /// Report `Ready` if there is enough space, and receive a backup. It gets its name when it is complete.
+    Write {
+        backup: String,
+        size_bytes: u64,
+    },
+    Read {
+        backup: String,
+        offset: u64,
+        length: u64,
+    },
+    Delete {
+        backup: String,
+    },
+}

@@ -1,0 +1,130 @@
+//! Carries out backups and restores. The encrypted data passes through the leader, so that no worker needs the credentials
+//! of a target, or can read or delete the backups of other nodes.
+
+use common::object::backup_name::BackupName;
+use common::object::backup_policy::BackupMode;
+use common::object::volume_job::RestoreJob;
+use common::wire::backups::BackupOrder;
+use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use tokio::time::Instant;
+
+use super::CHECK_PERIOD;
+use super::transfer::JobRunner;
+use crate::api::{BACKUP_PART_BYTES, BackupStorage, NodeOrder};
+use crate::decide::volume_jobs::{JobStep, StoredJob, backup};
+
+/// Maximum number of old backups that are deleted after one backup. The next backup deletes further ones.
+const DELETIONS_MAX: usize = 100;
+
+impl JobRunner {
+    pub(super) async fn back_up(
+        &self,
+        stored: &StoredJob,
+        target: &str,
+        mode: BackupMode,
+        is_scheduled: bool,
+    ) -> Result<JobStep, String> {
+        let tables = self.control.local_tables();
+        let (target, name) = (backup::target(&tables, target)?, backup::name(stored, stored.job.since)?);
+        let (storage, folder) =
+            (BackupStorage::open(&*self.control, &target.location).await?, format!("{}/", name.folder()));
+        // The service is not interrupted for a target that is unavailable.
+        storage.list(&folder).await?;
+
+        let (public_key, command) = (target.public_key.clone(), backup::command(&tables, stored)?);
+        let create = BackupOrder::Create { backup: name.to_string(), public_key, mode, command };
+        let mut node = NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Backup(create)).await?;
+        self.follow(&mut node, VolumeReport::Ready, stored).await?;
+        if mode == BackupMode::Stop {
+            self.stop_tasks().await?;
+        }
+        node.proceed().await?;
+        let VolumeReport::Size(Some(total_bytes)) = self.next_result(&mut node, stored).await? else {
+            return Err("unexpected response from the source".into());
+        };
+        self.record(JobStep::Finishing { total_bytes }).await?;
+
+        let mut upload = storage.upload(&name, total_bytes).await?;
+        let (mut rest, mut recorded_at) = (Vec::new(), Instant::now());
+        for offset in (0..total_bytes).step_by(upload.part_bytes as usize) {
+            self.record_progress(offset, total_bytes, &mut recorded_at).await?;
+            let length = upload.part_bytes.min(total_bytes - offset);
+            upload.write(node.receive_bytes(length as usize, &mut rest).await?).await?;
+        }
+        upload.finish().await?;
+        let backups = storage.list(&folder).await?;
+        if !backups.contains(&(name.clone(), total_bytes)) {
+            return Err("the target does not list the new backup with its size".into());
+        }
+        if is_scheduled {
+            let pruned = self
+                .prune(&storage, stored, &name, backups.into_iter().map(|(name, _)| name).collect())
+                .await;
+            // Credentials that cannot delete protect the backups, so this is no failure.
+            pruned.unwrap_or_else(|reason| tracing::warn!(backup = %name, reason, "old backups not deleted"));
+        }
+        Ok(JobStep::Finish { copied_at: stored.job.since })
+    }
+
+    async fn prune(
+        &self,
+        storage: &BackupStorage<'_>,
+        stored: &StoredJob,
+        newest: &BackupName,
+        backups: Vec<BackupName>,
+    ) -> Result<(), String> {
+        // The labels can have changed since the start. Without them, nothing is deleted.
+        let tables = self.control.local_tables();
+        let policy = stored.copies.first().map(|copy| backup::policy_or_default(&tables, copy));
+        let policy = policy.filter(|policy| {
+            policy.schedule.is_some() && Some(&*policy.target) == stored.job.kind.backup_target()
+        });
+        let expired = policy.map(|policy| policy.keep.expired(newest, backups)).unwrap_or_default();
+        for name in expired.iter().take(DELETIONS_MAX) {
+            storage.delete(name).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore(&self, stored: &StoredJob, job: &RestoreJob) -> Result<JobStep, String> {
+        let tables = self.control.local_tables();
+        let storage =
+            BackupStorage::open(&*self.control, &backup::target(&tables, &job.target)?.location).await?;
+        let command = backup::command(&tables, stored)?;
+        let volumes =
+            stored.copies.iter().map(|copy| (copy.data.name().into(), !copy.users.is_empty())).collect();
+        let (is_dump, restore) =
+            (command.is_some(), BackupOrder::Restore { job: job.clone(), volumes, command });
+        let mut node = NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Backup(restore)).await?;
+        node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
+        let mut recorded_at = Instant::now();
+        for offset in (0..job.size_bytes).step_by(BACKUP_PART_BYTES as usize) {
+            self.record_progress(offset, job.size_bytes, &mut recorded_at).await?;
+            let part =
+                storage.read(&job.backup, offset, BACKUP_PART_BYTES.min(job.size_bytes - offset)).await?;
+            node.send_bytes(&part).await?;
+        }
+        self.follow(&mut node, VolumeReport::Ready, stored).await?;
+        if is_dump {
+            self.record(JobStep::Finishing { total_bytes: 0 }).await?;
+        } else {
+            self.stop_tasks().await?;
+        }
+        node.proceed().await?;
+        self.follow(&mut node, VolumeReport::Done, stored).await?;
+        Ok(JobStep::Finish { copied_at: self.control.now() })
+    }
+
+    async fn record_progress(
+        &self,
+        sent_bytes: u64,
+        total_bytes: u64,
+        recorded_at: &mut Instant,
+    ) -> Result<(), String> {
+        if recorded_at.elapsed() >= CHECK_PERIOD {
+            self.record(JobStep::Progress { sent_bytes, total_bytes }).await?;
+            *recorded_at = Instant::now();
+        }
+        Ok(())
+    }
+}

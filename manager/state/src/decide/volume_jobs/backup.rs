@@ -1,0 +1,215 @@
+//! Backups: the labels that apply to a volume, when a backup is due, and which task runs its command.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::backup_name::BackupName;
+use common::object::backup_policy::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
+use common::object::backup_target::{BackupLocation, BackupTarget};
+use common::object::volume::local_data_of_slot;
+use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
+use common::object::{LocalData, NodeState, Service, ServiceMode, TaskState, VolumeCopy};
+use common::time::Timestamp;
+use common::wire::backups::TaskCommand;
+
+use super::StoredJob;
+use super::group::{group, tasks_using};
+use super::rules::reachable;
+use super::steps::{JobRequest, new_job, start, write_job};
+use crate::store::{ProposedChange, Tables};
+
+/// Limits of the pause after a failed backup, which doubles with each failure. The schedule can start a backup earlier.
+const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5 * 60);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
+/// Pause after the job of a user, who needs time to read its result.
+const RESULT_PAUSE: Duration = Duration::from_secs(30);
+/// Number of backups and restores in progress at which scheduled backups wait. All data passes through the leader.
+const BACKUP_JOBS_MAX: usize = 4;
+
+/// Returns the service whose labels apply to a copy, and its policy.
+///
+/// If services share a volume, a privileged service decides. Operators could otherwise delete or displace its backups with
+/// the labels of their own service.
+pub fn policy<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<(&'a Arc<Service>, BackupPolicy)> {
+    let policies = copy.users.iter().filter_map(|(name, slots)| {
+        let service = tables.service_by_name(name).filter(|service| !service.removed)?;
+        let uses = |slot: &&u64| local_data_of_slot(service.spec(), service.id, **slot).contains(&copy.data);
+        Some((service, BackupPolicy::of(service.spec(), service.id, *slots.iter().find(uses)?, &copy.data)))
+    });
+    policies.min_by_key(|(service, policy)| {
+        (policy.schedule.is_none(), !service.current.privileged, policy.mode != BackupMode::Command)
+    })
+}
+
+pub fn policy_or_default(tables: &Tables, copy: &VolumeCopy) -> BackupPolicy {
+    policy(tables, copy).map(|(_, policy)| policy).unwrap_or_default()
+}
+
+pub fn target<'a>(tables: &'a Tables, name: &str) -> Result<&'a BackupTarget, String> {
+    let found = tables.cluster().and_then(|cluster| cluster.backup_targets.get(name));
+    found.ok_or_else(|| {
+        format!("no backup target is named {name}. An admin can add it with `swarm volume target create`")
+    })
+}
+
+/// Returns the time of the first scheduled backup that is still missing.
+pub fn scheduled_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
+    if copy.is_outdated || matches!(copy.data, LocalData::Folder(_)) {
+        return None;
+    }
+    let (service, policy) = policy(tables, copy)?;
+    let first = copy.meta.created_at.max(service.current.at);
+    policy.schedule?.next_after(copy.backups.last_at.unwrap_or(first))
+}
+
+/// Returns the changes that start the most overdue backup with the ID `id`, or that record why it cannot start.
+pub fn start_due(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
+    let jobs = tables.volume_copies.iter().filter_map(|copy| copy.active_job());
+    let jobs: BTreeSet<u64> =
+        jobs.filter(|job| job.kind.backup_target().is_some()).map(|job| job.id).collect();
+    let copies = tables.volume_copies.iter().filter(|_| jobs.len() < BACKUP_JOBS_MAX);
+    let due = copies.filter_map(|copy| Some((due_at(tables, copy).filter(|at| *at <= now)?, copy)));
+    let (_, copy) = due.filter(|(_, copy)| may_start(tables, copy, now)).min_by_key(|(at, _)| *at)?;
+    let BackupPolicy { target, mode, .. } = policy_or_default(tables, copy);
+    let kind = VolumeJobKind::Backup { target, mode, is_scheduled: true };
+    let request = || JobRequest { id, copy: copy.clone(), kind: kind.clone(), target: Some(copy.node) };
+    Some(start(tables, request(), now).unwrap_or_else(|reason| {
+        let mut failed = new_job(tables, &request(), now);
+        failed.copies = vec![copy.clone()];
+        failed.job.phase = VolumeJobPhase::Failed { reason };
+        record_result(tables, &mut failed, now);
+        write_job(&failed)
+    }))
+}
+
+fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
+    let scheduled = scheduled_at(tables, copy)?;
+    let Some(JobFailure { first_at, last_at, .. }) = copy.backups.failure else { return Some(scheduled) };
+    let retry = last_at.plus(last_at.since(first_at).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
+    Some(policy_or_default(tables, copy).schedule?.next_after(last_at)?.min(retry).max(scheduled))
+}
+
+fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>, now: Timestamp) -> bool {
+    let is_finished = |job: &VolumeJob| {
+        let is_automatic =
+            matches!(job.kind, VolumeJobKind::Standby | VolumeJobKind::Backup { is_scheduled: true, .. });
+        !job.is_active() && (is_automatic || now >= job.since.plus(RESULT_PAUSE))
+    };
+    tables.nodes.get(copy.node).is_some_and(|node| node.status.state == NodeState::Ready)
+        && group(tables, copy).iter().all(|other| other.job.as_ref().is_none_or(is_finished))
+}
+
+/// Returns the volumes of one backup: those that belong together and have the same policy. They are copied at the same
+/// moment, because a database can have its log in a second volume.
+pub(super) fn volumes_together(tables: &Tables, copy: &Arc<VolumeCopy>) -> Vec<Arc<VolumeCopy>> {
+    let identify = |copy: &VolumeCopy| {
+        // The output of a command only contains the data of its own service.
+        policy(tables, copy)
+            .map(|(service, policy)| ((policy.mode == BackupMode::Command).then_some(service.id), policy))
+    };
+    let (own, mut copies) = (identify(copy), group(tables, copy));
+    copies.retain(|other| identify(other) == own);
+    copies
+}
+
+/// Returns the name of the backup that a job writes, which has begun at `time`.
+pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, String> {
+    let first = stored.copies.first().ok_or("the job has no volume")?;
+    let user = first.users.iter().find_map(|(service, slots)| Some(format!("{service}.{}", slots.first()?)));
+    let name = BackupName {
+        time,
+        volumes: stored.copies.iter().map(|copy| copy.data.name().into()).collect(),
+        user: user.unwrap_or("unused".into()),
+        history: first.history(),
+        is_dump: uses_command(&stored.job.kind),
+    };
+    BackupName::parse(&name.to_string())
+        .ok_or_else(|| format!("the names of the volumes are too long together: {}", name.folder()))
+}
+
+/// Returns the command of a backup or a restore with its task, or `None` if the job copies files.
+pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand>, String> {
+    let Some(copy) = stored.copies.first().filter(|_| uses_command(&stored.job.kind)) else {
+        return Ok(None);
+    };
+    let label = if matches!(stored.job.kind, VolumeJobKind::Restore(_)) {
+        RESTORE_COMMAND_LABEL
+    } else {
+        BACKUP_COMMAND_LABEL
+    };
+    let found =
+        policy(tables, copy).and_then(|(service, _)| Some((service, service.spec().labels.get(label)?)));
+    let (service, line) =
+        found.ok_or_else(|| format!("the service of the {} needs the label {label}", copy.data))?;
+    // An operator may replace a privileged spec with a harmless one. Its labels must not reach the old task.
+    let may_run = |spec| {
+        service.current.privileged || service.version_at(spec).is_some_and(|version| !version.privileged)
+    };
+    let mut tasks = tasks_using(tables, &copy.data, copy.node).filter(|task| task.service == service.id);
+    let task =
+        tasks.find(|task| task.should_run() && task.status.state == TaskState::Running && may_run(task.spec));
+    let task =
+        task.ok_or_else(|| format!("no task of {} is running with the {}", service.name(), copy.data))?;
+    Ok(Some(TaskCommand { task: task.id, line: line.clone() }))
+}
+
+pub(super) fn uses_command(kind: &VolumeJobKind) -> bool {
+    match kind {
+        VolumeJobKind::Backup { mode, .. } => *mode == BackupMode::Command,
+        VolumeJobKind::Restore(job) => BackupName::parse(&job.backup).is_some_and(|name| name.is_dump),
+        VolumeJobKind::Move | VolumeJobKind::Clone { .. } | VolumeJobKind::Standby => false,
+    }
+}
+
+/// Returns the reason if a backup or a restore must not start or continue.
+pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> Result<(), String> {
+    if let BackupLocation::Folder { node, .. } = target(tables, target_name)?.location {
+        reachable(tables, node)?;
+    }
+    let stops_tasks = match &stored.job.kind {
+        VolumeJobKind::Backup { mode, .. } => *mode == BackupMode::Stop,
+        kind => !uses_command(kind),
+    };
+    let tasks = stored
+        .copies
+        .iter()
+        .filter(|_| stops_tasks)
+        .flat_map(|copy| tasks_using(tables, &copy.data, copy.node));
+    let mut services = tasks.filter_map(|task| tables.services.get(task.service));
+    match services.find(|service| !matches!(service.spec().mode, ServiceMode::Replicated { .. })) {
+        Some(service) => Err(format!(
+            "{} is using the volume, and tasks of jobs and global services cannot be stopped",
+            service.name()
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Records the result of a backup or a restore that has ended in its copies. `at` is the time of the backup or the failure.
+pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timestamp) {
+    let job = &stored.job;
+    let failure = |before: &Option<JobFailure>| {
+        let VolumeJobPhase::Failed { reason } = &job.phase else { return None };
+        let first_at = before.as_ref().map_or(at, |before| before.first_at);
+        Some(JobFailure { first_at, last_at: at, reason: reason.clone(), output: job.output.clone() })
+    };
+    for copy in &mut stored.copies {
+        let planned = policy_or_default(tables, copy);
+        let record = &mut Arc::make_mut(copy).backups;
+        match &job.kind {
+            // An additional backup in another place does not replace a scheduled one.
+            VolumeJobKind::Backup { target, .. }
+                if planned.schedule.is_none() || *target == planned.target =>
+            {
+                record.failure = failure(&record.failure);
+                record.last_at = if record.failure.is_none() { Some(at) } else { record.last_at };
+            }
+            VolumeJobKind::Restore(_) => record.restore_failure = failure(&None),
+            VolumeJobKind::Backup { .. }
+            | VolumeJobKind::Move
+            | VolumeJobKind::Clone { .. }
+            | VolumeJobKind::Standby => {}
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Tests of the rules for backups and restores, and of their problems.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::backup_name::BackupName;
+use common::object::backup_target::{BackupLocation, BackupTarget};
+use common::object::container::Mount;
+use common::object::volume_job::{RestoreJob, VolumeJobPhase};
+use common::object::{
+    LocalData, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
+    VolumeCopyId,
+};
+use common::random::SeededRandom;
+
+use super::{JobStep, StoredJob, advance, backup, restore};
+use crate::problems::testing::{NOW, TestView, ago};
+use crate::store::{ObjectWrite, ProposedChange};
+
+/// Returns a cluster in which `db.1` runs on `n2` with the volumes `data` and `log`. It is 08:00.
+fn cluster(labels: &[(&str, &str)]) -> TestView {
+    let mut view = TestView::new(1, 2);
+    let location = BackupLocation::Folder { node: NodeId(1), path: "/backup".into() };
+    let target = BackupTarget { public_key: String::new(), location };
+    view.cluster(|cluster| drop(cluster.backup_targets.insert("default".into(), target)));
+    view.node(2, |node| node.description.as_mut().unwrap().runtimes = ["docker".into()].into());
+    add_service(&mut view, 1, "db", labels, false);
+    view
+}
+
+fn add_service(view: &mut TestView, id: u128, name: &str, labels: &[(&str, &str)], is_privileged: bool) {
+    let labels = labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    let mut spec = ServiceSpec { name: name.into(), labels, ..ServiceSpec::default() };
+    for (index, volume) in [(1, "data"), (2, "log")] {
+        spec.task.container.mounts.push(Mount { source: volume.into(), ..Mount::default() });
+        let new = VolumeCopy::new(VolumeCopyId(index), LocalData::Volume(volume.into()), NodeId(2));
+        let mut copy = view.tables.volume_copies.get(new.id).map_or(new, |copy| VolumeCopy::clone(copy));
+        copy.users.insert(name.into(), [1].into());
+        view.tables.set(copy.id, Some(Arc::new(copy)));
+    }
+    let mut service = Service::new(ServiceId(id), spec, ago(60));
+    service.current.privileged = is_privileged;
+    let mut task = Task::new(TaskId(id), service.id, TaskSlot::Number(1), 1, TaskState::Running);
+    (task.node, task.status.state) = (Some(NodeId(2)), TaskState::Running);
+    view.tables.set(service.id, Some(Arc::new(service)));
+    view.tables.set(task.id, Some(Arc::new(task)));
+}
+
+fn write(view: &mut TestView, changes: Vec<ProposedChange>) {
+    for change in changes {
+        let ProposedChange::VolumeCopy(ObjectWrite::Create(copy) | ObjectWrite::Update { value: copy, .. }) =
+            change
+        else {
+            panic!("unexpected change");
+        };
+        view.tables.set(copy.id, Some(copy));
+    }
+}
+
+fn step(view: &mut TestView, id: u64, step: JobStep) -> VolumeJobPhase {
+    let changes = advance(&view.tables, id, step, view.now, &mut SeededRandom::new(1, "jobs"));
+    write(view, changes);
+    StoredJob::find(&view.tables, id).unwrap().job.phase
+}
+
+/// Sets the time, and returns `true` if a backup has started. Its ID is `minutes`.
+fn starts_at(view: &mut TestView, minutes: u64) -> bool {
+    view.now = NOW.plus(Duration::from_secs(minutes * 60));
+    backup::start_due(&view.tables, minutes, view.now).map(|changes| write(view, changes)).is_some()
+}
+
+fn problems(view: &TestView) -> String {
+    let problems = view.problems(crate::problems::backups::problems).into_iter();
+    problems.filter(|problem| problem.object.name == "data").map(|problem| problem.kind).collect()
+}
+
+fn data(view: &TestView) -> Arc<VolumeCopy> {
+    view.tables.volume_copies.get(VolumeCopyId(1)).unwrap().clone()
+}
+
+fn name(text: &str, history: u64) -> BackupName {
+    BackupName::parse(&format!("{text}0000Z_db.1_{history:016x}.files.age")).unwrap()
+}
+
+#[test]
+fn failed_backups_are_reported_and_retried_with_growing_pauses() {
+    let mut view = cluster(&[("swarm.backup", "0 9 * * *")]);
+    assert!(!starts_at(&mut view, 59));
+    for minutes in [60, 65, 70, 80] {
+        assert!(!starts_at(&mut view, minutes - 1) && starts_at(&mut view, minutes), "{minutes}");
+        assert_eq!(StoredJob::find(&view.tables, minutes).unwrap().copies.len(), 2);
+        step(&mut view, minutes, JobStep::Fail("disk full".into()));
+        assert_eq!((&*problems(&view), data(&view).backups.last_at), ("backup-failed", None));
+    }
+    assert!(starts_at(&mut view, 100) && !starts_at(&mut view, 101));
+    let copied_at = view.now;
+    step(&mut view, 100, JobStep::Finish { copied_at });
+    assert_eq!((&*problems(&view), data(&view).backups.last_at), ("", Some(copied_at)));
+
+    view.fail(2, copied_at);
+    assert!(!starts_at(&mut view, 25 * 60 + 59) && problems(&view).is_empty());
+    assert!(!starts_at(&mut view, 26 * 60 + 1) && problems(&view) == "backup-late");
+}
+
+#[test]
+fn backup_to_a_missing_target_is_a_failure() {
+    let mut view = cluster(&[("swarm.backup", "@hourly"), ("swarm.backup.target", "other")]);
+    assert!(starts_at(&mut view, 60));
+    assert!(
+        data(&view).backups.failure.as_ref().unwrap().reason.starts_with("no backup target is named other")
+    );
+}
+
+#[test]
+fn labels_of_operators_do_not_reach_privileged_services() {
+    let labels = [("swarm.backup", "@hourly"), ("swarm.backup.command", "id")];
+    let mut view = cluster(&labels);
+    add_service(&mut view, 2, "root", &[], true);
+    assert!(starts_at(&mut view, 60));
+    let task = |view: &TestView| {
+        backup::command(&view.tables, &StoredJob::find(&view.tables, 60).unwrap())
+            .map(|command| command.unwrap().task)
+    };
+    assert_eq!(task(&view), Ok(TaskId(1)));
+
+    // The task of `db` still has an earlier spec with privileges.
+    let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
+    service.current.privileged = true;
+    service.replace_spec(service.spec().clone(), NOW);
+    view.tables.set(service.id, Some(Arc::new(service)));
+    assert_eq!(task(&view), Err("no task of db is running with the volume data".into()));
+
+    add_service(&mut view, 2, "root", &[("swarm.backup", "@daily")], true);
+    assert_eq!(backup::policy(&view.tables, &data(&view)).unwrap().0.name(), "root");
+}
+
+#[test]
+fn default_backup_is_never_one_of_other_data() {
+    let mut view = cluster(&[]);
+    let mut stored =
+        vec![name("data/20261101T03", 7), name("data~log/20261102T03", 7), name("other/20261103T03", 8)];
+    assert_eq!(restore::newest(&view.tables, &data(&view), stored.iter()), Ok(&stored[1]));
+    stored.push(name("data/20261104T03", 9));
+    assert!(restore::newest(&view.tables, &data(&view), stored.iter()).is_err());
+    let replica = VolumeCopy::new(VolumeCopyId(3), data(&view).data.clone(), NodeId(3));
+    view.tables.set(replica.id, Some(Arc::new(replica)));
+    assert!(restore::newest(&view.tables, &data(&view), stored[..1].iter()).is_err());
+}
+
+#[test]
+fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data() {
+    let mut view = cluster(&[]);
+    let replica = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("far".into()), NodeId(3));
+    view.tables.set(replica.id, Some(Arc::new(replica)));
+    let start = |view: &TestView, volumes: &str| {
+        let backup = name(&format!("{volumes}/20261101T03"), 7).to_string();
+        let job = RestoreJob {
+            target: "default".into(),
+            backup,
+            size_bytes: 1,
+            sealed_key: vec![],
+            allows_privileged_files: false,
+        };
+        restore::start(&view.tables, data(view), job, NOW, &mut SeededRandom::new(1, "restore"))
+    };
+    assert!(start(&view, "data~far").unwrap_err().contains("also contains the volume far"));
+    assert!(start(&view, "aa~bb").unwrap_err().contains("other volumes"));
+    let (changes, id) = start(&view, "data~log").unwrap();
+    write(&mut view, changes);
+    assert!(start(&view, "data").unwrap_err().contains("in progress"));
+    step(&mut view, id, JobStep::Stop);
+    assert_eq!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Copying);
+    step(&mut view, id, JobStep::Finishing { total_bytes: 1 });
+    assert!(matches!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Failed { .. }));
+    assert_eq!(problems(&view), "restore-failed");
+}

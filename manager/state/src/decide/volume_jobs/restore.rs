@@ -1,0 +1,106 @@
+//! Restores: which backup is the default, and which copies it replaces.
+
+use std::sync::Arc;
+
+use common::object::backup_name::BackupName;
+use common::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
+use common::object::{LocalData, VolumeCopy, VolumeCopyId};
+use common::random::Random;
+use common::time::Timestamp;
+
+use super::backup::{self, uses_command};
+use super::group::group;
+use super::rules::check;
+use super::steps::{JobRequest, check_idle, clear_replaced, new_job};
+use crate::store::{ObjectWrite, ProposedChange, Tables};
+
+/// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
+/// or of the empty volume with which a service has started in a new cluster.
+pub fn newest<'a>(
+    tables: &Tables,
+    copy: &VolumeCopy,
+    stored: impl Iterator<Item = &'a BackupName>,
+) -> Result<&'a BackupName, String> {
+    let name = copy.data.name();
+    let candidates: Vec<_> =
+        stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
+    let newest = candidates.iter().copied().max().ok_or("the target has no backup of it")?;
+    let has_replicas =
+        tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node);
+    if has_replicas || candidates.iter().any(|other| other.history != newest.history) {
+        return Err(format!(
+            "several replicas or clusters have a volume with this name. Select one of `swarm volume backups {name}`"
+        ));
+    }
+    Ok(newest)
+}
+
+/// Returns the changes that start a restore of `copy`, which may be a new record. A backup of a single volume can be
+/// restored into any volume. A backup of several volumes restores all of them, on the node of `copy`.
+pub fn start(
+    tables: &Tables,
+    copy: Arc<VolumeCopy>,
+    job: RestoreJob,
+    now: Timestamp,
+    random: &mut dyn Random,
+) -> Result<(Vec<ProposedChange>, u64), String> {
+    let name = BackupName::parse(&job.backup).ok_or("invalid name of a backup")?;
+    let request = JobRequest {
+        id: random.next_u64(),
+        copy: copy.clone(),
+        kind: VolumeJobKind::Restore(job),
+        target: None,
+    };
+    let mut stored = new_job(tables, &request, now);
+    if name.volumes.len() > 1 && !name.is_dump {
+        if !name.volumes.is_sorted_by(|one, other| one < other)
+            || !name.volumes.iter().any(|volume| volume == copy.data.name())
+        {
+            return Err(format!("the backup contains other volumes: {}", name.volumes.join(", ")));
+        }
+        let together = group(tables, &copy);
+        stored.copies.clear();
+        for data in name.volumes.into_iter().map(LocalData::Volume) {
+            let is_unused = |other: &&Arc<VolumeCopy>| other.node == copy.node && other.users.is_empty();
+            let found = together
+                .iter()
+                .find(|other| other.data == data)
+                .or_else(|| tables.copies_of(&data).find(is_unused));
+            stored.copies.push(match found {
+                Some(found) => found.clone(),
+                None if tables.copies_of(&data).next().is_some() => {
+                    return Err(format!("the backup also contains the {data}, which other tasks use now"));
+                }
+                None => Arc::new(VolumeCopy {
+                    hostname: copy.hostname.clone(),
+                    ..VolumeCopy::new(VolumeCopyId::generate(random), data, copy.node)
+                }),
+            });
+        }
+    }
+    check_idle(tables, &stored)?;
+    check(tables, &stored)?;
+    backup::command(tables, &stored)?;
+    let writes = stored.copies.iter().map(|copy| {
+        let next = VolumeCopy { job: Some(stored.job.clone()), ..VolumeCopy::clone(copy) };
+        let is_new = tables.volume_copies.get(copy.id).is_none();
+        ProposedChange::VolumeCopy(if is_new { ObjectWrite::create(next) } else { ObjectWrite::update(next) })
+    });
+    Ok((writes.chain(clear_replaced(tables, &stored)).collect(), request.id))
+}
+
+/// Returns `true` if the job is a restore whose node may have received the order to use the backup.
+pub(super) fn may_have_changed_data(job: &VolumeJob) -> bool {
+    matches!(job.kind, VolumeJobKind::Restore(_))
+        && matches!(job.phase, VolumeJobPhase::Stopped | VolumeJobPhase::Finishing)
+}
+
+/// Returns the end of the reason for a job that fails in its current phase.
+pub(super) fn state_after_failure(job: &VolumeJob) -> &'static str {
+    match may_have_changed_data(job) {
+        true if uses_command(&job.kind) => ". The command may have changed the data",
+        true => ". Each volume has either its old content or the complete backup",
+        false if matches!(job.kind, VolumeJobKind::Restore(_)) => ". The data is unchanged",
+        false => "",
+    }
+}

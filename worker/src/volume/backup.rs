@@ -1,0 +1,242 @@
+//! Writes a backup to a temporary file next to its volumes, and then sends the file to the leader.
+//!
+//! The service therefore never waits for the target. The file is encrypted, and has no name.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use common::backup::age_key::PublicBackupKey;
+use common::object::backup_name::BackupName;
+use common::object::backup_policy::BackupMode;
+use common::time::{Clock, SystemClock};
+use common::transport::TransportStream;
+use common::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder, TaskCommand};
+use common::wire::volumes::{VolumeReport, VolumeTransfer};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::archive::{self, BoundedFile};
+use super::exchange::{
+    OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
+};
+use super::folder::VolumeFolder;
+use super::pack::{FolderPacker, PackPass};
+use super::send::{OutgoingTransfer, PROCEED_WAIT, SendProgress};
+use super::survey::survey;
+
+/// Maximum time of a backup command or a restore command. After that, the command is killed.
+const COMMAND_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
+
+/// One end of a pipe, for a thread that blocks.
+pub(super) struct BlockingPipe(pub DuplexStream);
+
+impl VolumeExchange {
+    pub(super) async fn serve_backup(&self, wanted: BackupOrder, order: &mut TransportStream) -> OrderResult {
+        match wanted {
+            BackupOrder::Create { backup, public_key, mode, command } => {
+                let key = PublicBackupKey::parse(&public_key).map_err(io::Error::other)?;
+                let mut file = self.write_backup(parse_name(&backup)?, key, mode, command, order).await?;
+                let size = file.stream_position()?;
+                report(&mut order.send, &VolumeReport::Size(Some(size))).await?;
+                send_file(file, 0, size, order).await
+            }
+            BackupOrder::Key => report(&mut order.send, &VolumeReport::Key(self.restore_key.public())).await,
+            BackupOrder::Restore { job, volumes, command } => {
+                self.restore(job, &volumes, command, order).await
+            }
+            BackupOrder::Folder { path, action } => self.serve_folder(path.into(), action, order).await,
+        }
+    }
+
+    async fn write_backup(
+        &self,
+        name: BackupName,
+        key: PublicBackupKey,
+        mode: BackupMode,
+        command: Option<TaskCommand>,
+        order: &mut TransportStream,
+    ) -> OrderResult<File> {
+        let mut folders = Vec::new();
+        for name in &name.volumes {
+            let volume = self.engine.find(name).await?;
+            let volume = volume.ok_or_else(|| refused(format!("the volume {name} does not exist")))?;
+            folders.push(if command.is_some() {
+                VolumeFolder { data: volume.folder }
+            } else {
+                folder_of(&volume)?
+            });
+        }
+        let (file, text) = (temporary_file(&folders)?, name.to_string());
+        let (content, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
+        let writing =
+            tokio::task::spawn_blocking(move || archive::write(file, &key, &text, BlockingPipe(far)));
+        let produced = match command {
+            Some(command) => self.dump(&command, content, order).await,
+            None => self.pack_volumes(name.volumes, folders, mode, content, order).await,
+        };
+        // An error of the file comes first, because it also interrupts the content.
+        let written = writing.await.map_err(io::Error::from)??;
+        produced.map(|()| written.file)
+    }
+
+    async fn dump(
+        &self,
+        command: &TaskCommand,
+        content: DuplexStream,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        report(&mut order.send, &VolumeReport::Ready).await?;
+        timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
+        match self.run_command(command, tokio::io::empty(), content, std::future::pending(), order).await? {
+            0 => Err(refused("the backup command has written nothing to its standard output")),
+            _ => Ok(()),
+        }
+    }
+
+    async fn pack_volumes(
+        &self,
+        names: Vec<String>,
+        folders: Vec<VolumeFolder>,
+        mode: BackupMode,
+        content: DuplexStream,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        let progress = Arc::new(SendProgress::default());
+        // A file needs no confirmation of each pass.
+        let stream = TransportStream { send: Box::new(content), recv: Box::new(tokio::io::repeat(0)) };
+        let packers = folders.iter().map(|folder| FolderPacker::new(&folder.data)).collect();
+        let mut outgoing = OutgoingTransfer { stream, packers, progress: progress.clone() };
+        let live = async {
+            for folder in folders.clone() {
+                progress
+                    .total_bytes
+                    .fetch_add(blocking(move || survey(&folder.data)).await?.disk_bytes, Relaxed);
+            }
+            if mode == BackupMode::Live { Ok(()) } else { outgoing.live_passes().await }
+        };
+        supervise(live, &progress, order).await?;
+        report(&mut order.send, &VolumeReport::Ready).await?;
+        timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
+        let last = async {
+            match mode {
+                BackupMode::Live => outgoing.pass(PackPass::Live { now: SystemClock.now() }).await.map(drop),
+                BackupMode::Stop => {
+                    self.check_all_unused(&names).await?;
+                    outgoing.pass(PackPass::Last).await?;
+                    self.check_all_unused(&names).await
+                }
+                BackupMode::Pause | BackupMode::Command => {
+                    let volumes = names.iter().map(|name| (name.clone(), 0)).collect();
+                    let transfer = VolumeTransfer { peer: self.engine.node(), ticket: 0, volumes };
+                    self.send_paused(&transfer, &mut outgoing, folders).await
+                }
+            }
+        };
+        supervise(last, &progress, order).await
+    }
+
+    pub(super) async fn check_all_unused(&self, names: &[String]) -> OrderResult {
+        for name in names {
+            self.check_unused(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Runs a command that must succeed, and returns the number of bytes of its input and output. Kills the command if
+    /// the order ends, or if `failed` returns an error of the input.
+    pub(super) async fn run_command(
+        &self,
+        command: &TaskCommand,
+        input: impl AsyncRead + Unpin,
+        output: impl AsyncWrite + Unpin,
+        failed: impl Future<Output = io::Error>,
+        order: &mut TransportStream,
+    ) -> OrderResult<u64> {
+        let progress = SendProgress::default();
+        // A command can be silent for a long time, for example while a database builds an index.
+        let waiting = async {
+            for _ in 0..COMMAND_TIME_MAX.as_secs() {
+                progress.steps.fetch_add(1, Relaxed);
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            OrderResult::<()>::Err(refused("the command did not end within a day"))
+        };
+        let stop = async {
+            tokio::select! {
+                error = failed => Err(error.into()),
+                ended = supervise(waiting, &progress, order) => ended,
+            }
+        };
+        match self.engine.run_in_task(command, input, output, &progress.sent_bytes, stop).await? {
+            Ok(result) if result.code == 0 => Ok(progress.sent_bytes.load(Relaxed)),
+            Ok(result) => {
+                report(&mut order.send, &VolumeReport::Output(result.output)).await?;
+                Err(refused(format!("the command has failed with exit code {}", result.code)))
+            }
+            Err(stopped) => stopped.and(Err(refused("the command was stopped"))),
+        }
+    }
+}
+
+/// Reports the progress of `work`, and ends it if the manager ends the order.
+pub(super) async fn supervise<T>(
+    work: impl Future<Output = OrderResult<T>>,
+    progress: &SendProgress,
+    order: &mut TransportStream,
+) -> OrderResult<T> {
+    tokio::select! {
+        result = work => result,
+        error = cancelled(&mut order.recv) => Err(error),
+        failed = progress.report(&mut order.send) => failed.and(Err(refused("the order has ended"))),
+    }
+}
+
+pub(super) fn parse_name(text: &str) -> OrderResult<BackupName> {
+    BackupName::parse(text).ok_or_else(|| refused("invalid name of a backup"))
+}
+
+/// Creates a file on the disk of the first volume.
+pub(super) fn temporary_file(folders: &[VolumeFolder]) -> OrderResult<BoundedFile> {
+    let parent =
+        folders.first().and_then(|folder| folder.data.parent()).ok_or_else(|| refused("no volume"))?;
+    BoundedFile::temporary(parent)
+        .map_err(|error| refused(format!("cannot create a file in {}: {error}", parent.display())))
+}
+
+/// Sends a part of a file in chunks.
+pub(super) async fn send_file(
+    mut file: File,
+    offset: u64,
+    length: u64,
+    order: &mut TransportStream,
+) -> OrderResult {
+    file.seek(io::SeekFrom::Start(offset))?;
+    let mut file = tokio::fs::File::from_std(file).take(length);
+    loop {
+        let mut chunk = Vec::with_capacity(BACKUP_CHUNK_BYTES);
+        if file.read_buf(&mut chunk).await? == 0 {
+            return Ok(());
+        }
+        report(&mut order.send, &VolumeReport::Chunk(chunk)).await?;
+    }
+}
+
+impl Read for BlockingPipe {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        Handle::current().block_on(self.0.read(bytes))
+    }
+}
+
+impl Write for BlockingPipe {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        Handle::current().block_on(self.0.write(bytes))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! Restores a backup. Nothing changes until the whole backup was received, decrypted and checked.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, Seek, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use common::object::sensitive::SensitiveBytes;
+use common::object::volume_job::RestoreJob;
+use common::transport::TransportStream;
+use common::wire::backups::{BACKUP_CHUNK_BYTES, TaskCommand};
+use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tracing::{info, warn};
+
+use super::archive::{self, BoundedFile};
+use super::backup::{BlockingPipe, supervise, temporary_file};
+use super::exchange::{
+    OrderResult, VolumeExchange, blocking, folder_of, proceed, read_order, refused, report,
+};
+use super::folder::VolumeFolder;
+use super::send::{PROCEED_WAIT, SendProgress};
+use super::unpack::check_space;
+
+/// A backup in a temporary file.
+struct ReceivedBackup {
+    file: File,
+    key: SensitiveBytes,
+    job: RestoreJob,
+}
+
+impl VolumeExchange {
+    pub(super) async fn restore(
+        &self,
+        job: RestoreJob,
+        volumes: &[(String, bool)],
+        command: Option<TaskCommand>,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        let key = self.restore_key.decrypt(&job.sealed_key).map(SensitiveBytes::new);
+        let key =
+            key.map_err(|_| refused("the daemon has restarted and lost the key. Start the restore again"))?;
+        let (mut guards, mut folders) = (Vec::new(), Vec::new());
+        for (name, may_have_data) in volumes {
+            guards.push(timeout(VOLUME_STALL_MAX, self.locks.get(name.clone()).lock_owned()).await?);
+            let volume = match self.engine.find(name).await? {
+                Some(volume) => volume,
+                None => self.engine.create(name, Default::default()).await?,
+            };
+            let folder =
+                if command.is_some() { VolumeFolder { data: volume.folder } } else { folder_of(&volume)? };
+            if !may_have_data && !folder.is_empty()? {
+                return Err(refused(format!(
+                    "the volume {name} has data that no service has used. Delete it first with `swarm volume rm {name}`"
+                )));
+            }
+            folders.push(folder);
+        }
+        let file = receive_file(temporary_file(&folders)?, job.size_bytes, order).await?;
+        let backup = Arc::new(ReceivedBackup { file, key, job });
+        if let Some(command) = command {
+            check(backup.clone(), Vec::new(), order).await?;
+            return self.import(backup, &command, order).await;
+        }
+        let names: Vec<String> = volumes.iter().map(|(name, _)| name.clone()).collect();
+        let result = match check(backup, folders.clone(), order).await {
+            Ok(()) => self.exchange_content(&names, folders.clone()).await,
+            failed => failed,
+        };
+        // Removing a large folder takes time, during which the service would still be stopped.
+        self.tasks.spawn_until_stopped(async move {
+            if let Err(error) =
+                blocking(move || folders.iter().try_for_each(VolumeFolder::remove_incoming)).await
+            {
+                warn!(volumes = ?names, %error, "unused content of volumes not removed");
+            }
+            drop(guards);
+        });
+        result
+    }
+
+    async fn exchange_content(&self, names: &[String], folders: Vec<VolumeFolder>) -> OrderResult {
+        self.check_all_unused(names).await?;
+        let all = folders.clone();
+        blocking(move || VolumeFolder::replace_all(&all)).await?;
+        // If the leader was replaced just now, a task can have started with the old content.
+        if let Err(error) = self.check_all_unused(names).await {
+            for folder in &folders {
+                fs::rename(folder.incoming(), folder.data.with_file_name("swarm-replaced"))?;
+            }
+            return Err(refused(format!(
+                "{error}. Restart it. The old content is kept in swarm-replaced, next to the volume"
+            )));
+        }
+        info!(volumes = ?names, "volumes restored");
+        Ok(())
+    }
+
+    async fn import(
+        &self,
+        backup: Arc<ReceivedBackup>,
+        command: &TaskCommand,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        let (input, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
+        let feeding = tokio::task::spawn_blocking(move || {
+            let mut pipe = BlockingPipe(far);
+            (backup.open().and_then(|mut content| io::copy(&mut content, &mut pipe)), pipe)
+        });
+        // The pipe only ends after a success, so that the command never takes a part of the backup for all of it.
+        let failed = async {
+            match feeding.await {
+                Ok((Ok(_), pipe)) => drop(pipe),
+                Ok((Err(error), _)) => return error,
+                Err(error) => return error.into(),
+            }
+            std::future::pending().await
+        };
+        self.run_command(command, input, tokio::io::sink(), failed, order).await.map(drop)
+    }
+}
+
+impl ReceivedBackup {
+    fn open(&self) -> io::Result<impl BufRead> {
+        (&self.file).rewind()?;
+        archive::open(&self.file, &self.key, &self.job.backup)
+    }
+
+    /// Reads the whole backup. Unpacks it next to the volumes, unless there are none.
+    fn unpack(&self, folders: &[VolumeFolder], step: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        let mut content = self.open()?;
+        if folders.is_empty() {
+            while let length @ 1.. = content.fill_buf()?.len() {
+                content.consume(length);
+                step()?;
+            }
+            return Ok(());
+        }
+        folders.iter().try_for_each(VolumeFolder::remove_incoming)?;
+        let incoming: Vec<_> = folders.iter().map(VolumeFolder::incoming).collect();
+        archive::unpack(content, &incoming, self.job.allows_privileged_files, step)
+    }
+}
+
+/// Unpacks a backup, and waits for the order to use it.
+async fn check(
+    backup: Arc<ReceivedBackup>,
+    folders: Vec<VolumeFolder>,
+    order: &mut TransportStream,
+) -> OrderResult {
+    let progress = Arc::new(SendProgress::default());
+    let (shared, (sender, result)) = (progress.clone(), oneshot::channel());
+    let thread = tokio::task::spawn_blocking(move || {
+        let unpacked = backup.unpack(&folders, || {
+            shared.steps.fetch_add(1, Relaxed);
+            shared.sent_bytes.store((&backup.file).stream_position()?, Relaxed);
+            shared.total_bytes.store(backup.job.size_bytes, Relaxed);
+            if sender.is_closed() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
+        });
+        let _ = sender.send(unpacked);
+    });
+    let unpacking = async { Ok(result.await.map_err(|_| refused("unpacking has failed"))??) };
+    let unpacked = supervise(unpacking, &progress, order).await;
+    let _ = thread.await; // the thread must have ended before its files are removed
+    unpacked?;
+    report(&mut order.send, &VolumeReport::Ready).await?;
+    timeout(PROCEED_WAIT, proceed(&mut order.recv)).await?
+}
+
+/// Reports `Ready` if there is enough space, and writes the chunks that follow to a file.
+pub(super) async fn receive_file(
+    mut file: BoundedFile,
+    size: u64,
+    order: &mut TransportStream,
+) -> OrderResult<File> {
+    check_space(&file.folder, size)?;
+    report(&mut order.send, &VolumeReport::Ready).await?;
+    let mut left = size;
+    while left > 0 {
+        match timeout(VOLUME_STALL_MAX, read_order(&mut order.recv)).await?? {
+            VolumeOrder::Chunk(bytes) if (1..=left).contains(&(bytes.len() as u64)) => {
+                left -= bytes.len() as u64;
+                file = blocking(move || file.write_all(&bytes).map(|()| file)).await?;
+            }
+            _ => return Err(refused("unexpected order")),
+        }
+    }
+    Ok(file.file)
+}
