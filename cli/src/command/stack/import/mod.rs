@@ -13,14 +13,17 @@ mod compare_test;
 mod project;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use common::engine_api::container::Mount;
 use common::engine_api::image::EngineImage;
 use common::engine_api::service::{Service, ServiceSpec};
 use common::engine_api::stack::StackResult;
 use common::engine_api::task::Task;
 use common::error_chain::Report;
+use common::object::project::MOUNTS_LABEL;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -208,6 +211,7 @@ impl<'a> StackImport<'a> {
                 .constraints
                 .push(format!("node.id=={}", self.node));
         }
+        converted.request.services.iter_mut().for_each(|service| keep_folders_in_place(&mut service.spec));
         let options = SendOptions { dry_run, build: BuildMode::Skip };
         Ok(deploy::send_converted(self.client, &self.content, stack, converted, options).await?.1)
     }
@@ -267,5 +271,17 @@ impl<'a> StackImport<'a> {
             }
             polling.pause(Duration::MAX, &format!("the removal of stack {stack}")).await?;
         }
+    }
+}
+
+/// Labels writable bind mounts as host paths, because the containers have their data there. Later deployments remember
+/// the choice.
+fn keep_folders_in_place(spec: &mut ServiceSpec) {
+    let mounts = spec.task_template.container_spec.iter().flat_map(|container| &container.mounts);
+    let is_data =
+        |mount: &&Mount| mount.kind == "bind" && !mount.read_only && Path::new(&mount.source).is_dir();
+    let choices: Vec<_> = mounts.filter(is_data).map(|mount| format!("{}=host", mount.target)).collect();
+    if !choices.is_empty() {
+        spec.labels.entry(MOUNTS_LABEL.into()).or_insert(choices.join(","));
     }
 }
