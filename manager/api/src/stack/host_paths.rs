@@ -25,7 +25,7 @@ pub type FoundPaths = BTreeMap<NodeId, Option<BTreeSet<String>>>;
 /// with containers has the socket of an engine.
 pub fn host_paths(spec: &ServiceSpec) -> BTreeSet<String> {
     let binds = spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Bind);
-    let sources = binds.map(|mount| mount.source.clone());
+    let sources = binds.filter(|mount| mount.granted_role().is_none()).map(|mount| mount.source.clone());
     sources.filter(|source| !source.contains("{{") && !source.ends_with("/docker.sock")).collect()
 }
 
