@@ -153,17 +153,20 @@ impl Project {
         });
     }
 
-    /// Permits the creation of a host path, as in Docker Compose. The cluster only creates a path that no node has.
-    pub fn mount_host_path(&self, request: &mut StackDeployRequest, path: &ProjectPath) {
-        let source = &path.source;
-        if self.never_created.contains(source) || source.ends_with(".sock") || source.contains("{{") {
-            return;
-        }
+    /// Mounts `source` for a path, and permits its creation as in Docker Compose. The cluster only creates a path that no
+    /// node has.
+    pub fn mount_host_path(&self, request: &mut StackDeployRequest, path: &ProjectPath, source: &str) {
+        let may_create = !self.never_created.contains(&path.source)
+            && !source.ends_with(".sock")
+            && !source.contains("{{");
         let tasks = request.services.iter_mut().map(|service| &mut service.spec.task_template);
         let mounts =
             tasks.flat_map(|task| &mut task.container_spec).flat_map(|container| &mut container.mounts);
-        for mount in mounts.filter(|mount| mount.kind == "bind" && mount.source == *source) {
-            mount.bind_options.get_or_insert_default().create_mountpoint = true;
+        for mount in mounts.filter(|mount| mount.kind == "bind" && mount.source == path.source) {
+            mount.source = source.into();
+            if may_create {
+                mount.bind_options.get_or_insert_default().create_mountpoint = true;
+            }
         }
     }
 
@@ -209,6 +212,12 @@ impl ProjectPath {
         })
     }
 
+    /// Returns `true` if one service can write to the path, and another service may expect to see the changes.
+    pub fn is_exchanged(&self) -> bool {
+        let mut writers = self.users.iter().filter(|(_, mount)| !mount.read_only);
+        writers.any(|(writer, _)| self.users.iter().any(|(user, _)| user != writer))
+    }
+
     /// Returns the label that selects this choice for the path.
     pub fn label(&self, choice: MountChoice) -> String {
         let target = self.users.first().map_or("", |(_, mount)| &mount.target);
@@ -217,38 +226,46 @@ impl ProjectPath {
 }
 
 impl DeployedStack {
-    /// Returns `true` if the volume of a path exists or is about to be created, so that the project no longer matters.
-    pub fn has_volume(&self, path: &ProjectPath) -> bool {
-        self.data.contains(&path.name) || self.choice(path) == Some(MountChoice::Data)
+    /// Returns `true` if a service mounts the volume of a path, so that the content of the project no longer matters.
+    pub fn mounts_volume(&self, path: &ProjectPath) -> bool {
+        self.services.iter().flat_map(mounts).any(|mount| mount.kind == "volume" && mount.source == path.name)
     }
 
     /// Returns `true` if a service fills the volume of a path with a config.
     pub fn has_seed(&self, path: &ProjectPath) -> bool {
         let containers = self.services.iter().filter_map(|spec| spec.task_template.container_spec.as_ref());
         let mut configs = containers.flat_map(|container| &container.configs);
-        self.choice(path) == Some(MountChoice::Data) && configs.any(|config| config.config_name == path.name)
+        self.mounts_volume(path) && configs.any(|config| config.config_name == path.name)
+    }
+
+    /// Returns the source of the bind mount with which a path is deployed. If the deployment came from another copy of the
+    /// project, this is the path in that copy, because the nodes have their data there.
+    pub fn host_source(&self, path: &ProjectPath) -> Option<&str> {
+        let all = self.services.iter().flat_map(|spec| mounts(spec).map(move |mount| (&spec.name, mount)));
+        let binds: Vec<_> = all.filter(|(_, mount)| mount.kind == "bind").collect();
+        let same = binds.iter().find(|(_, mount)| mount.source == path.source);
+        let moved = binds.iter().find(|(service, mount)| {
+            path.is_in_project()
+                && Path::new(&mount.source).ends_with(path.shown.strip_prefix("./").unwrap_or_default())
+                && path.users.iter().any(|(user, own)| user == *service && own.target == mount.target)
+        });
+        same.or(moved).map(|&(_, mount)| mount.source.as_str())
     }
 
     /// Returns the choice of an earlier deployment. A bind mount stays one, because the nodes may have data there.
     fn choice(&self, path: &ProjectPath) -> Option<MountChoice> {
-        let of_mount = |service: &str, mount: &Mount| {
+        let has_files = self.services.iter().flat_map(mounts).any(|mount| {
             let label = mount.volume_options.as_ref().and_then(|options| options.labels.get(PROJECT_LABEL));
-            // The earlier deployment can come from another copy of the project.
-            let is_moved = path.is_in_project()
-                && Path::new(&mount.source).ends_with(path.shown.strip_prefix("./").unwrap_or_default())
-                && path.users.iter().any(|(user, own)| user == service && own.target == mount.target);
-            match mount.kind.as_str() {
-                "project" if label == Some(&path.shown) => Some(MountChoice::Files),
-                "volume" if mount.source == path.name => Some(MountChoice::Data),
-                "bind" if mount.source == path.source || is_moved => Some(MountChoice::Host),
-                _ => None,
-            }
-        };
-        let mut mounts = self.services.iter().flat_map(|spec| mounts(spec).map(move |mount| (spec, mount)));
-        let mounted = mounts.find_map(|(spec, mount)| of_mount(&spec.name, mount));
-        mounted
-            .or(self.data.contains(&path.name).then_some(MountChoice::Data))
-            .or(self.data.contains(&path.source).then_some(MountChoice::Host))
+            mount.kind == "project" && label == Some(&path.shown)
+        });
+        let traces = [
+            (has_files, MountChoice::Files),
+            (self.mounts_volume(path), MountChoice::Data),
+            (self.host_source(path).is_some(), MountChoice::Host),
+            (self.data.contains(&path.name), MountChoice::Data),
+            (self.data.contains(&path.source), MountChoice::Host),
+        ];
+        traces.into_iter().find(|(exists, _)| *exists).map(|(_, choice)| choice)
     }
 }
 

@@ -71,6 +71,7 @@ fn only_a_label_changes_an_earlier_choice() {
             assert_eq!(path("").choice(&deployed, content), Some(earlier), "{folder} {content:?}");
         }
         assert_eq!(path("/x=files").choice(&deployed, Folder), Some(Files));
+        assert_eq!(deployed.host_source(&path("")), (earlier == Host).then_some(&*format!("{folder}/a")));
         assert_eq!(deployed.has_seed(&path("")), earlier == Data);
     }
     for (data, expected) in [(path("").name, Data), ("/p/a".into(), Host)] {

@@ -10,8 +10,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::num::NonZeroU32;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::pbkdf2;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, Mount, MountKind};
@@ -22,13 +24,17 @@ pub const PROJECT_LABEL: &str = "swarm.project.path";
 /// Label of a service that selects how `stack deploy` treats its bind mounts: `/target=data,/other=files`.
 pub const MOUNTS_LABEL: &str = "swarm.mounts";
 
-/// Maximum number of mounts of the kind `Project` in one service. Specs with more are rejected.
-pub const PROJECT_MOUNTS_MAX: usize = 64;
+/// Maximum number of writable mounts of the kind `Project` in one service. Specs with more are rejected.
+pub const WRITABLE_MOUNTS_MAX: usize = 32;
 /// Maximum number of changed files that are named for one project folder. Further names are dropped.
 pub const CHANGED_FILES_MAX: usize = 10;
 /// Length to which the names of changed files are cut.
-const CHANGED_NAME_CHARACTERS_MAX: usize = 100;
+const CHANGED_NAME_BYTES_MAX: usize = 100;
+/// Maximum size of the names of a task's changed files, without the first name of each folder. Further names are dropped.
+const CHANGED_NAMES_BYTES_MAX: usize = 2 << 10;
 
+/// Viewers see the digest of the content, and a small file can contain a password. This makes guessing it slow.
+const CONTENT_DIGEST_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the number is not zero");
 const TARGET_DIGITS: usize = 8;
 const CONTENT_DIGITS: usize = 16;
 
@@ -68,12 +74,9 @@ pub struct ProjectFolderName {
 
 impl ProjectFolderName {
     pub fn new(service: &str, target: &str, read_only: bool, archive: &[u8]) -> Self {
-        Self {
-            service: service.into(),
-            is_privileged: false,
-            target: short_digest(target.as_bytes(), TARGET_DIGITS),
-            content: content_digest(read_only, archive),
-        }
+        let target = short_digest(target.as_bytes(), TARGET_DIGITS);
+        let content = content_digest(&target, read_only, archive);
+        Self { service: service.into(), is_privileged: false, target, content }
     }
 
     /// Parses a name. A valid name is a single component of a path, and contains no template.
@@ -105,13 +108,22 @@ impl ProjectFolderName {
     }
 
     pub fn has_content(&self, read_only: bool, archive: &[u8]) -> bool {
-        self.content == content_digest(read_only, archive)
+        self.content == content_digest(&self.target, read_only, archive)
     }
 }
 
 /// Includes the access, so that a read-only mount never gets a folder that tasks have changed.
-fn content_digest(read_only: bool, archive: &[u8]) -> String {
-    short_digest(&[&[u8::from(read_only)], archive].concat(), CONTENT_DIGITS)
+fn content_digest(target: &str, read_only: bool, archive: &[u8]) -> String {
+    let (salt, mut derived) = (format!("project {target} {read_only}"), [0; CONTENT_DIGITS / 2]);
+    let secret = digest(&SHA256, archive);
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA256,
+        CONTENT_DIGEST_ROUNDS,
+        salt.as_bytes(),
+        secret.as_ref(),
+        &mut derived,
+    );
+    short_digest(&derived, CONTENT_DIGITS)
 }
 
 impl fmt::Display for ProjectFolderName {
@@ -131,11 +143,27 @@ pub struct ChangedFiles {
 impl ChangedFiles {
     /// Drops everything that exceeds the limits, because every manager stores the result.
     pub fn bounded(self) -> Self {
-        let cut = |name: &String| name.chars().take(CHANGED_NAME_CHARACTERS_MAX).collect::<String>();
-        let folders = self.folders.iter().take(PROJECT_MOUNTS_MAX);
-        let folders = folders
-            .map(|(folder, files)| (cut(folder), files.iter().take(CHANGED_FILES_MAX).map(cut).collect()));
-        Self { folders: folders.collect() }
+        let cut = |name: &String| {
+            let end = (0..=CHANGED_NAME_BYTES_MAX.min(name.len())).rfind(|end| name.is_char_boundary(*end));
+            name[..end.unwrap_or_default()].to_owned()
+        };
+        let (mut folders, mut bytes) = (BTreeMap::new(), 0);
+        for (folder, files) in self.folders.iter().take(WRITABLE_MOUNTS_MAX) {
+            let mut kept: Vec<String> = Vec::new();
+            for file in files.iter().take(CHANGED_FILES_MAX).map(cut) {
+                bytes += if kept.is_empty() { 0 } else { file.len() };
+                if kept.is_empty() || bytes <= CHANGED_NAMES_BYTES_MAX {
+                    kept.push(file);
+                }
+            }
+            folders.insert(cut(folder), kept);
+        }
+        Self { folders }
+    }
+
+    /// Returns the folders that have changes.
+    pub fn changed_folders(&self) -> impl Iterator<Item = &String> {
+        self.folders.iter().filter(|(_, files)| !files.is_empty()).map(|(folder, _)| folder)
     }
 }
 
@@ -179,6 +207,15 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(ProjectFolderName::parse(text).map(|name| name.is_privileged), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn reports_are_small_but_keep_a_name_for_each_folder() {
+        let long = |number: usize| format!("{number}{}", "ä".repeat(500));
+        let folders = (0..100).map(|number| (long(number), (0..100).map(long).collect())).collect();
+        let bounded = ChangedFiles { folders }.bounded();
+        assert!(crate::wire::codec::encoded_bytes(&bounded) < 10_000);
+        assert_eq!(bounded.changed_folders().count(), WRITABLE_MOUNTS_MAX);
     }
 
     #[test]

@@ -127,11 +127,9 @@ async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() 
     );
     test.write("compose.yaml", &format!("{start}{services}"));
     let shown = test.swarm("stack deploy --detach FILE", true).await;
-    assert!(
-        shown.contains(&format!("only runs where {only_worker} exists: on {}", test.cluster.nodes[1].name()))
-    );
+    assert!(shown.contains(&format!("shop_placed only runs where {only_worker} exists")), "{shown}");
     let service = test.cluster.client(0).service("shop_placed").await.unwrap();
-    let constraint = format!("node.id in ({})", test.cluster.id(1));
+    let constraint = format!("node.id in (with-host-paths, {})", test.cluster.id(1));
     assert_eq!(service["Spec"]["TaskTemplate"]["Placement"]["Constraints"], Value::from(vec![constraint]));
     test.wait_for_output("creates", 1, "touch /x/file", "").await;
     assert!(missing.join("file").exists());

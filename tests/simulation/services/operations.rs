@@ -76,7 +76,8 @@ impl ServiceWorld {
 
     /// Marks all copies of a volume as outdated, like `swarm volume release`.
     pub fn release_volume(&mut self, name: &str) {
-        let data = LocalData::Volume(name.into());
+        let data =
+            if name.contains('.') { LocalData::Project(name.into()) } else { LocalData::Volume(name.into()) };
         self.data.release(&data);
         for copy in self.store.snapshot().copies_of(&data) {
             let copy = VolumeCopy { is_outdated: true, ..VolumeCopy::clone(copy) };

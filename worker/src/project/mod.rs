@@ -29,6 +29,7 @@ use common::object::project::{ChangedFiles, ProjectFolderName};
 use common::object::project_archive::ProjectArchive;
 use common::wire::codec;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use self::compare::{VerifiedFiles, changed_files};
 pub use self::unpack::seed_volume;
@@ -81,7 +82,12 @@ impl ProjectFolders {
                 continue;
             }
             let archive = ProjectArchive::decode(bytes).map_err(|reason| invalid(&reason))?;
-            let incomplete = self.incomplete();
+            if !ProjectFolderName::parse(&claim.name)
+                .is_some_and(|name| name.has_content(!claim.is_writable, bytes))
+            {
+                return Err(invalid("their config was replaced. Run `swarm stack deploy` again"));
+            }
+            let incomplete = self.root.join(format!("{}.new", claim.name));
             remove(&incomplete)?;
             disk::save(&incomplete.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;
             unpack(&archive, &incomplete.join("content"))?;
@@ -117,7 +123,10 @@ impl ProjectFolders {
         for claim in self.claims(task)?.iter().filter(|claim| !used.contains(&claim.name)) {
             let changed = || self.compare(claim, &mut VerifiedFiles::default());
             if !claim.is_writable || changed().is_ok_and(|changed| changed.is_empty()) {
-                self.delete_now(&claim.name)?;
+                // A daemon that does not run as root cannot delete everything that containers have created.
+                if let Err(error) = self.delete_now(&claim.name, &format!("{}.{task}", claim.name)) {
+                    warn!(task.id = %task, folder = claim.name, %error, "could not delete project files");
+                }
             }
         }
         self.verified.lock().expect("no holder panics").retain(|(user, _), _| *user != task);
@@ -131,7 +140,7 @@ impl ProjectFolders {
         if self.used_folders(None)?.contains(&name) {
             return Err(io::Error::other(format!("a task is using the project folder {name}")));
         }
-        self.delete_now(&name)
+        self.delete_now(&name, &format!("{name}.old"))
     }
 
     /// Returns the tasks that have claimed folders.
@@ -150,11 +159,12 @@ impl ProjectFolders {
         changed_files(&archive, &self.content(&claim.name), &claim.mount_points, verified)
     }
 
-    /// Renames the folder first, so that no task mounts a part of it after a crash.
-    fn delete_now(&self, name: &str) -> io::Result<()> {
-        remove(&self.incomplete())?;
-        unless_missing(fs::rename(self.root.join(name), self.incomplete()))?;
-        remove(&self.incomplete())
+    /// Renames the folder to `renamed` first, so that no task mounts a part of it after a crash.
+    fn delete_now(&self, name: &str, renamed: &str) -> io::Result<()> {
+        let renamed = self.root.join(renamed);
+        remove(&renamed)?;
+        unless_missing(fs::rename(self.root.join(name), &renamed))?;
+        remove(&renamed)
     }
 
     fn used_folders(&self, except: Option<TaskId>) -> io::Result<BTreeSet<String>> {
@@ -174,10 +184,5 @@ impl ProjectFolders {
 
     fn claims_file(&self, task: TaskId) -> PathBuf {
         self.root.join("tasks").join(task.to_string())
-    }
-
-    /// Returns the path of the folder that is being created or deleted.
-    fn incomplete(&self) -> PathBuf {
-        self.root.join("incomplete")
     }
 }

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
+use std::sync::LazyLock;
 
 use common::object::project_archive::{ProjectContent, ProjectEntry};
 
@@ -21,7 +22,9 @@ fn archive() -> Vec<u8> {
 }
 
 fn name() -> ProjectFolderName {
-    ProjectFolderName::new("web", "/app", false, &archive())
+    static NAME: LazyLock<ProjectFolderName> =
+        LazyLock::new(|| ProjectFolderName::new("web", "/app", false, &archive()));
+    NAME.clone()
 }
 
 /// Provides the folder to a task, and returns the path of its content.

@@ -35,9 +35,11 @@ pub fn unpack(archive: &ProjectArchive, top: &Path) -> io::Result<()> {
     // The content precedes its folder, whose mode can deny access.
     for (path, entry) in archive.entries.iter().rev() {
         let (user, group) = (is_root.then_some(entry.user), is_root.then_some(entry.group));
-        let mask = match entry.content {
-            ProjectContent::Folder => FOLDER_MODE_MASK,
-            ProjectContent::File(_) => FILE_MODE_MASK,
+        let mode = match entry.content {
+            ProjectContent::Folder if is_root => entry.mode & FOLDER_MODE_MASK,
+            // Otherwise, the daemon could not delete the content.
+            ProjectContent::Folder => (entry.mode & FOLDER_MODE_MASK) | 0o700,
+            ProjectContent::File(_) => entry.mode & FILE_MODE_MASK,
             ProjectContent::Link(_) => {
                 lchown(locate(path), user, group)?;
                 continue;
@@ -45,7 +47,7 @@ pub fn unpack(archive: &ProjectArchive, top: &Path) -> io::Result<()> {
         };
         let file = File::open(locate(path))?;
         fchown(&file, user, group)?;
-        file.set_permissions(Permissions::from_mode(entry.mode & mask))?;
+        file.set_permissions(Permissions::from_mode(mode))?;
         file.sync_all()?;
     }
     Ok(())

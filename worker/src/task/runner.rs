@@ -43,9 +43,11 @@ const START_TIME_MAX: Duration = Duration::from_secs(120);
 const STOP_TIME_EXTRA_MAX: Duration = Duration::from_secs(60);
 /// Minimum time between two progress reports for one step of a task.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
-/// Time until the first comparison of a running task's project files. It doubles up to the maximum.
-const COMPARE_PAUSE_MIN: Duration = Duration::from_secs(1);
-const COMPARE_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Time until the first comparison of a running task's project files, and between further comparisons.
+const COMPARE_FIRST_PAUSE: Duration = Duration::from_secs(1);
+const COMPARE_PERIOD: Duration = Duration::from_secs(5);
+/// Minimum time between two reports that only differ in the names of changed files. Each report is a write to the store.
+const CHANGED_NAMES_PERIOD: Duration = Duration::from_secs(60);
 /// Length to which a node cuts the message and the error in the status of a task.
 const STATUS_TEXT_BYTES_MAX: usize = 1 << 10;
 
@@ -674,12 +676,18 @@ async fn next_changed_files(
     task: TaskId,
     known: Option<Box<ChangedFiles>>,
 ) -> Box<ChangedFiles> {
-    let mut pause = COMPARE_PAUSE_MIN;
+    let started = Instant::now();
+    let is_news = |changes: &ChangedFiles| match known.as_deref() {
+        Some(known) if started.elapsed() < CHANGED_NAMES_PERIOD => {
+            known.changed_folders().ne(changes.changed_folders())
+        }
+        known => known != Some(changes),
+    };
+    let mut pause = if known.is_none() { COMPARE_FIRST_PAUSE } else { COMPARE_PERIOD };
     loop {
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(COMPARE_PAUSE_MAX);
+        tokio::time::sleep(std::mem::replace(&mut pause, COMPARE_PERIOD)).await;
         match runtime.changed_files(task, false).await {
-            Ok(Some(changes)) if known.as_deref() != Some(&changes) => return Box::new(changes),
+            Ok(Some(changes)) if is_news(&changes) => return Box::new(changes),
             Ok(_) => {}
             Err(error) => debug!(task.id = %task, %error, "could not compare project files"),
         }

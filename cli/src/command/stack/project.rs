@@ -52,53 +52,73 @@ pub async fn add_files(
     let hollow: BTreeSet<PathBuf> = others.map(|(path, ..)| path.source.clone().into()).collect();
     let mut bytes = 0;
     for (path, content, choice) in &chosen {
-        let mut archive = || {
+        let archive = || {
             let archive = pack(Path::new(&path.source), &hollow).map_err(|error| error.to_string())?;
+            if bytes + archive.len() > PROJECT_BYTES_MAX {
+                return Err(format!(
+                    "does not fit: all project files can have at most {PROJECT_BYTES_MAX} bytes"
+                ));
+            }
             bytes += archive.len();
-            let too_large =
-                format!("does not fit: all project files can have at most {PROJECT_BYTES_MAX} bytes");
-            if bytes > PROJECT_BYTES_MAX { Err(too_large) } else { Ok(archive) }
+            Ok(archive)
         };
-        let added = match choice {
-            MountChoice::Host => {
-                project.mount_host_path(request, path);
-                Ok(())
-            }
-            MountChoice::Files => archive().map(|archive| project.mount_files(request, path, &archive)),
-            MountChoice::Data if deployed.has_volume(path) || *content == LocalContent::Missing => {
-                project.mount_data(request, path, deployed.has_seed(path));
-                Ok(())
-            }
-            MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
-                Err("is not a folder, so it cannot be data".into())
-            }
-            MountChoice::Data => archive().map(|archive| {
-                project.add_config(request, path, &archive);
-                project.mount_data(request, path, true);
-            }),
-        };
-        match added {
-            Ok(()) => display(path, *choice),
-            Err(reason) => {
-                let label = path.label(MountChoice::Host);
-                let instead = format!("Add the files to the image, or copy them to a node and set {label}");
-                project.error(path, &format!("{reason}. {instead}"));
-            }
+        if let Err(reason) = convert(&project, request, &deployed, (path, *content, *choice), archive) {
+            project.error(path, &reason);
         }
     }
     Ok(project.result()?)
 }
 
-fn display(path: &ProjectPath, choice: MountChoice) {
-    let ProjectPath { source, shown, name, .. } = path;
+/// Converts the mounts of one path, and displays the choice. The error continues a sentence that starts with the path.
+fn convert(
+    project: &Project,
+    request: &mut StackDeployRequest,
+    deployed: &DeployedStack,
+    (path, content, choice): (&ProjectPath, LocalContent, MountChoice),
+    archive: impl FnOnce() -> Result<Vec<u8>, String>,
+) -> Result<(), String> {
+    let ProjectPath { shown, name, .. } = path;
+    let with_advice = |reason: String| {
+        let label = path.label(MountChoice::Host);
+        format!("{reason}. Add the files to the image, or copy them to a node and set {label}")
+    };
     match choice {
-        MountChoice::Files => note(&format!("{shown}: project files, copied to the nodes")),
-        MountChoice::Data => note(&format!("{shown}: data, kept in the volume {name}")),
-        MountChoice::Host if path.is_in_project() => {
-            note(&format!("{shown}: host path {source}, not copied"))
+        MountChoice::Host => {
+            let source = deployed.host_source(path).unwrap_or(&path.source);
+            project.mount_host_path(request, path, source);
+            if path.is_in_project() {
+                note(&format!("{shown}: host path {source}, not copied"));
+            }
         }
-        MountChoice::Host => {}
+        MountChoice::Files => {
+            project.mount_files(request, path, &archive().map_err(with_advice)?);
+            note(&format!("{shown}: project files, copied to the nodes"));
+            if content == LocalContent::Folder && path.is_exchanged() {
+                let label = path.label(MountChoice::Data);
+                note(&format!(
+                    "warning: each service gets its own copy of {shown}. To share changes, set {label}"
+                ));
+            }
+        }
+        MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
+            let label = path.label(MountChoice::Files);
+            return Err(format!("counts as data, but is not a folder. To mount the file, set {label}"));
+        }
+        MountChoice::Data => {
+            let is_settled = deployed.mounts_volume(path) || content == LocalContent::Missing;
+            let seed = match (!is_settled).then(archive).transpose() {
+                // The volume of an earlier deployment already has its content.
+                Err(_) if deployed.data.contains(name) => None,
+                seed => seed.map_err(with_advice)?,
+            };
+            if let Some(seed) = &seed {
+                project.add_config(request, path, seed);
+            }
+            project.mount_data(request, path, seed.is_some() || deployed.has_seed(path));
+            note(&format!("{shown}: data, kept in the volume {name}"));
+        }
     }
+    Ok(())
 }
 
 async fn deployed_stack(client: &ApiClient, stack: &str) -> anyhow::Result<DeployedStack> {

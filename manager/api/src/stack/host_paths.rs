@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::store::Tables;
 use common::object::container::{BindOptions, Mount, MountKind};
-use common::object::{LocalData, NodeId, ServiceSpec};
+use common::object::volume::local_data;
+use common::object::{LocalData, NodeId, ServiceMode, ServiceSpec};
 
 use crate::http::error::ApiError;
 
-const CONSTRAINT_START: &str = "node.id in (";
+/// The first value matches no node. It distinguishes the constraint from those of users.
+const CONSTRAINT_START: &str = "node.id in (with-host-paths, ";
 /// Maximum number of nodes that a message names.
 const NAMED_NODES_MAX: usize = 5;
 
@@ -45,10 +47,8 @@ pub fn place(
         current.filter(|current| !is_complete && !paths.is_empty() && host_paths(current) == paths)
     {
         paths.iter().filter(|path| !was_created(path)).for_each(|path| never_create(spec, path));
-        let constraints = &mut spec.task.placement.constraints;
-        let last = current.task.placement.constraints.last();
-        let added = last.filter(|last| last.starts_with(CONSTRAINT_START) && !constraints.contains(last));
-        constraints.extend(added.cloned());
+        let added = current.task.placement.constraints.iter().find(|text| text.starts_with(CONSTRAINT_START));
+        spec.task.placement.constraints.extend(added.cloned());
         return Ok(Vec::new());
     }
     let Some(found) = found else { return Ok(Vec::new()) };
@@ -56,12 +56,14 @@ pub fn place(
         found.iter().filter(|(_, has)| has.is_none()).map(|(node, _)| *node).collect();
     let (mut notes, mut suitable) = (Vec::new(), None::<BTreeSet<NodeId>>);
     for path in &paths {
-        // The record of its data binds a task to a path that an earlier task has created.
-        if was_created(path) && creates(spec, path) {
-            continue;
-        }
         let data =
             LocalData::of_mount(&Mount { kind: MountKind::Bind, source: path.clone(), ..Mount::default() });
+        if was_created(path)
+            && creates(spec, path)
+            && data.as_ref().is_none_or(|data| binds_only_task(spec, data))
+        {
+            continue;
+        }
         let holders = holders(tables, found, path, data.as_ref());
         // Paths of the operating system contain no data, and are the same on most nodes.
         let unknown = if data.is_some() { 0 } else { silent.len() };
@@ -69,7 +71,10 @@ pub fn place(
             notes.push(missing_path(tables, spec, path, data.as_ref().map(|_| &silent))?);
             continue;
         }
-        never_create(spec, path);
+        // Another value would replace the tasks that have created the path.
+        if !was_created(path) {
+            never_create(spec, path);
+        }
         if holders.len() + unknown < found.len() {
             notes.push(format!("only runs where {path} exists: on {}", hostnames(tables, &holders)));
             suitable = Some(suitable.map_or_else(|| holders.clone(), |others| &others & &holders));
@@ -89,6 +94,11 @@ pub fn place(
         }
     }
     Ok(notes)
+}
+
+/// Returns `true` if the record of this data keeps the whole service on its node, so that it needs no constraint.
+fn binds_only_task(spec: &ServiceSpec, data: &LocalData) -> bool {
+    spec.mode == ServiceMode::Replicated { replicas: 1 } && local_data(&spec.task.container).contains(data)
 }
 
 /// Returns the nodes that have a path. For a node that has not responded, the record of its data counts.
@@ -153,7 +163,12 @@ mod tests {
 
     /// Places a service with these paths, which may be created. `nodes` contains the paths of the nodes 0 to 2, or `?` for a
     /// node that does not respond. Returns the spec, and the suitable nodes followed by the paths that are created.
-    fn placed(tables: &Tables, paths: &str, nodes: [&str; 3]) -> Option<(ServiceSpec, String)> {
+    fn placed(
+        tables: &Tables,
+        paths: &str,
+        replicas: u64,
+        nodes: [&str; 3],
+    ) -> Option<(ServiceSpec, String)> {
         let mut spec = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
         let bind = Some(BindOptions { create_mountpoint: true, ..BindOptions::default() });
         let mount = |path: &str| Mount {
@@ -162,6 +177,7 @@ mod tests {
             bind: bind.clone(),
             ..Mount::default()
         };
+        spec.mode = ServiceMode::Replicated { replicas };
         spec.task.container.mounts = paths.split(' ').map(mount).collect();
         let has = |paths: &str| (paths != "?").then(|| paths.split(' ').map(Into::into).collect());
         let found: FoundPaths = (0..).map(NodeId).zip(nodes.map(has)).collect();
@@ -196,7 +212,7 @@ mod tests {
         let copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Folder("/data".into()), NodeId(2));
         tables.set(copy.id, Some(Arc::new(copy)));
         for (paths, nodes, expected) in cases {
-            let result = placed(&tables, paths, nodes).map(|(_, text)| text);
+            let result = placed(&tables, paths, 1, nodes).map(|(_, text)| text);
             assert_eq!(result.as_deref(), expected, "{paths} {nodes:?}");
         }
     }
@@ -204,18 +220,19 @@ mod tests {
     #[test]
     fn later_deployments_only_change_if_all_nodes_respond() {
         #[rustfmt::skip]
-        let cases = [ // nodes at the first deployment, at the second one, result
-            (["/a", "", ""],     ["?", "", ""],      "0"),
-            (["/a", "", ""],     ["/a", "/a", ""],   "01"),
-            (["/a", "/a", "/a"], ["/a", "/a", "?"],  "012"),
-            (["", "", ""],       ["/a", "", ""],     "012/a"),
-            (["", "", ""],       ["?", "", ""],      "012/a"),
+        let cases = [ // replicas, nodes at the first deployment, at the second one, result
+            (1, ["/a", "", ""],     ["?", "", ""],      "0"),
+            (1, ["/a", "", ""],     ["/a", "/a", ""],   "01"),
+            (1, ["/a", "/a", "/a"], ["/a", "/a", "?"],  "012"),
+            (1, ["", "", ""],       ["/a", "", ""],     "012/a"), // the data binds the task
+            (1, ["", "", ""],       ["?", "", ""],      "012/a"),
+            (2, ["", "", ""],       ["/a", "", ""],     "0/a"),
         ];
-        for (first, second, expected) in cases {
+        for (replicas, first, second, expected) in cases {
             let mut tables = Tables::default();
-            let (spec, _) = placed(&tables, "/a", first).unwrap();
+            let (spec, _) = placed(&tables, "/a", replicas, first).unwrap();
             tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, Timestamp(1)))));
-            assert_eq!(placed(&tables, "/a", second).unwrap().1, expected, "{first:?} {second:?}");
+            assert_eq!(placed(&tables, "/a", replicas, second).unwrap().1, expected, "{first:?} {second:?}");
         }
     }
 }

@@ -25,7 +25,7 @@ pub fn separate_privileged_folders(spec: &mut ServiceSpec) {
     }
 }
 
-/// Returns an error if tasks have changed project files, and this spec mounts something else in their place.
+/// Returns an error if tasks have changed project files, and this spec no longer mounts their folder.
 pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
     let kept = local_data(&spec.task.container);
     for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated && !kept.contains(&copy.data)) {
@@ -33,15 +33,14 @@ pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(),
         let Some(name) = ProjectFolderName::parse(folder).filter(|name| name.service == spec.name) else {
             continue;
         };
-        let Some(mount) = spec.task.container.mounts.iter().find(|mount| name.has_target(&mount.target))
-        else {
-            continue;
-        };
-        let path = |file: &String| format!("{}/{file}", mount.target).trim_end_matches('/').to_owned();
+        let current = tables.service_by_name(&spec.name).map(|service| &service.spec().task.container.mounts);
+        let mut mounts = spec.task.container.mounts.iter().chain(current.into_iter().flatten());
+        let target = mounts.find(|mount| name.has_target(&mount.target)).map_or(".", |mount| &mount.target);
+        let path = |file: &String| format!("{target}/{file}").trim_end_matches('/').to_owned();
         let files = copy.changed_files.iter().map(path).collect::<Vec<_>>().join(", ");
         let more = if copy.changed_files.len() < CHANGED_FILES_MAX { "" } else { " and possibly more" };
         return Err(ApiError::conflict(format!(
-            "the deployment would overwrite files that a task has changed on {}: {files}{more}. Copy the changes to \
+            "the deployment would replace files that a task has changed on {}: {files}{more}. Copy the changes to \
              the project with `swarm cp` if you need them. Then run `swarm volume release {folder}`, and deploy again",
             copy.hostname
         )));

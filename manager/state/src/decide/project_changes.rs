@@ -16,7 +16,11 @@ pub(super) fn record(pass: &mut PlanningPass, task: &Task) {
     for (name, files) in &changes.folders {
         let (tables, data) = (pass.tables(), LocalData::Project(name.clone()));
         let stored = tables.copies_of(&data).find(|copy| copy.node == node).cloned();
-        if !mounts(tables, task, &data) || stored.as_ref().is_some_and(|copy| copy.is_outdated) {
+        // A release applies to the tasks that exist at that time. A later task that gets the folder uses it again.
+        let is_released = stored
+            .as_ref()
+            .is_some_and(|copy| copy.is_outdated && task.meta.created_at <= copy.meta.updated_at);
+        if is_released || !mounts(tables, task, &data) {
             continue;
         }
         if files.is_empty() {
@@ -27,7 +31,7 @@ pub(super) fn record(pass: &mut PlanningPass, task: &Task) {
         }
         let (hostname, is_outdated) = (tables.hostname_or_id(node), is_superseded(tables, task, &data));
         let mut copy = match &stored {
-            Some(copy) => VolumeCopy::clone(copy),
+            Some(copy) => VolumeCopy { is_outdated: false, ..VolumeCopy::clone(copy) },
             None => {
                 VolumeCopy { is_outdated, ..VolumeCopy::new(VolumeCopyId::generate(pass.random), data, node) }
             }

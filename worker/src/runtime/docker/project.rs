@@ -48,8 +48,7 @@ pub async fn provide(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), Ru
             setup.files.iter().find(|file| is_archive_of(file, mount)).map(|file| file.data.clone());
         if mount.kind == MountKind::Project {
             let name = folder_name(setup, mount)?;
-            let archive = archive.filter(|archive| name.has_content(mount.read_only, archive.reveal()));
-            let archive = archive.ok_or_else(|| refused(mount, "its config is missing or was replaced"))?;
+            let archive = archive.ok_or_else(|| refused(mount, "its config is missing"))?;
             folders.push((claim(setup, mount, &name), archive));
         } else if let Some(archive) = archive {
             seed(volumes, mount, archive).await?;

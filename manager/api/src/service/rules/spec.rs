@@ -10,7 +10,7 @@ use common::object::labels::check_labels;
 use common::object::lease::WRITERS_LABEL;
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
-use common::object::project::{PROJECT_MOUNTS_MAX, ProjectFolderName};
+use common::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
 use common::object::service::RuntimeKind;
 use common::object::slot_order::SlotOrder;
 use common::object::template::check_templates;
@@ -160,9 +160,9 @@ fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
 /// Checks that the service only mounts its own project folders, because the source becomes a path on the nodes.
 fn check_project_mounts(spec: &ServiceSpec) -> Result<(), ApiError> {
     let mounts = || spec.task.container.mounts.iter().filter(|mount| mount.kind == MountKind::Project);
-    if mounts().count() > PROJECT_MOUNTS_MAX {
+    if mounts().filter(|mount| !mount.read_only).count() > WRITABLE_MOUNTS_MAX {
         return Err(ApiError::invalid(format!(
-            "a service can mount at most {PROJECT_MOUNTS_MAX} paths of its project. Mount their folder instead"
+            "a service can mount at most {WRITABLE_MOUNTS_MAX} writable paths of its project. Add `:ro` to some of them"
         )));
     }
     let is_own = |mount| ProjectFolderName::of_mount(mount).is_some_and(|name| name.service == spec.name);

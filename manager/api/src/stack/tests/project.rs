@@ -50,7 +50,9 @@ fn deployments_and_rollbacks_do_not_overwrite_changed_files() {
     };
     fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]);
     assert_eq!(changes(&fixture.deploy(version("2")).unwrap()), [""; 0]);
-    for refused in [fixture.deploy(version("3")), fixture.roll_back(None)] {
+    let mut without_mount = version("2");
+    without_mount["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
+    for refused in [fixture.deploy(version("3")), fixture.roll_back(None), fixture.deploy(without_mount)] {
         let message = refused.unwrap_err().message;
         assert!(message.contains("changed on node1: /app/a, /app/b/c."), "{message}");
     }

@@ -153,7 +153,9 @@ impl DataUsers {
         for data in local_data_of_slot(spec, service, slot) {
             let copies = self.copies(tables, service, spec, slot, &data);
             let may_be_lost = lost_data_policy(spec, &data) == LostDataPolicy::Empty;
-            let outdated = copies.iter().filter(|(_, copy)| **copy == KnownCopy::Outdated && !may_be_lost);
+            // After a rollback, tasks must be able to return to the node of released project files.
+            let may_return = may_be_lost || data.is_project();
+            let outdated = copies.iter().filter(|(_, copy)| **copy == KnownCopy::Outdated && !may_return);
             let moving = tables
                 .copies_of(&data)
                 .filter(|copy| copy.active_job().is_some_and(VolumeJob::excludes_tasks));
