@@ -109,6 +109,8 @@ document! {
         always:
         pub name: String,
         pub public_key: String,
+        /// Number of days for which each backup is kept regardless of the labels.
+        pub keep_days: u32,
 
         when_set:
         /// Name or ID of the node with the folder.

@@ -10,6 +10,7 @@ use crate::time::Timestamp;
 
 /// Joins the names of volumes that are backed up together. It needs no escaping in URLs, and no volume name contains it.
 const SEPARATOR: &str = "~";
+const MANUAL: &str = ".manual";
 /// Limit of file systems for each part of a path.
 const PART_BYTES_MAX: usize = 255;
 
@@ -26,6 +27,8 @@ pub struct BackupName {
     pub history: u64,
     /// `true` if the backup contains the output of a command instead of files.
     pub is_dump: bool,
+    /// `true` if a user has started the backup. Such a backup neither expires nor displaces others.
+    pub is_manual: bool,
 }
 
 impl BackupName {
@@ -33,7 +36,8 @@ impl BackupName {
     pub fn parse(text: &str) -> Option<Self> {
         let (folder, file) = text.split_once('/')?;
         let (rest, kind) = file.strip_suffix(".age")?.rsplit_once('.')?;
-        let (stamp, rest) = rest.split_once('_')?;
+        let manual = rest.strip_suffix(MANUAL);
+        let (stamp, rest) = manual.unwrap_or(rest).split_once('_')?;
         let (user, history) = rest.rsplit_once('_')?;
         let [year, month, day, minute, second] =
             [0..4, 4..6, 6..11, 11..13, 13..16].map(|part| stamp.get(part));
@@ -43,6 +47,7 @@ impl BackupName {
             user: user.into(),
             history: u64::from_str_radix(history, 16).ok()?,
             is_dump: kind == "dump",
+            is_manual: manual.is_some(),
         };
         let is_safe = name.volumes.iter().chain([&name.user]).all(|part| is_volume_name(part));
         (is_safe && folder.len().max(file.len()) <= PART_BYTES_MAX && name.to_string() == text)
@@ -53,16 +58,19 @@ impl BackupName {
         self.volumes.join(SEPARATOR)
     }
 
-    /// Returns `true` if both are backups of the same data in the same form, so that the newer one can replace the other.
+    /// Returns `true` if both are scheduled backups of the same data in the same form, so that one can replace the other.
     pub fn is_same_series(&self, other: &Self) -> bool {
         (&self.volumes, self.history, self.is_dump) == (&other.volumes, other.history, other.is_dump)
+            && !self.is_manual
+            && !other.is_manual
     }
 }
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (stamp, kind) = (self.time.to_compact(), if self.is_dump { "dump" } else { "files" });
-        write!(f, "{}/{stamp}_{}_{:016x}.{kind}.age", self.folder(), self.user, self.history)
+        let manual = if self.is_manual { MANUAL } else { "" };
+        write!(f, "{}/{stamp}_{}_{:016x}{manual}.{kind}.age", self.folder(), self.user, self.history)
     }
 }
 
@@ -72,7 +80,7 @@ mod tests {
 
     #[test]
     fn only_names_of_backups_are_parsed() {
-        let text = "data~log/20261120T030405Z_shop_db.1_00000000000004d2.dump.age";
+        let text = "data~log/20261120T030405Z_shop_db.1_00000000000004d2.manual.dump.age";
         let name = BackupName::parse(text).unwrap();
         assert_eq!(name.time.to_rfc3339(), "2026-11-20T03:04:05Z");
         assert_eq!(

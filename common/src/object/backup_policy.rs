@@ -126,14 +126,19 @@ pub fn check_backup_labels(spec: &ServiceSpec) -> Result<(), String> {
 }
 
 impl Retention {
-    /// Returns the backups to delete after `newest` was stored. They are older backups of the same series. Backups with a
-    /// later time are ignored, so that a wrong clock cannot displace good backups.
-    pub fn expired(self, newest: &BackupName, mut stored: Vec<BackupName>) -> Vec<BackupName> {
+    /// Returns the backups to delete after `newest` was stored. They belong to its series, and are at least `keep_days` older.
+    /// Backups with a later time are ignored, so that a wrong clock cannot displace good backups.
+    pub fn expired(
+        self,
+        newest: &BackupName,
+        mut stored: Vec<BackupName>,
+        keep_days: u32,
+    ) -> Vec<BackupName> {
         stored.retain(|other| other.is_same_series(newest) && other.time < newest.time);
         stored.sort_by(|one, other| other.cmp(one));
         let mut periods = periods_of(newest.time).map(|period| BTreeSet::from([period]));
         stored.retain(|backup| {
-            let mut is_kept = false;
+            let mut is_kept = newest.time.since(backup.time).as_secs() < u64::from(keep_days) * 86_400;
             for ((kept, period), count) in periods.iter_mut().zip(periods_of(backup.time)).zip(self.0) {
                 is_kept |= kept.len() < count && kept.insert(period);
             }
@@ -189,7 +194,7 @@ mod tests {
         ];
         for (keep, expected) in cases {
             let stored = older.iter().chain(&["1120T15"]).map(|time| backup(time)).collect();
-            let expired = keep.parse::<Retention>().unwrap().expired(&backup("1120T15"), stored);
+            let expired = keep.parse::<Retention>().unwrap().expired(&backup("1120T15"), stored, 0);
             let kept: Vec<_> = older.into_iter().filter(|time| !expired.contains(&backup(time))).collect();
             assert_eq!(
                 (kept.join(" "), expired.len()),
@@ -203,16 +208,18 @@ mod tests {
     }
 
     #[test]
-    fn retention_ignores_other_data_and_later_backups() {
+    fn retention_ignores_other_data_and_manual_recent_and_later_backups() {
         let old = backup("0101T03");
         let stored = vec![
             BackupName { history: 2, ..old.clone() },
             BackupName { volumes: vec!["data".into(), "log".into()], ..old.clone() },
             BackupName { is_dump: true, ..old.clone() },
+            BackupName { is_manual: true, ..old.clone() },
             backup("1231T03"),
+            backup("1117T04"),
             old.clone(),
         ];
-        assert_eq!(Retention([1, 0, 0, 0]).expired(&backup("1120T03"), stored), [old]);
+        assert_eq!(Retention([1, 0, 0, 0]).expired(&backup("1120T03"), stored, 3), [old]);
     }
 
     fn spec(source: &str, label: &str, value: &str) -> ServiceSpec {

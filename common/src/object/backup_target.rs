@@ -10,6 +10,8 @@ pub struct BackupTarget {
     /// Key with which nodes encrypt backups, such as `age1…`. The cluster never has the private key.
     pub public_key: String,
     pub location: BackupLocation,
+    /// Number of days for which each backup is kept regardless of the labels, which operators can change.
+    pub keep_days: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

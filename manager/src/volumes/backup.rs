@@ -79,7 +79,9 @@ impl JobRunner {
         let policy = policy.filter(|policy| {
             policy.schedule.is_some() && Some(&*policy.target) == stored.job.kind.backup_target()
         });
-        let expired = policy.map(|policy| policy.keep.expired(newest, backups)).unwrap_or_default();
+        let Some(policy) = policy else { return Ok(()) };
+        let expired =
+            policy.keep.expired(newest, backups, backup::target(&tables, &policy.target)?.keep_days);
         for name in expired.iter().take(DELETIONS_MAX) {
             storage.delete(name).await?;
         }

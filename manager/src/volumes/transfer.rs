@@ -19,6 +19,8 @@ use crate::store::RaftLeaderTerm;
 
 /// How long a move waits for its tasks to stop. After that, the move fails.
 const STOP_WAIT: Duration = Duration::from_secs(15 * 60);
+/// Maximum duration of a backup, after which it fails.
+const BACKUP_TIME_MAX: Duration = Duration::from_secs(48 * 3_600);
 /// How long the error of the source waits for an error of the target, which is often its cause.
 const CAUSE_WAIT: Duration = Duration::from_secs(1);
 /// Number of attempts to store a step, which can conflict with writes of the planner. After that, the job fails.
@@ -71,7 +73,8 @@ impl JobRunner {
     async fn carry_out(&self, stored: &StoredJob) -> Result<JobStep, String> {
         match &stored.job.kind {
             VolumeJobKind::Backup { target, mode, is_scheduled } => {
-                self.back_up(stored, target, *mode, *is_scheduled).await
+                let backing_up = timeout(BACKUP_TIME_MAX, self.back_up(stored, target, *mode, *is_scheduled));
+                backing_up.await.map_err(|_| "the backup did not end within two days")?
             }
             VolumeJobKind::Restore(job) => self.restore(stored, job).await,
             VolumeJobKind::Move | VolumeJobKind::Clone { .. } | VolumeJobKind::Standby => {

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use common::random::{Random, SeededRandom};
+use harness::commands::run_swarm;
 use harness::disk::{self, SmallDisk};
 use harness::sample::is_left_out;
 use harness::wait::wait_until;
@@ -24,7 +26,9 @@ async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
     test.cluster.client(0).create_service(&test.service(script, vec![])).await.unwrap();
     let source = test.node_of_task().await;
     test.wait_for_copy("the record of the volume", |_| true).await;
-    let (_, key) = test.add_folder_target(test.other_worker(source)).await;
+    let (folder, key) = test.add_folder_target(test.other_worker(source)).await;
+    let place = format!("--node {} --folder {}", test.cluster.id(source), folder.display());
+    test.swarm(&format!("volume target create source --key-file {key} {place}"), true).await;
     let (rows, restore) =
         (test.folder(source, "data").join("rows"), format!("volume restore data --key-file {key}"));
     fs::write(&rows, "saved").unwrap();
@@ -64,6 +68,7 @@ async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
             println!("{victim} killed while {}: {job}", found["Job"]["Phase"]);
             test.cluster.nodes[killed].launch().await.unwrap();
             test.cluster.all_ready(LATER).await.unwrap();
+            test.wait_for_targets(["default", "source"]).await;
             test.beats().await;
             let content = fs::read_to_string(&rows).unwrap();
             match job["Error"].as_str() {
@@ -111,19 +116,19 @@ async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
             json!({ "Test": ["CMD", "true"], "Interval": 1_000_000_000 }),
         )
         .with("TaskTemplate.Placement.Constraints", json!([format!("node.id=={}", test.cluster.id(1))]))
-        .with("Labels", json!({ "swarm.backup.command": "echo $$ >/shared/pid; exec sleep 1000" }));
+        .with(
+            "Labels",
+            json!({ "swarm.backup.command": "sh -c 'echo $$ >/shared/pid; exec sleep 1000' | cat" }),
+        );
     test.cluster.client(0).create_service(&service).await.unwrap();
     let task = running(&test.cluster).await;
     let (target, key) = test.add_folder_target(2).await;
     let target_disk = SmallDisk::mount(&target, 20 << 20).unwrap();
     let docker = test.engines[0].docker();
     let container = docker.run_successfully(&["ps", "-q"]).await.unwrap();
-    docker
-        .run_successfully(&["exec", &container, "sh", "-c", "head -c 3000000 /dev/urandom >/data/rows"])
-        .await
-        .unwrap();
-    let rows = test.folder(1, "data").join("rows");
-    let saved = fs::read(&rows).unwrap();
+    let (rows, mut saved) = (test.folder(1, "data").join("rows"), vec![0; 3_000_000]);
+    SeededRandom::new(1, "rows").fill(&mut saved);
+    fs::write(&rows, &saved).unwrap();
     test.swarm("volume backup data --mode live", true).await;
     let backups = test.backups().await;
 
@@ -149,7 +154,10 @@ async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
         fs::read_to_string(test.shared.join("pid")).is_ok_and(|pid| pid.ends_with('\n'))
     })
     .await;
-    let process = format!("test ! -e /proc/{}", fs::read_to_string(test.shared.join("pid")).unwrap());
+    let process = format!(
+        "! grep -q sleep /proc/{}/cmdline",
+        fs::read_to_string(test.shared.join("pid")).unwrap().trim()
+    );
     test.swarm("volume cancel data", true).await;
     let has_exited = async || {
         docker
@@ -166,6 +174,19 @@ async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
 }
 
 impl VolumeCluster {
+    /// Waits until all managers reach the nodes of these targets. The first stream to a restarted node can fail.
+    async fn wait_for_targets(&self, names: [&str; 2]) {
+        for (manager, name) in
+            self.cluster.nodes[..self.managers].iter().flat_map(|node| names.map(|name| (node, name)))
+        {
+            let list = async || {
+                let output = run_swarm(manager, &["volume", "backups", "--target", name], "").await.unwrap();
+                (output.code == Some(0)).then_some(()).ok_or(output.stderr)
+            };
+            wait_until("a list of backups", LATER, list).await.unwrap();
+        }
+    }
+
     /// Waits until the task runs and writes.
     async fn beats(&self) {
         running(&self.cluster).await;

@@ -79,7 +79,7 @@ async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
     let key = old.new_key().await;
     let add_target = async |test: &VolumeCluster, secret: &str| {
         let line = format!(
-            "volume target create default --key-file {key} --s3 {}/shop --access-key {ACCESS_KEY}",
+            "volume target create default --keep-days 0 --key-file {key} --s3 {}/shop --access-key {ACCESS_KEY}",
             server.bucket
         );
         run_swarm(&test.cluster.nodes[0], &line.split(' ').collect::<Vec<_>>(), secret).await.unwrap()
@@ -99,10 +99,14 @@ async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
     old.cluster.client(0).create_service(&service(&old, &fill).with("Labels", labels)).await.unwrap();
     let rows = wait_for_file(&old.shared.join("rows")).await;
     old.wait_for_copy("a backup", |copy| copy["LastBackupAt"].is_string()).await;
-    let earlier = old.backups().await;
-    let has_replaced = async || match old.backups().await {
-        names if names.len() == 2 && !names.iter().any(|name| earlier.contains(name)) => Ok(()),
-        names => Err(format!("{names:?}")),
+    let list = async || {
+        let output = run_swarm(&old.cluster.nodes[0], &["volume", "backups", "--quiet"], "").await.unwrap();
+        (output.code == Some(0)).then_some(output.stdout).ok_or(output.stderr)
+    };
+    let earlier = wait_until("a list of backups", LATER, &list).await.unwrap();
+    let has_replaced = async || match list().await? {
+        names if names.lines().count() == 2 && !names.lines().any(|name| earlier.contains(name)) => Ok(()),
+        names => Err(names),
     };
     wait_until("two newer backups have replaced the earlier ones", LATER, has_replaced).await.unwrap();
     old.cluster

@@ -63,10 +63,11 @@ impl TestS3Server {
             .spawn()
             .unwrap();
         let started = Self { bucket: format!("http://127.0.0.1:{}/bucket", ports[6]), ports, server };
-        // The server responds long before it can store data.
+        // The server responds long before it can store data. After the first object, it stalls again for some seconds.
         let is_writable = async || {
             let _ = started.put("", "").await; // fails if the bucket exists
-            started.put("/probe", "content").await
+            started.put("/first", "content").await?;
+            started.put("/second", "content").await
         };
         if let Err(error) = wait_until("SeaweedFS stores an object", LATER, is_writable).await {
             panic!("{error}\n{}", fs::read_to_string(folder.join("log")).unwrap());

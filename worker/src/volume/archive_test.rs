@@ -69,6 +69,20 @@ fn only_a_complete_and_unchanged_backup_is_restored() {
 }
 
 #[test]
+fn backup_fails_if_a_file_changes_during_the_last_pass() {
+    struct BusyWriter<'a>(&'a Path);
+    impl RecordSink for BusyWriter<'_> {
+        fn record(&mut self, _: VolumeRecord) -> io::Result<()> {
+            fs::write(self.0.join("rows"), "12")
+        }
+    }
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("rows"), "1").unwrap();
+    let result = FolderPacker::for_backup(folder.path()).pass(PackPass::Last, &mut BusyWriter(folder.path()));
+    assert!(result.unwrap_err().to_string().contains("has changed its files"));
+}
+
+#[test]
 fn privileged_files_need_a_permission() {
     let (folder, key) = (tempfile::tempdir().unwrap(), PrivateBackupKey::generate());
     fs::write(folder.path().join("rows"), "1").unwrap();

@@ -108,7 +108,7 @@ impl VolumeExchange {
         let progress = Arc::new(SendProgress::default());
         // A file needs no confirmation of each pass.
         let stream = TransportStream { send: Box::new(content), recv: Box::new(tokio::io::repeat(0)) };
-        let packers = folders.iter().map(|folder| FolderPacker::new(&folder.data)).collect();
+        let packers = folders.iter().map(|folder| FolderPacker::for_backup(&folder.data)).collect();
         let mut outgoing = OutgoingTransfer { stream, packers, progress: progress.clone() };
         let live = async {
             for folder in folders.clone() {

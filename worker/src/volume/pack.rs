@@ -16,7 +16,7 @@ use rustix::fs::SeekFrom;
 use rustix::io::Errno;
 
 use super::attributes;
-use super::handle::{FileHandle, check_depth};
+use super::handle::{FileHandle, check_depth, invalid};
 use super::survey::survey;
 
 /// Files are compared in blocks of this size. Databases overwrite data in place, so fixed boundaries are sufficient.
@@ -44,6 +44,8 @@ pub enum PackPass {
 pub struct FolderPacker {
     folder: PathBuf,
     sent: SentEntries,
+    /// `true` if the last pass fails when the folder changes meanwhile.
+    checks_itself: bool,
 }
 
 type SentEntries = BTreeMap<Vec<u8>, SentEntry>;
@@ -79,7 +81,12 @@ struct PackWalk<'a> {
 
 impl FolderPacker {
     pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.into(), sent: SentEntries::new() }
+        Self { folder: folder.into(), sent: SentEntries::new(), checks_itself: false }
+    }
+
+    /// Creates a packer for records that are only unpacked much later, when a mismatch can no longer be corrected.
+    pub fn for_backup(folder: &Path) -> Self {
+        Self { checks_itself: true, ..Self::new(folder) }
     }
 
     /// Sends the changes since the previous pass. After an error, the packer must not be used again.
@@ -94,10 +101,16 @@ impl FolderPacker {
             }
             PackPass::Last => i64::MIN,
         };
+        let before =
+            (self.checks_itself && pass == PackPass::Last).then(|| survey(&self.folder)).transpose()?;
         let mut walk =
             PackWalk { sink, settled_before, path: Vec::new(), entered: 0, linked: HashMap::new() };
         self.sent = walk.entries(&top, std::mem::take(&mut self.sent))?;
-        let listing = if pass == PackPass::Last { Some(survey(&self.folder)?.listing) } else { None };
+        let after = (pass == PackPass::Last).then(|| survey(&self.folder)).transpose()?;
+        if before.zip(after).is_some_and(|(before, after)| before.fingerprint != after.fingerprint) {
+            return Err(invalid("a program outside of the containers of the volume has changed its files"));
+        }
+        let listing = after.map(|found| found.listing);
         walk.send(VolumeRecord::End { attributes: attributes::read(&top, &top.metadata()?)?, listing })
     }
 }

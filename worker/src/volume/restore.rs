@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use common::object::sensitive::SensitiveBytes;
 use common::object::volume_job::RestoreJob;
+use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
 use common::wire::backups::{BACKUP_CHUNK_BYTES, TaskCommand};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
@@ -65,7 +66,7 @@ impl VolumeExchange {
         }
         let names: Vec<String> = volumes.iter().map(|(name, _)| name.clone()).collect();
         let result = match check(backup, folders.clone(), order).await {
-            Ok(()) => self.exchange_content(&names, folders.clone()).await,
+            Ok(()) => self.exchange_content(&names, &mut folders).await,
             failed => failed,
         };
         // Removing a large folder takes time, during which the service would still be stopped.
@@ -80,17 +81,19 @@ impl VolumeExchange {
         result
     }
 
-    async fn exchange_content(&self, names: &[String], folders: Vec<VolumeFolder>) -> OrderResult {
+    /// Empties `folders` if their old content must not be removed.
+    async fn exchange_content(&self, names: &[String], folders: &mut Vec<VolumeFolder>) -> OrderResult {
         self.check_all_unused(names).await?;
         let all = folders.clone();
         blocking(move || VolumeFolder::replace_all(&all)).await?;
         // If the leader was replaced just now, a task can have started with the old content.
         if let Err(error) = self.check_all_unused(names).await {
-            for folder in &folders {
-                fs::rename(folder.incoming(), folder.data.with_file_name("swarm-replaced"))?;
+            let kept = format!("swarm-replaced-{}", SystemClock.now().to_compact());
+            for folder in std::mem::take(folders) {
+                fs::rename(folder.incoming(), folder.data.with_file_name(&kept))?;
             }
             return Err(refused(format!(
-                "{error}. Restart it. The old content is kept in swarm-replaced, next to the volume"
+                "{error}. Restart its tasks. The old content is kept in {kept}, next to the volume"
             )));
         }
         info!(volumes = ?names, "volumes restored");
@@ -104,20 +107,30 @@ impl VolumeExchange {
         order: &mut TransportStream,
     ) -> OrderResult {
         let (input, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
+        let (sender, ended) = oneshot::channel();
         let feeding = tokio::task::spawn_blocking(move || {
             let mut pipe = BlockingPipe(far);
-            (backup.open().and_then(|mut content| io::copy(&mut content, &mut pipe)), pipe)
+            let copied = backup.open().and_then(|mut content| io::copy(&mut content, &mut pipe));
+            let is_complete = copied.is_ok();
+            let _ = sender.send((copied, pipe)); // the command may have ended
+            is_complete
         });
         // The pipe only ends after a success, so that the command never takes a part of the backup for all of it.
         let failed = async {
-            match feeding.await {
+            match ended.await {
                 Ok((Ok(_), pipe)) => drop(pipe),
                 Ok((Err(error), _)) => return error,
-                Err(error) => return error.into(),
+                Err(error) => return io::Error::other(error),
             }
             std::future::pending().await
         };
-        self.run_command(command, input, tokio::io::sink(), failed, order).await.map(drop)
+        self.run_command(command, input, tokio::io::sink(), failed, order).await?;
+        match feeding.await.map_err(io::Error::from)? {
+            true => Ok(()),
+            false => {
+                Err(refused("the restore command has not read the whole backup from its standard input"))
+            }
+        }
     }
 }
 

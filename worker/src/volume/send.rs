@@ -14,7 +14,8 @@ use common::transport::TransportStream;
 use common::wire::codec;
 use common::wire::frame::{MessageError, write_frame, write_message};
 use common::wire::volumes::{
-    VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer, VolumeTransferStart,
+    VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer,
+    VolumeTransferStart,
 };
 use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
@@ -25,7 +26,7 @@ use super::exchange::{
     MESSAGE_WAIT, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
 };
 use super::folder::VolumeFolder;
-use super::handle::remove;
+use super::handle::{invalid, remove};
 use super::pack::{FolderPacker, PackPass, RecordSink};
 use super::survey::survey;
 use crate::runtime::docker::NamedVolumes;
@@ -294,7 +295,11 @@ impl RecordSink for ChannelSink {
         if let VolumeRecord::Data { bytes, .. } = &record {
             self.progress.sent_bytes.fetch_add(bytes.len() as u64, Relaxed);
         }
-        self.records.blocking_send(codec::encode(&record)).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        let bytes = codec::encode(&record);
+        if bytes.len() > VOLUME_MESSAGE_BYTES_MAX {
+            return Err(invalid("the extended attributes of a file are too large"));
+        }
+        self.records.blocking_send(bytes).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     fn step(&mut self) -> io::Result<()> {

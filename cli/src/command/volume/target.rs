@@ -84,6 +84,10 @@ pub struct CreateTargetArgs {
     /// Region of the bucket
     #[arg(long, default_value = "us-east-1")]
     pub region: String,
+
+    /// Keep each backup for at least this number of days, regardless of the label swarm.backup.keep
+    #[arg(long, value_name = "DAYS", default_value_t = 3)]
+    pub keep_days: u32,
 }
 
 /// List the places for backups
@@ -167,6 +171,7 @@ async fn create(args: CreateTargetArgs, client: &ApiClient) -> anyhow::Result<()
         folder,
         url,
         region: args.region,
+        keep_days: args.keep_days,
         access_key,
         secret_key,
     };

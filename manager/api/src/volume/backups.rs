@@ -45,6 +45,9 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         };
         let job = JobRequest { id, copy: copy.clone(), kind, target: Some(copy.node) };
         let refused = |reason| ApiError::conflict(format!("cannot back up the {}: {reason}", copy.data));
+        if !backup::has_room(tables, copy.node) {
+            return Err(refused("too many backups are in progress: see `swarm volume ls`".to_owned()));
+        }
         Ok((volume_jobs::start(tables, job, control.now()).map_err(refused)?, ()))
     })
     .await?;

@@ -107,7 +107,8 @@ impl S3Client {
             self.text(S3Request { path: format!("/{}", self.bucket), query, ..S3Request::default() }).await?;
         let uploads = elements(&page, "Upload")
             .filter_map(|upload| Some((self.backup_of(upload)?, value(upload, "UploadId")?)));
-        let own: Vec<_> = uploads.filter(|(other, _)| other.is_same_series(name)).take(ABORTS_MAX).collect();
+        let own: Vec<_> =
+            uploads.filter(|(other, _)| other.history == name.history).take(ABORTS_MAX).collect();
         for (other, id) in own {
             self.server.send(self.object(Method::DELETE, &other.to_string(), vec![("uploadId", id)])).await?;
         }

@@ -31,6 +31,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
         let spec = BackupTargetSpec {
             name: name.clone(),
             public_key: target.public_key.clone(),
+            keep_days: target.keep_days,
             ..BackupTargetSpec::default()
         };
         match &target.location {
@@ -97,7 +98,7 @@ fn cluster(tables: &Tables) -> Result<&Cluster, ApiError> {
 }
 
 fn parse(tables: &Tables, spec: &BackupTargetSpec) -> Result<BackupTarget, ApiError> {
-    let BackupTargetSpec { name, public_key, node, folder, url, region, access_key, secret_key } =
+    let BackupTargetSpec { name, public_key, keep_days, node, folder, url, region, access_key, secret_key } =
         spec.clone();
     PublicBackupKey::parse(&public_key).map_err(|error| ApiError::invalid(error.to_string()))?;
     let settings = [&*folder, &url, &region, &access_key, secret_key.as_ref().map_or("", |key| key.reveal())];
@@ -119,5 +120,5 @@ fn parse(tables: &Tables, spec: &BackupTargetSpec) -> Result<BackupTarget, ApiEr
             ));
         }
     };
-    Ok(BackupTarget { public_key, location })
+    Ok(BackupTarget { public_key, location, keep_days })
 }

@@ -85,7 +85,8 @@ impl NamedVolumes {
             || EngineCallError::Refused { status: NOT_FOUND, message: "the task has no container".into() };
         let container = found.into_iter().find_map(|found| found.id).ok_or_else(missing)?;
         let config = ExecConfig {
-            cmd: Some(vec!["sh".into(), "-c".into(), command.line.clone()]),
+            // The first line is the ID of the process group, in which each command of the engine starts.
+            cmd: Some(["sh", "-c", r#"echo $$; exec sh -c "$0""#, &command.line].map(String::from).into()),
             attach_stdin: Some(true),
             attach_stdout: Some(true),
             attach_stderr: Some(true),
@@ -101,7 +102,7 @@ impl NamedVolumes {
         let (client, id, started) =
             self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, start).await?;
         let StartExecResults::Attached { mut output, mut input } = started else { return Err(missing()) };
-        let mut errors = Vec::new();
+        let (mut errors, mut first_line) = (Vec::new(), Vec::new());
         // A command that stops reading has exited, and its exit code is the result.
         let feeding = async {
             let mut bytes = vec![0; 64 << 10];
@@ -116,7 +117,10 @@ impl NamedVolumes {
         let reading = async {
             while let Some(part) = output.next().await {
                 match part? {
-                    LogOutput::StdOut { message } => {
+                    LogOutput::StdOut { mut message } => {
+                        while !message.is_empty() && !first_line.ends_with(b"\n") {
+                            keep_end(&mut first_line, &message.split_to(1));
+                        }
                         moved.fetch_add(message.len() as u64, Relaxed);
                         sink.write_all(&message).await?;
                     }
@@ -131,13 +135,31 @@ impl NamedVolumes {
             value = stop => Ok(Some(value)),
         };
         // The input is still open, so that a killed command cannot take a part of it for all of it.
+        let kill = async {
+            match String::from_utf8_lossy(&first_line).trim_end().parse::<u32>() {
+                Ok(group @ 2..) => kill_group(&client, &container, group).await,
+                Ok(_) | Err(_) => end(&client, &container, &id).await,
+            }
+        };
         let finish = async |_| match stopped {
             Ok(None) => exited(&client, &id, &errors).await.map(Ok),
-            Ok(Some(value)) => end(&client, &container, &id).await.map(|()| Err(value)),
-            Err(error) => end(&client, &container, &id).await.and(Err(error)),
+            Ok(Some(value)) => kill.await.map(|()| Err(value)),
+            Err(error) => kill.await.and(Err(error)),
         };
         self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, finish).await
     }
+}
+
+/// Kills a shell command with all programs that it has started. `group` is an ID inside the container.
+async fn kill_group(
+    client: &bollard::Docker,
+    container: &str,
+    group: u32,
+) -> Result<(), bollard::errors::Error> {
+    let cmd = Some(vec!["sh".into(), "-c".into(), format!("kill -9 -{group} || kill -9 {group}")]);
+    let config =
+        ExecConfig { cmd, attach_stdout: Some(true), attach_stderr: Some(true), ..ExecConfig::default() };
+    carry_out(client, &client.create_exec(container, config).await?.id).await.map(drop)
 }
 
 /// Waits for the exit code of a command whose output has ended with `end`.

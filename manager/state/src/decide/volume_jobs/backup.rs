@@ -9,7 +9,7 @@ use common::object::backup_policy::{BACKUP_COMMAND_LABEL, BackupMode, BackupPoli
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::volume::local_data_of_slot;
 use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeState, Service, ServiceMode, TaskState, VolumeCopy};
+use common::object::{LocalData, NodeId, NodeState, Service, ServiceMode, TaskState, VolumeCopy};
 use common::time::Timestamp;
 use common::wire::backups::TaskCommand;
 
@@ -24,13 +24,14 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_secs(5 * 60);
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// Pause after the job of a user, who needs time to read its result.
 const RESULT_PAUSE: Duration = Duration::from_secs(30);
-/// Number of backups and restores in progress at which scheduled backups wait. All data passes through the leader.
-const BACKUP_JOBS_MAX: usize = 4;
+/// Number of backups and restores in progress at which scheduled backups wait and other backups are refused: in the cluster,
+/// because all data passes through the leader, and on one node, so that a slow node does not delay the others.
+const BACKUP_JOBS_MAX: usize = 16;
+const BACKUP_JOBS_PER_NODE_MAX: usize = 2;
 
 /// Returns the service whose labels apply to a copy, and its policy.
 ///
-/// If services share a volume, a privileged service decides. Operators could otherwise delete or displace its backups with
-/// the labels of their own service.
+/// If several services have a schedule for a shared volume, a privileged service decides, because an admin has labelled it.
 pub fn policy<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<(&'a Arc<Service>, BackupPolicy)> {
     let policies = copy.users.iter().filter_map(|(name, slots)| {
         let service = tables.service_by_name(name).filter(|service| !service.removed)?;
@@ -65,10 +66,7 @@ pub fn scheduled_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
 
 /// Returns the changes that start the most overdue backup with the ID `id`, or that record why it cannot start.
 pub fn start_due(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
-    let jobs = tables.volume_copies.iter().filter_map(|copy| copy.active_job());
-    let jobs: BTreeSet<u64> =
-        jobs.filter(|job| job.kind.backup_target().is_some()).map(|job| job.id).collect();
-    let copies = tables.volume_copies.iter().filter(|_| jobs.len() < BACKUP_JOBS_MAX);
+    let copies = tables.volume_copies.iter();
     let due = copies.filter_map(|copy| Some((due_at(tables, copy).filter(|at| *at <= now)?, copy)));
     let (_, copy) = due.filter(|(_, copy)| may_start(tables, copy, now)).min_by_key(|(at, _)| *at)?;
     let BackupPolicy { target, mode, .. } = policy_or_default(tables, copy);
@@ -97,7 +95,17 @@ fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>, now: Timestamp) -> bool {
         !job.is_active() && (is_automatic || now >= job.since.plus(RESULT_PAUSE))
     };
     tables.nodes.get(copy.node).is_some_and(|node| node.status.state == NodeState::Ready)
+        && has_room(tables, copy.node)
         && group(tables, copy).iter().all(|other| other.job.as_ref().is_none_or(is_finished))
+}
+
+/// Returns `true` if another backup may start on a node.
+pub fn has_room(tables: &Tables, node: NodeId) -> bool {
+    let jobs = tables.volume_copies.iter().filter_map(|copy| copy.active_job());
+    let jobs: BTreeSet<_> =
+        jobs.filter(|job| job.kind.backup_target().is_some()).map(|job| (job.id, job.target)).collect();
+    jobs.len() < BACKUP_JOBS_MAX
+        && jobs.iter().filter(|(_, on)| *on == node).count() < BACKUP_JOBS_PER_NODE_MAX
 }
 
 /// Returns the volumes of one backup: those that belong together and have the same policy. They are copied at the same
@@ -123,6 +131,7 @@ pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, String> {
         user: user.unwrap_or("unused".into()),
         history: first.history(),
         is_dump: uses_command(&stored.job.kind),
+        is_manual: matches!(stored.job.kind, VolumeJobKind::Backup { is_scheduled: false, .. }),
     };
     BackupName::parse(&name.to_string())
         .ok_or_else(|| format!("the names of the volumes are too long together: {}", name.folder()))
@@ -198,9 +207,9 @@ pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timesta
         let planned = policy_or_default(tables, copy);
         let record = &mut Arc::make_mut(copy).backups;
         match &job.kind {
-            // An additional backup in another place does not replace a scheduled one.
-            VolumeJobKind::Backup { target, .. }
-                if planned.schedule.is_none() || *target == planned.target =>
+            // An additional backup in another place or mode does not replace a scheduled one.
+            VolumeJobKind::Backup { target, mode, .. }
+                if planned.schedule.is_none() || (target, *mode) == (&planned.target, planned.mode) =>
             {
                 record.failure = failure(&record.failure);
                 record.last_at = if record.failure.is_none() { Some(at) } else { record.last_at };

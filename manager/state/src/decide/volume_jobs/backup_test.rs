@@ -21,7 +21,7 @@ use crate::store::{ObjectWrite, ProposedChange};
 fn cluster(labels: &[(&str, &str)]) -> TestView {
     let mut view = TestView::new(1, 2);
     let location = BackupLocation::Folder { node: NodeId(1), path: "/backup".into() };
-    let target = BackupTarget { public_key: String::new(), location };
+    let target = BackupTarget { public_key: String::new(), location, keep_days: 0 };
     view.cluster(|cluster| drop(cluster.backup_targets.insert("default".into(), target)));
     view.node(2, |node| node.description.as_mut().unwrap().runtimes = ["docker".into()].into());
     add_service(&mut view, 1, "db", labels, false);
@@ -100,6 +100,14 @@ fn failed_backups_are_reported_and_retried_with_growing_pauses() {
     view.fail(2, copied_at);
     assert!(!starts_at(&mut view, 25 * 60 + 59) && problems(&view).is_empty());
     assert!(!starts_at(&mut view, 26 * 60 + 1) && problems(&view) == "backup-late");
+}
+
+#[test]
+fn standby_copy_follows_a_scheduled_backup() {
+    let mut view = cluster(&[("swarm.backup", "* * * * *"), ("swarm.copy", "5m")]);
+    assert!(starts_at(&mut view, 1));
+    step(&mut view, 1, JobStep::Finish { copied_at: NOW });
+    assert!(super::start_due_standby(&view.tables, 2, view.now).is_some());
 }
 
 #[test]

@@ -46,6 +46,13 @@ fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
         Some(job) if job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done => {
             job.since.plus(interval)
         }
+        // Frequent backups must not postpone the standby copy again and again.
+        Some(job) if matches!(job.kind, VolumeJobKind::Backup { is_scheduled: true, .. }) => {
+            let standbys = tables
+                .copies_of(&copy.data)
+                .filter(|other| other.is_standby && other.history() == copy.history());
+            standbys.filter_map(|standby| standby.copied_at).max().map_or(job.since, |at| at.plus(interval))
+        }
         Some(job) => job.since.plus(interval.min(RETRY_PAUSE)),
         // The first task often initializes the volume.
         None => copy.meta.updated_at.plus(interval.min(RETRY_PAUSE)),
@@ -54,8 +61,11 @@ fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
 
 fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>) -> bool {
     let on_node = tables.volume_copies.iter().filter(|other| other.node == copy.node);
-    let jobs: std::collections::BTreeSet<u64> =
-        on_node.filter_map(|other| Some(other.active_job()?.id)).collect();
+    let jobs: std::collections::BTreeSet<u64> = on_node
+        .filter_map(|other| other.active_job())
+        .filter(|job| job.kind.backup_target().is_none())
+        .map(|job| job.id)
+        .collect();
     tables.nodes.get(copy.node).is_some_and(|node| node.status.state == NodeState::Ready)
         && jobs.len() < STANDBY_JOBS_PER_NODE_MAX
         && group(tables, copy).iter().all(|other| other.active_job().is_none())

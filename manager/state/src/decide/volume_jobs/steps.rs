@@ -124,6 +124,13 @@ pub fn advance(
             let mut reason: String =
                 reason.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect();
             reason.push_str(restore::state_after_failure(job));
+            if matches!(job.kind, VolumeJobKind::Restore(_))
+                && stored.copies.iter().all(|copy| copy.users.is_empty())
+            {
+                reason.push_str(
+                    ". Services would start with this volume: restore it again, or use `swarm volume rm`",
+                );
+            }
             (job.phase, job.since) = (VolumeJobPhase::Failed { reason }, now);
             backup::record_result(tables, &mut stored, now);
         }
