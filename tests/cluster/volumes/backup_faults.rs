@@ -3,7 +3,6 @@
 use std::fs;
 
 use common::random::{Random, SeededRandom};
-use harness::commands::run_swarm;
 use harness::disk::{self, SmallDisk};
 use harness::sample::is_left_out;
 use harness::wait::wait_until;
@@ -68,7 +67,6 @@ async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
             println!("{victim} killed while {}: {job}", found["Job"]["Phase"]);
             test.cluster.nodes[killed].launch().await.unwrap();
             test.cluster.all_ready(LATER).await.unwrap();
-            test.wait_for_targets(["default", "source"]).await;
             test.beats().await;
             let content = fs::read_to_string(&rows).unwrap();
             match job["Error"].as_str() {
@@ -174,19 +172,6 @@ async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
 }
 
 impl VolumeCluster {
-    /// Waits until all managers reach the nodes of these targets. The first stream to a restarted node can fail.
-    async fn wait_for_targets(&self, names: [&str; 2]) {
-        for (manager, name) in
-            self.cluster.nodes[..self.managers].iter().flat_map(|node| names.map(|name| (node, name)))
-        {
-            let list = async || {
-                let output = run_swarm(manager, &["volume", "backups", "--target", name], "").await.unwrap();
-                (output.code == Some(0)).then_some(()).ok_or(output.stderr)
-            };
-            wait_until("a list of backups", LATER, list).await.unwrap();
-        }
-    }
-
     /// Waits until the task runs and writes.
     async fn beats(&self) {
         running(&self.cluster).await;

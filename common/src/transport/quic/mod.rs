@@ -249,7 +249,10 @@ impl Transport for QuicTransport {
         Box::pin(async move {
             let mut link = self.shared.link_for(peer, kind).await?;
             // An unused connection can lead to a process that was killed, and a failed transfer is not repeated.
-            let is_transfer = matches!(kind, StreamKind::VolumeTransfer | StreamKind::ImageTransfer);
+            let is_transfer = matches!(
+                kind,
+                StreamKind::VolumeTransfer | StreamKind::VolumeBackup | StreamKind::ImageTransfer
+            );
             if is_transfer
                 && !link.has_streams()
                 && !link.responds(self.shared.settings.suspect_silence).await
