@@ -70,6 +70,9 @@ pub fn describe(job: &VolumeJobStatus) -> String {
         "finishing" if job.kind == "backup" => format!("uploading to {target}: {sent} of {total}"),
         "copying" if job.kind == "restore" => format!("downloading and checking the backup: {sent}"),
         "stopped" | "finishing" if job.kind == "restore" => "replacing the data".into(),
+        "done" if job.kind == "restore" && !job.starting.is_empty() => {
+            format!("starting ({})", job.starting.join(", "))
+        }
         "done" if job.kind == "restore" => format!("restored from {target}"),
         "copying" if job.total_bytes == 0 => format!("copying to {target}"),
         "copying" if job.sent_bytes >= job.total_bytes => {
@@ -109,10 +112,9 @@ fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandF
         }
         "done" if unchanged >= if job.blocked { CONVERGE_BLOCKED_MAX } else { CONVERGE_STALLED_MAX } => {
             let tasks = job.starting.join("\n  ");
-            (
-                ExitReason::Failed,
-                format!("{volumes} has moved to {target}, but not all tasks are running there:\n  {tasks}"),
-            )
+            let done =
+                if job.kind == "restore" { "was restored".into() } else { format!("has moved to {target}") };
+            (ExitReason::Failed, format!("{volumes} {done}, but not all tasks are running:\n  {tasks}"))
         }
         _ if unchanged >= CONVERGE_STALLED_MAX => {
             (ExitReason::TimedOut, "the operation makes no progress, and continues in the background".into())

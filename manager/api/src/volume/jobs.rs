@@ -69,7 +69,8 @@ pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResul
     let mut status = status(&view.tables, &stored.job);
     status.output = redact::output(call.role(), &stored.job.output);
     status.volumes = stored.copies.iter().map(|copy| copy.data.name().into()).collect();
-    if (&stored.job.kind, &stored.job.phase) == (&VolumeJobKind::Move, &VolumeJobPhase::Done) {
+    let restarts_tasks = matches!(stored.job.kind, VolumeJobKind::Move | VolumeJobKind::Restore(_));
+    if restarts_tasks && stored.job.phase == VolumeJobPhase::Done {
         add_starting_tasks(&view.tables, &stored.job, &stored.copies, &mut status);
     }
     Ok(view.add_consistency_headers(response::json(&status)?))
@@ -107,7 +108,7 @@ fn kind_word(kind: &VolumeJobKind) -> &'static str {
     }
 }
 
-/// Adds the slots of a completed move whose tasks do not serve on the target yet.
+/// Adds the slots of a completed move or restore whose tasks do not serve on the target yet.
 fn add_starting_tasks(
     tables: &Tables,
     job: &VolumeJob,
