@@ -22,15 +22,17 @@ use common::wire::frame::read_message;
 use common::wire::join::{
     CertificateRequest, IssuedCertificate, KnownManager, NodeJoinRequest, NodeJoinResponse, RenewRequest,
 };
+use common::wire::lease::{LeaseRequest, LeaseResponse};
 use common::wire::load::{LoadReport, LoadSample};
 use common::wire::logs::{LogLine, LogMessage, LogRequest, LogStream};
 use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, MeshUpdate};
 use common::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
+use common::wire::volumes::{VolumeOrder, VolumeRecord, VolumeReport};
 use common_fuzz::take_byte;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const READERS: [fn(&[u8]); 13] = [
+const READERS: [fn(&[u8]); 18] = [
     read::<NodeJoinRequest>,
     read::<NodeJoinResponse>,
     read::<RenewRequest>,
@@ -44,6 +46,11 @@ const READERS: [fn(&[u8]); 13] = [
     open_payload,
     read::<MeshRequest>,
     read::<MeshResponse>,
+    read::<LeaseRequest>,
+    read::<LeaseResponse>,
+    read::<VolumeOrder>,
+    read::<VolumeReport>,
+    read::<VolumeRecord>,
 ];
 
 pub fn run(mut data: &[u8]) {

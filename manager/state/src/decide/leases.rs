@@ -62,8 +62,11 @@ impl LeaseTable {
         for data in &data {
             match self.holders.get(data) {
                 Some(holder) if holder.task != task => {
-                    let (task, node) = (holder.task, tables.hostname_or_id(holder.node));
-                    return Err(format!("task {task} on {node} may still write to the {data}"));
+                    let service =
+                        tables.tasks.get(holder.task).and_then(|task| tables.services.get(task.service));
+                    let name = service.map_or("a removed service", |service| service.name());
+                    let node = tables.hostname_or_id(holder.node);
+                    return Err(format!("a task of {name} on {node} has the lease of the {data}"));
                 }
                 None if action == LeaseAction::Acquire && now < self.unknown_until => {
                     let seconds = LEASE_TAKEOVER_WAIT.as_secs();

@@ -7,7 +7,7 @@ use common::limits::SERVICE_SPEC_BYTES_MAX;
 use common::object::backup_policy::{BACKUP_LABEL, check_backup_labels};
 use common::object::container::{ContainerSpec, Mount, MountKind};
 use common::object::labels::check_labels;
-use common::object::lease::WRITERS_LABEL;
+use common::object::lease::{WRITERS_LABEL, leased_data};
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
@@ -49,6 +49,12 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
 /// Returns warnings about settings that are valid but do not have the effect that a user probably expects.
 pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
     let mut warnings = Vec::new();
+    let wants_lease = spec.labels.get(WRITERS_LABEL).is_some_and(|value| value == "one");
+    if wants_lease && leased_data(&spec.task.container, &spec.labels).is_empty() {
+        warnings.push(format!(
+            "the label {WRITERS_LABEL} has no effect: it does not apply to local volumes, read-only mounts, and system folders such as /tmp"
+        ));
+    }
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     // A process shares the IP addresses of its node. If its target port is also the published port, it conflicts with
     // the mesh, which listens on the published port on every node. A container has its own address.
