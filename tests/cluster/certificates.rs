@@ -93,8 +93,10 @@ async fn ca_rotation_interrupts_nothing_and_includes_a_node_that_was_down() {
     cluster.nodes[4].kill();
     cluster.wait_for_node_state(4, "down", SOON).await.unwrap();
     // Other nodes have replaced the tasks of the killed node. Its old processes still run, because no daemon is there
-    // to stop them.
-    let six = |tasks: &[TestTask]| tasks.iter().filter(|task| task.runs()).count() == 6;
+    // to stop them. The leader marks the node as down before it replaces the tasks.
+    let six = |tasks: &[TestTask]| {
+        tasks.iter().filter(|task| task.runs() && task.node != cluster.id(4)).count() == 6
+    };
     cluster.tasks_until("six tasks are running", "web", LATER, six).await.unwrap();
     let tasks = task_ids(&cluster, leader).await;
     // Nodes whose interruptions count. The killed node is not among them, because its session may fail later than the
