@@ -126,6 +126,12 @@ fn check_service(name: &str, service: &YamlNode, problems: &mut Problems) {
             problems.error(node.key_at, text);
         }
     }
+    if let Some(mode) = service.get("pid")
+        && let Some(text) = mode.as_text().filter(|text| !["", "host"].contains(text))
+    {
+        let instead = "use `pid: host`, or run both programs in one container";
+        problems.error(mode.at, format!("`pid: {text}` is not supported: {instead}"));
+    }
     if let Some(mode) = service.get("network_mode") {
         let text = mode.as_text().unwrap_or_default();
         if !["", "host", "none", "bridge"].contains(&text) {

@@ -10,12 +10,12 @@ applied: stop_signal stop_grace_period sysctls ulimits cap_add cap_drop oom_scor
 applied: dns_search extra_hosts credential_spec env_file label_file dns_opt group_add ports volumes tmpfs shm_size
 applied: secrets configs networks network_mode restart depends_on container_name links profiles extends platform
 applied: scale cpus mem_limit mem_reservation pids_limit security_opt deploy memswap_limit mem_swappiness cpuset
-applied: privileged devices gpus cgroup_parent build
+applied: privileged devices gpus cgroup_parent build runtime pid
 ignored: expose attach develop
 warning: pull_policy pull_refresh_after
 warning: cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime blkio_config
 warning: storage_opt oom_kill_disable domainname mac_address annotations external_links
-error: device_cgroup_rules runtime pid ipc uts cgroup cgroupns_mode userns_mode
+error: device_cgroup_rules ipc uts cgroup cgroupns_mode userns_mode
 applied: pre_start
 error: use_api_socket post_start pre_stop provider models volumes_from volume_driver
 ";

@@ -55,6 +55,10 @@ document! {
         pub security_opt: Vec<String>,
         pub cgroup_parent: String,
         pub cpuset_cpus: String,
+        /// Uses the process namespace of the node.
+        pub host_pid: bool,
+        /// Name of a runtime of the Docker Engine, as in `docker run --runtime`.
+        pub oci_runtime: String,
         pub ready_check: Option<ReadyCheck>,
         /// Command that runs in the task before its stop signal is sent.
         pub pre_stop: Vec<String>,

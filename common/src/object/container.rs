@@ -95,6 +95,12 @@ pub struct ContainerExtensions {
     pub cgroup_parent: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub cpuset_cpus: String,
+    /// Uses the process namespace of the node, as in `docker run --pid host`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub host_pid: bool,
+    /// Name of a runtime of the Docker Engine, as in `docker run --runtime`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub oci_runtime: String,
     /// Check that decides when the task can accept connections. It is independent of the health check.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: Option<ReadyCheck>,

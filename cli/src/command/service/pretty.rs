@@ -317,6 +317,8 @@ fn write_extra(out: &mut String, template: &TaskSpec, container: &ContainerSpec)
         ("Security:\t", container.security_opt.join(" ")),
         ("Cgroup Parent:\t", container.cgroup_parent.clone()),
         ("CPU Set:\t", container.cpuset_cpus.clone()),
+        ("PID Mode:\t", if container.host_pid { "host".into() } else { String::new() }),
+        ("OCI Runtime:\t", container.oci_runtime.clone()),
         ("Pre-stop:\t", container.pre_stop.join(" ")),
     ];
     for (title, text) in texts.iter().filter(|(_, text)| !text.is_empty()) {

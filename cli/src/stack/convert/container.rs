@@ -45,6 +45,8 @@ pub fn spec(stack: &StackContext<'_>, service: StackValue<'_>, image: String) ->
         security_opt: security::options(stack, service),
         cgroup_parent: service.text("cgroup_parent"),
         cpuset_cpus: service.text("cpuset"),
+        host_pid: service.text("pid") == "host",
+        oci_runtime: service.text("runtime"),
         ..ContainerSpec::default()
     };
     update_capabilities(&mut container, &service.texts("cap_add"), &service.texts("cap_drop"));

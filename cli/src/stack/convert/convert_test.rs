@@ -80,6 +80,8 @@ fn settings_that_docker_stacks_ignore_are_applied() {
         container("group_add: [audio, 44]",          "Groups",       json!(["audio", "44"])),
         container("dns_opt: ndots:1",                "DNSConfig",    json!({"Options": ["ndots:1"]})),
         container("cpuset: 0-1",                     "CpusetCpus",   json!("0-1")),
+        container("pid: host",                       "HostPid",      json!(true)),
+        container("runtime: runsc",                  "OciRuntime",   json!("runsc")),
         container("cgroup_parent: /x",               "CgroupParent", json!("/x")),
         container("oom_score_adj: -5",               "OomScoreAdj",  json!(-5)),
         container("security_opt: ['no-new-privileges:true', 'seccomp:unconfined']", "SecurityOpt",

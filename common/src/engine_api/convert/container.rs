@@ -24,6 +24,8 @@ pub fn container_to_api(spec: &ContainerSpec) -> api::ContainerSpec {
         security_options,
         cgroup_parent,
         cpuset_cpus,
+        host_pid,
+        oci_runtime,
         ready,
         pre_stop,
     } = spec.extra.clone();
@@ -71,6 +73,8 @@ pub fn container_to_api(spec: &ContainerSpec) -> api::ContainerSpec {
         security_opt: security_options,
         cgroup_parent,
         cpuset_cpus,
+        host_pid,
+        oci_runtime,
         ready_check: ready.as_ref().map(ready_to_api),
         pre_stop,
     }
@@ -92,6 +96,8 @@ pub fn container_from_api(spec: api::ContainerSpec) -> Result<ContainerSpec, Con
             security_options: spec.security_opt,
             cgroup_parent: spec.cgroup_parent,
             cpuset_cpus: spec.cpuset_cpus,
+            host_pid: spec.host_pid,
+            oci_runtime: spec.oci_runtime,
             ready: spec.ready_check.map(ready_from_api).transpose()?,
             pre_stop: spec.pre_stop,
         },

@@ -348,6 +348,8 @@ fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
         security_options,
         cgroup_parent,
         cpuset_cpus: _,
+        host_pid,
+        oci_runtime,
         ready: _,    // runs in the task, as its user
         pre_stop: _, // runs in the task, as its user
     } = extra;
@@ -366,6 +368,8 @@ fn privileged_setting(task: &TaskSpec) -> Option<PrivilegedSetting> {
         (weakens,                       "ContainerSpec.Privileges",    "other security profiles than the default ones weaken the isolation from the node"),
         (has_options,                   "ContainerSpec.SecurityOpt",   "security options can weaken the isolation from the node"),
         (!cgroup_parent.is_empty(),     "ContainerSpec.CgroupParent",  "another control group can belong to the node"),
+        (*host_pid,                     "ContainerSpec.HostPid",       "the process namespace of the node gives access to its processes"),
+        (!oci_runtime.is_empty(),       "ContainerSpec.OciRuntime",    "another runtime can weaken the isolation from the node"),
         (on_host_network,               "TaskTemplate.Networks",       "the host network gives access to services that only the node itself may use"),
         (can_be_root,                   "ContainerSpec.User",          "a process task can become root unless it runs as the user nobody"),
     ];

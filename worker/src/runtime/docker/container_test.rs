@@ -116,6 +116,8 @@ fn each_spec_field_is_converted_to_json() {
         (extra(ContainerExtensions { devices: vec![DeviceMapping { host: "/a".into(), container: "/b".into(), permissions: "r".into() }], ..ContainerExtensions::default() }), "/HostConfig/Devices/0/PathInContainer", json!("/b")),
         (extra(ContainerExtensions { shm_bytes: 64, ..ContainerExtensions::default() }), "/HostConfig/ShmSize", json!(64)),
         (extra(ContainerExtensions { cgroup_parent: "/p".into(), ..ContainerExtensions::default() }), "/HostConfig/CgroupParent", json!("/p")),
+        (extra(ContainerExtensions { host_pid: true, ..ContainerExtensions::default() }), "/HostConfig/PidMode", json!("host")),
+        (extra(ContainerExtensions { oci_runtime: "runsc".into(), ..ContainerExtensions::default() }), "/HostConfig/Runtime", json!("runsc")),
         (extra(ContainerExtensions { cpuset_cpus: "0-1".into(), ..ContainerExtensions::default() }), "/HostConfig/CpusetCpus", json!("0-1")),
         (extra(ContainerExtensions { security_options: texts(&["label=disable"]), ..ContainerExtensions::default() }), "/HostConfig/SecurityOpt", json!(["label=disable"])),
         (extra(ContainerExtensions { gpus: "all".into(), ..ContainerExtensions::default() }), "/HostConfig/DeviceRequests", json!([{"Count": -1, "Capabilities": [["gpu"]]}])),

@@ -63,6 +63,8 @@ pub fn host(
         shm_size: (extra.shm_bytes > 0).then_some(extra.shm_bytes),
         cgroup_parent: some_text(&extra.cgroup_parent),
         cpuset_cpus: some_text(&extra.cpuset_cpus),
+        pid_mode: extra.host_pid.then(|| "host".into()),
+        runtime: some_text(&extra.oci_runtime),
         ulimits: ulimits(spec),
         ..HostConfig::default()
     };

@@ -131,6 +131,8 @@ fn unsupported_settings(spec: &TaskSpec) -> Vec<&'static str> {
         security_options,
         cgroup_parent,
         cpuset_cpus,
+        host_pid: _, // always the case
+        oci_runtime,
         ready: _,    // checked by the daemon
         pre_stop: _, // run by the daemon
     } = extra;
@@ -158,6 +160,7 @@ fn unsupported_settings(spec: &TaskSpec) -> Vec<&'static str> {
         (!security_options.is_empty(), "security options"),
         (!cgroup_parent.is_empty(), "cgroup parent"),
         (!cpuset_cpus.is_empty(), "set of CPUs"),
+        (!oci_runtime.is_empty(), "container runtime"),
         (selinux.as_ref().is_some_and(|selinux| !selinux.disable), "SELinux label"),
         (seccomp.as_ref().is_some_and(|seccomp| confined(&seccomp.mode)), "seccomp profile"),
         (apparmor_mode.as_deref().is_some_and(confined), "AppArmor profile"),
