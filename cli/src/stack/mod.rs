@@ -15,6 +15,7 @@
 mod check;
 mod convert;
 mod env_file;
+mod external;
 mod interpolate;
 mod keys;
 mod load;
@@ -38,6 +39,7 @@ mod load_test;
 use std::path::{Path, PathBuf};
 
 pub use convert::{ConvertedStack, ImageBuild, service_key, to_request};
+pub use external::ExternalObjects;
 pub use interpolate::Variables;
 pub use print::to_yaml;
 pub use project::{DeployedStack, LocalContent, Project, ProjectPath};

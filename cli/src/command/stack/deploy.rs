@@ -1,17 +1,19 @@
 //! `swarm stack deploy`: deploys the services, networks, secrets and configs of Compose files with one request.
 
 use common::engine_api::stack::StackResult;
+use common::engine_api::volume::VolumeCopySummary;
 use common::object::AccessRole;
 
 use super::build::BuildMode;
 use super::files::FileFlags;
 use super::images::StackImageFlags;
 use super::{build, changes, grant, images, path, project, wait};
-use crate::client::ApiClient;
+use crate::client::{ApiClient, escape};
 use crate::command::service::flags::wait::WaitFlags;
+use crate::exit::ExitReason;
 use crate::output::note;
 use crate::progress::WaitPurpose;
-use crate::stack::ConvertedStack;
+use crate::stack::{ConvertedStack, ExternalObjects};
 
 /// Deploy a new stack or update an existing stack
 ///
@@ -97,7 +99,26 @@ pub async fn send(
     for warning in &converted.warnings {
         note(&format!("warning: {warning}"));
     }
+    check_external(client, &converted.external).await?;
     send_converted(client, content, stack, converted, options).await
+}
+
+/// Reports external objects that the cluster does not have, before an image is built or pulled.
+async fn check_external(client: &ApiClient, external: &ExternalObjects) -> anyhow::Result<()> {
+    let mut missing = Vec::new();
+    for object in &external.used {
+        let exists = if object.section == "volumes" {
+            let copies: Vec<VolumeCopySummary> = client.get("/swarm/x/volumes").await?;
+            copies.iter().any(|copy| copy.name == object.name)
+        } else {
+            let scope = if object.section == "networks" { "?scope=swarm" } else { "" };
+            let found = client.get_bytes(&format!("/{}/{}{scope}", object.section, escape(&object.name))).await;
+            !found.is_err_and(|error| error.exit() == ExitReason::NotFound)
+        };
+        missing.extend((!exists).then_some(object));
+    }
+    external.report(&missing)?.iter().for_each(|warning| note(&format!("warning: {warning}")));
+    Ok(())
 }
 
 /// Continues `send` after the Compose files have been converted.

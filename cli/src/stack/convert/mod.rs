@@ -37,8 +37,9 @@ use common::engine_api::stack::StackDeployRequest;
 use common::object::stack::STACK_LABEL;
 
 use super::node::{YamlNode, YamlValue};
-use super::{LoadedStack, Project, StackFileError, Variables};
+use super::{ExternalObjects, LoadedStack, Project, StackFileError, Variables};
 pub use build::ImageBuild;
+pub(super) use networks::NODE_NETWORKS;
 use value::StackValue;
 
 /// Maximum length of the names of services and networks. Secrets and configs can have one character more.
@@ -50,6 +51,7 @@ pub struct ConvertedStack {
     /// Images of services that have a `build` section.
     pub builds: Vec<ImageBuild>,
     pub project: Project,
+    pub external: ExternalObjects,
     pub warnings: Vec<String>,
 }
 
@@ -77,7 +79,8 @@ pub fn to_request(
     };
     let builds = build::builds(&context);
     let warnings = problems.borrow().result(stack.strict)?;
-    Ok(ConvertedStack { request, builds, project: Project::new(stack, name), warnings })
+    let (project, external) = (Project::new(stack, name), ExternalObjects::new(stack));
+    Ok(ConvertedStack { request, builds, project, external, warnings })
 }
 
 /// Reports an invalid name of a stack. Docker accepts almost any stack name here, but later rejects the names of the

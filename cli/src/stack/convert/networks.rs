@@ -9,7 +9,7 @@ use super::StackContext;
 use super::value::StackValue;
 
 /// Names of the networks that Docker provides on each node. These networks do not support aliases.
-const NODE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
+pub const NODE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
 
 /// Additional names that the `links` of other services give to a service. The key consists of the service and the
 /// network on which the names are valid.

@@ -243,3 +243,26 @@ fn ipv6_subnets_are_left_out_with_a_warning() {
     let warnings = files.convert("shop").expect("a valid file").warnings.join("\n");
     assert!(warnings.contains("an IPv6 subnet has no effect"), "{warnings}");
 }
+
+#[test]
+fn missing_external_objects_are_reported_if_a_service_uses_them() {
+    #[rustfmt::skip]
+    let cases = [ // keys of the service, external object, start of the message
+        ("networks: [a]",    "networks: {a: {external: true, name: b}}", "2:12: the external network b does not exist"),
+        ("",                 "networks: {default: {external: true}}",    "2:12: the external network default does"),
+        ("",                 "networks: {a: {external: true}}",          ""),
+        ("networks: [host]", "networks: {host: {external: true}}",       ""),
+        ("secrets: [a]",     "secrets: {a: {external: true}}",           "2:11: the external secret a does not exist"),
+        ("configs: [a]",     "configs: {a: {content: text}}",            ""),
+        ("volumes: ['a:/a']", "volumes: {a: {external: true}}",          "2:11: no task has used the external volume a"),
+        ("volumes: ['a:/a'], deploy: {placement: {constraints: [node.role==manager]}}",
+                             "volumes: {a: {external: true}}",           ""),
+    ];
+    for (keys, object, expected) in cases {
+        let files = TestFiles::new(&format!("services: {{web: {{image: web, {keys}}}}}\n{object}"));
+        let external = files.convert("shop").expect("a valid file").external;
+        let messages = external.report(&Vec::from_iter(&external.used)).unwrap_or_else(|error| error.messages);
+        assert_eq!(messages.len(), usize::from(!expected.is_empty()), "{keys} {object}");
+        assert!(messages.concat().contains(expected), "{messages:?}");
+    }
+}

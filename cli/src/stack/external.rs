@@ -1,0 +1,73 @@
+//! Finds the objects with `external: true` that services use, and reports those that the cluster does not have.
+//!
+//! The caller queries the cluster. The manager also rejects missing objects, but cannot name the line of the file.
+
+use super::node::{SourcePosition, YamlNode};
+use super::problem::Problems;
+use super::{LoadedStack, StackFileError, members};
+
+/// The external objects of a stack.
+pub struct ExternalObjects {
+    pub used: Vec<ExternalObject>,
+    problems: Problems,
+    strict: bool,
+}
+
+pub struct ExternalObject {
+    /// Section of the file: `networks`, `secrets`, `configs` or `volumes`.
+    pub section: &'static str,
+    pub name: String,
+    at: SourcePosition,
+}
+
+impl ExternalObjects {
+    pub(super) fn new(loaded: &LoadedStack) -> Self {
+        let mut used = Vec::new();
+        for section in ["networks", "secrets", "configs", "volumes"] {
+            for (key, object) in members(&loaded.file, section) {
+                let name = object.text_of("name").filter(|name| !name.is_empty()).unwrap_or(key);
+                let is_of_node = section == "networks" && super::convert::NODE_NETWORKS.contains(&name);
+                if object.text_of("external") == Some("true")
+                    && !is_of_node
+                    && members(&loaded.file, "services").any(|(_, service)| needs(service, section, key))
+                {
+                    used.push(ExternalObject { section, name: name.into(), at: object.key_at });
+                }
+            }
+        }
+        Self { used, problems: loaded.sources.clone(), strict: loaded.strict }
+    }
+
+    /// Reports objects that the cluster does not have. A volume only causes a warning, because the managers only know
+    /// the volumes that tasks have used.
+    pub fn report(&self, missing: &[&ExternalObject]) -> Result<Vec<String>, StackFileError> {
+        let mut problems = self.problems.clone();
+        for ExternalObject { section, name, at } in missing {
+            let kind = section.trim_end_matches('s');
+            if kind == "volume" {
+                let text = format!(
+                    "no task has used the external volume {name} yet, and a node without it creates an empty one. \
+                     Select its node in `deploy.placement.constraints`"
+                );
+                problems.warning(*at, text);
+            } else {
+                let file = if kind == "network" { "" } else { " FILE" };
+                let instead = format!("Run `swarm {kind} create {name}{file}`, or remove `external`");
+                problems.error(*at, format!("the external {kind} {name} does not exist. {instead}"));
+            }
+        }
+        problems.result(self.strict)
+    }
+}
+
+/// Returns `true` if the service uses the object `key`. A service with constraints selects the node of a volume itself.
+fn needs(service: &YamlNode, section: &str, key: &str) -> bool {
+    let is_placed = service.get("deploy").and_then(|deploy| deploy.get("placement")?.get("constraints"));
+    let listed = service.get(section);
+    match (section, listed) {
+        ("networks", Some(networks)) => networks.get(key).is_some(),
+        ("networks", None) => key == "default" && service.get("network_mode").is_none(),
+        ("volumes", _) if is_placed.is_some() => false,
+        _ => listed.map_or(&[][..], YamlNode::items).iter().any(|item| item.text_of("source") == Some(key)),
+    }
+}
