@@ -6,11 +6,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::docker::DockerCommand;
 use crate::netns;
+use crate::node::NodeOptions;
 use crate::run;
 use crate::services;
 use crate::skip::skipped;
@@ -51,6 +53,11 @@ impl TestEngine {
         }
         let folder = run::folder();
         let docker = DockerCommand::at(&folder.join("engine.sock"), test)?;
+        // The engine has its own mount namespace, so it only finds secrets in a tmpfs that existed at its start.
+        let memory = folder.join("memory");
+        std::fs::create_dir(&memory).expect("create a folder");
+        mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::empty(), Some("mode=711"))
+            .expect("mount a tmpfs");
         let mut engine = TestEngine { folder, namespace, docker, process: None };
         if let Err(error) = engine.launch().await {
             skipped(test, "dockerd", &format!("{error:#}"));
@@ -109,6 +116,12 @@ impl TestEngine {
         .await?;
         let log = || std::fs::read_to_string(at("log")).unwrap_or_default();
         answered.map_err(|status| anyhow::anyhow!("the engine exited with {status}: {}", log()))
+    }
+
+    /// Returns the options of a node that uses this engine, with a folder for secrets that the engine can read.
+    pub fn used_by(&self, node: NodeOptions) -> NodeOptions {
+        let node = node.with_argument(&format!("--engine=unix://{}", self.socket().display()));
+        NodeOptions { secrets_folder: Some(self.folder.join("memory/secrets")), ..node }
     }
 
     pub fn socket(&self) -> PathBuf {

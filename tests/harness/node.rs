@@ -40,6 +40,8 @@ pub struct NodeOptions {
     pub chooses_address: bool,
     /// Size of a separate disk for the state folder, or `None` to use the disk of the temporary folder.
     pub disk_bytes: Option<u64>,
+    /// Folder for the secrets of tasks, or `None` for a folder next to the state folder.
+    pub secrets_folder: Option<PathBuf>,
     /// Additional command line arguments after `daemon --state-dir …`.
     pub arguments: Vec<String>,
     /// Environment variables for the daemon, in addition to those of the test process.
@@ -56,6 +58,7 @@ impl NodeOptions {
             namespace: None,
             chooses_address: false,
             disk_bytes: None,
+            secrets_folder: None,
             arguments: Vec::new(),
             environment: Vec::new(),
             program: binary::swarm().into(),
@@ -279,7 +282,7 @@ impl TestDaemon {
     /// Returns the folder for the secrets and configs of the node's tasks. If temporary files are stored on a disk, the
     /// daemon mounts a tmpfs there when a task needs a secret.
     pub fn secrets_folder(&self) -> PathBuf {
-        self.folder.join("secrets")
+        self.options.secrets_folder.clone().unwrap_or_else(|| self.folder.join("secrets"))
     }
 
     pub fn folder(&self) -> &Path {
@@ -362,6 +365,7 @@ mod tests {
             namespace: None,
             chooses_address: false,
             disk_bytes: None,
+            secrets_folder: None,
             arguments: vec!["--lab".into()],
             environment: Vec::new(),
             program,

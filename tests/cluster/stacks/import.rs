@@ -7,12 +7,10 @@ use std::path::Path;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::TestEngine;
-use harness::node::NodeOptions;
 use harness::run;
 use harness::sample::is_left_out;
 use harness::services::{IMAGE, TestRuntime};
 use harness::skip::skipped;
-use nix::mount::{MsFlags, mount};
 
 const TEST: &str = "compose_project_is_imported_with_its_data_or_runs_again";
 
@@ -81,8 +79,7 @@ async fn compose_project_is_imported_with_its_data_or_runs_again() {
     if is_left_out(TEST) || !TestRuntime::Docker.is_available(TEST) {
         return;
     }
-    let (Some(mut engine), Some(other)) = tokio::join!(TestEngine::start(TEST), TestEngine::start(TEST))
-    else {
+    let (Some(engine), Some(other)) = tokio::join!(TestEngine::start(TEST), TestEngine::start(TEST)) else {
         return;
     };
     let folder = run::folder();
@@ -95,17 +92,8 @@ async fn compose_project_is_imported_with_its_data_or_runs_again() {
     ] {
         std::fs::write(folder.join(name), content).unwrap();
     }
-    let with_engine = |(node, engine): (NodeOptions, &TestEngine)| {
-        node.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-    };
-    let nodes = options(1, 1).into_iter().zip([&engine, &other]).map(with_engine).collect();
-    let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
-    // The engine has its own mount namespace, so it only finds secrets in a tmpfs that existed at its start.
-    let secrets = cluster.nodes[0].secrets_folder();
-    std::fs::create_dir_all(&secrets).unwrap();
-    mount(Some("tmpfs"), &secrets, Some("tmpfs"), MsFlags::empty(), Some("mode=700")).unwrap();
-    engine.kill();
-    engine.launch().await.unwrap();
+    let nodes = options(1, 1).into_iter().zip([&engine, &other]).map(|(node, engine)| engine.used_by(node));
+    let cluster = TestCluster::with_slow_failure_detection(1, nodes.collect()).await.unwrap();
     if !compose_up(&engine, &folder).await {
         return skipped(TEST, "compose", "Docker Compose is not installed");
     }
