@@ -7,9 +7,13 @@
 //! Not here: which Compose files load (`cli/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
 mod atomic;
+mod corpus;
 mod import;
+mod machines;
 mod project;
 mod socket;
+mod stand_in;
+mod traefik;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -112,7 +112,8 @@ async fn check_external(client: &ApiClient, external: &ExternalObjects) -> anyho
             copies.iter().any(|copy| copy.name == object.name)
         } else {
             let scope = if object.section == "networks" { "?scope=swarm" } else { "" };
-            let found = client.get_bytes(&format!("/{}/{}{scope}", object.section, escape(&object.name))).await;
+            let found =
+                client.get_bytes(&format!("/{}/{}{scope}", object.section, escape(&object.name))).await;
             !found.is_err_and(|error| error.exit() == ExitReason::NotFound)
         };
         missing.extend((!exists).then_some(object));

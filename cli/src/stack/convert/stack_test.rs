@@ -261,7 +261,8 @@ fn missing_external_objects_are_reported_if_a_service_uses_them() {
     for (keys, object, expected) in cases {
         let files = TestFiles::new(&format!("services: {{web: {{image: web, {keys}}}}}\n{object}"));
         let external = files.convert("shop").expect("a valid file").external;
-        let messages = external.report(&Vec::from_iter(&external.used)).unwrap_or_else(|error| error.messages);
+        let messages =
+            external.report(&Vec::from_iter(&external.used)).unwrap_or_else(|error| error.messages);
         assert_eq!(messages.len(), usize::from(!expected.is_empty()), "{keys} {object}");
         assert!(messages.concat().contains(expected), "{messages:?}");
     }
