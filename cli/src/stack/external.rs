@@ -1,14 +1,17 @@
-//! Finds the objects with `external: true` that services use, and reports those that the cluster does not have.
+//! Finds the external objects and the drivers that services use, and reports those that the cluster does not have.
 //!
 //! The caller queries the cluster. The manager also rejects missing objects, but cannot name the line of the file.
+
+use common::engine_api::node::Node;
 
 use super::node::{SourcePosition, YamlNode};
 use super::problem::Problems;
 use super::{LoadedStack, StackFileError, members};
 
-/// The external objects of a stack.
+/// What a stack uses, but does not create.
 pub struct ExternalObjects {
     pub used: Vec<ExternalObject>,
+    pub drivers: Vec<UsedDriver>,
     problems: Problems,
     strict: bool,
 }
@@ -17,6 +20,14 @@ pub struct ExternalObject {
     /// Section of the file: `networks`, `secrets`, `configs` or `volumes`.
     pub section: &'static str,
     pub name: String,
+    at: SourcePosition,
+}
+
+/// A volume driver or log driver that is a plugin of the Docker Engine.
+pub struct UsedDriver {
+    /// Type of the plugin: `Volume` or `Log`.
+    kind: &'static str,
+    name: String,
     at: SourcePosition,
 }
 
@@ -35,12 +46,12 @@ impl ExternalObjects {
                 }
             }
         }
-        Self { used, problems: loaded.sources.clone(), strict: loaded.strict }
+        Self { used, drivers: drivers(loaded), problems: loaded.sources.clone(), strict: loaded.strict }
     }
 
     /// Reports objects that the cluster does not have. A volume only causes a warning, because the managers only know
-    /// the volumes that tasks have used.
-    pub fn report(&self, missing: &[&ExternalObject]) -> Result<Vec<String>, StackFileError> {
+    /// the volumes that tasks have used. A node that lists no plugins at all may have any driver.
+    pub fn report(&self, missing: &[&ExternalObject], nodes: &[Node]) -> Result<Vec<String>, StackFileError> {
         let mut problems = self.problems.clone();
         for ExternalObject { section, name, at } in missing {
             let kind = section.trim_end_matches('s');
@@ -56,8 +67,38 @@ impl ExternalObjects {
                 problems.error(*at, format!("the external {kind} {name} does not exist. {instead}"));
             }
         }
+        for UsedDriver { kind, name, at } in &self.drivers {
+            let lacks = |node: &Node| {
+                let plugins = &node.description.engine.plugins;
+                let mut names =
+                    plugins.iter().filter(|plugin| plugin.kind == *kind).map(|plugin| &plugin.name);
+                !plugins.is_empty() && !names.any(|own| own == name || *own == format!("{name}:latest"))
+            };
+            if nodes.iter().all(lacks) {
+                let instead = "Install it with `docker plugin install`, or remove `driver`";
+                problems
+                    .error(*at, format!("no node has the {} driver {name}. {instead}", kind.to_lowercase()));
+            }
+        }
         problems.result(self.strict)
     }
+}
+
+fn drivers(loaded: &LoadedStack) -> Vec<UsedDriver> {
+    let mut sections = Vec::new();
+    for (_, service) in members(&loaded.file, "services") {
+        let mounts = service.get("volumes").map_or(&[][..], YamlNode::items);
+        let volumes =
+            mounts.iter().filter_map(|mount| loaded.file.get("volumes")?.get(mount.text_of("source")?));
+        sections.extend(volumes.map(|volume| ("Volume", volume)));
+        sections.extend(service.get("logging").map(|logging| ("Log", logging)));
+    }
+    let driver = |(kind, section): (&'static str, &YamlNode)| {
+        let node = section.get("driver")?;
+        let name = node.as_text().filter(|name| !["", "local", "none"].contains(name))?;
+        Some(UsedDriver { kind, name: name.into(), at: node.at })
+    };
+    sections.into_iter().filter_map(driver).collect()
 }
 
 /// Returns `true` if the service uses the object `key`. A service with constraints selects the node of a volume itself.

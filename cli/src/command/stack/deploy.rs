@@ -1,5 +1,6 @@
 //! `swarm stack deploy`: deploys the services, networks, secrets and configs of Compose files with one request.
 
+use common::engine_api::node::Node;
 use common::engine_api::stack::StackResult;
 use common::engine_api::volume::VolumeCopySummary;
 use common::object::AccessRole;
@@ -103,7 +104,7 @@ pub async fn send(
     send_converted(client, content, stack, converted, options).await
 }
 
-/// Reports external objects that the cluster does not have, before an image is built or pulled.
+/// Reports external objects and drivers that the cluster does not have, before an image is built or pulled.
 async fn check_external(client: &ApiClient, external: &ExternalObjects) -> anyhow::Result<()> {
     let mut missing = Vec::new();
     for object in &external.used {
@@ -118,7 +119,9 @@ async fn check_external(client: &ApiClient, external: &ExternalObjects) -> anyho
         };
         missing.extend((!exists).then_some(object));
     }
-    external.report(&missing)?.iter().for_each(|warning| note(&format!("warning: {warning}")));
+    let nodes: Vec<Node> =
+        if external.drivers.is_empty() { Vec::new() } else { client.get("/nodes").await? };
+    external.report(&missing, &nodes)?.iter().for_each(|warning| note(&format!("warning: {warning}")));
     Ok(())
 }
 

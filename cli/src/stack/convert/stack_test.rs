@@ -1,5 +1,6 @@
 //! Tests of everything that concerns several objects of a stack, and of the errors.
 
+use common::engine_api::node::{Node, Plugin};
 use serde_json::json;
 
 use super::convert_test::{TestFiles, web};
@@ -245,7 +246,7 @@ fn ipv6_subnets_are_left_out_with_a_warning() {
 }
 
 #[test]
-fn missing_external_objects_are_reported_if_a_service_uses_them() {
+fn missing_external_objects_and_drivers_are_reported_if_a_service_uses_them() {
     #[rustfmt::skip]
     let cases = [ // keys of the service, external object, start of the message
         ("networks: [a]",    "networks: {a: {external: true, name: b}}", "2:12: the external network b does not exist"),
@@ -255,14 +256,19 @@ fn missing_external_objects_are_reported_if_a_service_uses_them() {
         ("secrets: [a]",     "secrets: {a: {external: true}}",           "2:11: the external secret a does not exist"),
         ("configs: [a]",     "configs: {a: {content: text}}",            ""),
         ("volumes: ['a:/a']", "volumes: {a: {external: true}}",          "2:11: no task has used the external volume a"),
+        ("volumes: ['a:/a']", "volumes: {a: {driver: nfs}}",             ""),
+        ("volumes: ['a:/a']", "volumes: {a: {driver: ceph}}",            "2:23: no node has the volume driver ceph"),
+        ("logging: {driver: nfs}", "",                                   "1:48: no node has the log driver nfs"),
         ("volumes: ['a:/a'], deploy: {placement: {constraints: [node.role==manager]}}",
                              "volumes: {a: {external: true}}",           ""),
     ];
+    let mut nodes = [Node::default()];
+    nodes[0].description.engine.plugins.push(Plugin { kind: "Volume".into(), name: "nfs:latest".into() });
     for (keys, object, expected) in cases {
         let files = TestFiles::new(&format!("services: {{web: {{image: web, {keys}}}}}\n{object}"));
         let external = files.convert("shop").expect("a valid file").external;
         let messages =
-            external.report(&Vec::from_iter(&external.used)).unwrap_or_else(|error| error.messages);
+            external.report(&Vec::from_iter(&external.used), &nodes).unwrap_or_else(|error| error.messages);
         assert_eq!(messages.len(), usize::from(!expected.is_empty()), "{keys} {object}");
         assert!(messages.concat().contains(expected), "{messages:?}");
     }
