@@ -41,7 +41,7 @@ async fn test_scaling(runtime: TestRuntime, test: &str) {
     }
     // The Docker Engine needs about one second of processor time for each container.
     let count = if runtime == TestRuntime::Docker { sample::rounds(12, 50) } else { 50 };
-    let cluster = TestCluster::with_options(1, three_nodes(runtime)).await.unwrap();
+    let cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&runtime.service("web", 1)).await.unwrap();
     let first = cluster.wait_for_running("web", 1, SOON).await.unwrap();
@@ -99,7 +99,7 @@ async fn test_rolling_updates(runtime: TestRuntime, test: &str) {
         return;
     }
     let count: usize = 10;
-    let cluster = TestCluster::with_options(1, three_nodes(runtime)).await.unwrap();
+    let cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&set_version(runtime.service("web", count as u64), "0")).await.unwrap();
     cluster.wait_for_running("web", count, LATER).await.unwrap();
@@ -151,7 +151,7 @@ async fn test_failed_updates(runtime: TestRuntime, test: &str) {
     if !runtime.is_available(test) {
         return;
     }
-    let cluster = TestCluster::with_options(1, three_nodes(runtime)).await.unwrap();
+    let cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
     let good = set_version(runtime.service("web", 4), "good").shell("exec sleep 100000");
     client.create_service(&good).await.unwrap();

@@ -415,7 +415,11 @@ async fn state_folder_reveals_no_secrets() {
             let found = files(&node.state_folder());
             assert!(found.iter().any(|file| file.ends_with("raft/log")), "{found:?}");
             for file in found.iter().filter(|file| !file.ends_with(skipped)) {
-                let bytes = fs::read(file).unwrap();
+                let bytes = match fs::read(file) {
+                    // A running node has renamed a temporary file since the folder was listed.
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
+                    read => read.unwrap(),
+                };
                 for word in words {
                     let is_there = bytes.windows(word.len()).any(|window| window == word.as_bytes());
                     assert!(!is_there, "{} contains {word}", file.display());

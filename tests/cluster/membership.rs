@@ -153,7 +153,11 @@ async fn daemon_stays_in_its_cluster_after_a_restart_but_not_after_leaving() {
 
     cluster.client(0).leave(true).await.unwrap();
     cluster.nodes[0].restart().await.unwrap();
-    assert_eq!(cluster.client(0).info().await.unwrap().local_node_state, "inactive");
+    let inactive = async || match cluster.client(0).info().await {
+        Ok(info) if info.local_node_state == "inactive" => Ok(()),
+        found => Err(format!("{found:?}")),
+    };
+    cluster.wait_until("the node is inactive", SOON, inactive).await.unwrap();
     cluster.init(0).await.unwrap();
     assert_ne!(cluster.client(0).swarm().await.unwrap().id, id, "the new cluster should have a new ID");
 }

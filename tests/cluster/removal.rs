@@ -195,7 +195,7 @@ async fn stopped_node_is_disconnected_and_returns_with_the_same_id() {
         let handed_over = u64::from(index == leader);
         assert_eq!(after, term + handed_over, "only a leadership transfer should start a new term");
         cluster.nodes[index].launch().await.unwrap();
-        cluster.wait_for_node_state(index, "ready", SOON).await.unwrap();
+        cluster.all_ready(SOON).await.unwrap();
     }
     assert!(cluster.client(0).within(Duration::from_secs(10)).nodes().await.unwrap().len() == 4);
 }

@@ -251,7 +251,8 @@ async fn force_new_cluster_keeps_the_state_of_the_last_manager() {
         .change_node(cluster.id(3), |spec| drop(spec.labels.insert("kept".into(), "yes".into())))
         .await
         .unwrap();
-    let before = cluster.client(0).swarm().await.unwrap();
+    // This read waits until the surviving manager has the label.
+    let before = cluster.client(2).swarm().await.unwrap();
     for index in 0..2 {
         cluster.nodes[index].kill();
     }

@@ -151,7 +151,11 @@ async fn node_with_a_long_expired_certificate_reports_it_and_can_join_again() {
     clock.set((90 + 365 + 10) * DAY).unwrap();
     cluster.nodes[1].launch().await.unwrap();
     let client = cluster.client(1);
-    let info = client.info().await.unwrap();
+    let failed = async || match client.info().await {
+        Ok(info) if info.local_node_state == "error" => Ok(info),
+        found => Err(format!("{found:?}")),
+    };
+    let info = cluster.wait_until("the node reports an error", SOON, failed).await.unwrap();
     assert_eq!((info.local_node_state.as_str(), info.error.as_str()), ("error", EXPIRED));
     assert!(cluster.nodes[1].log().contains(EXPIRED));
     let refused = client.leave(false).await.unwrap_err().to_string();
