@@ -89,7 +89,7 @@ pub struct AuditRecord {
 #[serde(rename_all = "PascalCase", default)]
 pub struct AuditWho {
     /// Type of the caller: `user` (local socket), `client` (client certificate), `node` (node certificate),
-    /// `node-user` (local socket of another node) or `stranger` (any other caller, such as a new node without a
+    /// `node-user` (local socket of another node), `task` (socket of tasks) or `stranger` (any other caller, such as a new node without a
     /// certificate).
     pub kind: String,
     /// Name in the client certificate, or ID of the other node for `node` and `node-user`. Empty for users of this
