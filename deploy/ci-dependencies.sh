@@ -10,6 +10,7 @@
 # docker-registry  local registry for tests that pull images
 # nginx, postgresql, redis  servers that tests run as services, with their clients; curl and wrk are clients of nginx
 # etcd       database cluster that tests deploy from a Compose file
+# pebble     ACME server for tests of certificates
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
 # gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
@@ -42,6 +43,7 @@ need nginx nginx-light
 need etcd etcd-server
 need curl curl
 need wrk wrk
+need pebble pebble
 need redis-server redis-server
 need redis-cli redis-tools
 # PostgreSQL's server programs are in a folder for each version, not in $PATH.

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 ];
 
 /// Commands that `swarm --help` mentions without a description, because users rarely need them.
-const OTHER_COMMANDS: [&str; 18] = [
+const OTHER_COMMANDS: [&str; 19] = [
     "ca",
     "completion",
     "context",
@@ -30,6 +30,7 @@ const OTHER_COMMANDS: [&str; 18] = [
     "debug",
     "gossip",
     "help",
+    "http",
     "man",
     "mesh",
     "port-forward",

@@ -11,6 +11,7 @@
 //! - `dispatch`: sessions with nodes. `secret_driver`: secrets from external providers. `ca`: certificates and join
 //!   tokens.
 //! - `images`: distributes images between nodes without a registry. `volumes`: moves and copies volumes.
+//! - `https`: orders the certificates of domains.
 //! - `metrics`: Prometheus metrics of the manager.
 
 pub mod ca;
@@ -19,6 +20,7 @@ pub mod control;
 mod copies;
 pub mod dispatch;
 pub mod forward;
+mod https;
 pub mod images;
 pub mod manager;
 pub mod metrics;
@@ -27,4 +29,4 @@ pub mod secret_driver;
 mod volumes;
 
 pub use cluster_api::{self as api, audit};
-pub use cluster_state::{decide, load, problems, root_ca, store};
+pub use cluster_state::{decide, http, load, problems, root_ca, store};

@@ -168,6 +168,8 @@ impl ManagerHandle {
             manager
                 .tasks
                 .spawn_until_stopped(volumes::run_jobs(Arc::new(manager.clone()), manager.tasks.clone()));
+            let domains = crate::https::manage_domains(Arc::new(manager.clone()), manager.tasks.clone());
+            manager.tasks.spawn_until_stopped(domains);
             Ok(manager)
         })
     }

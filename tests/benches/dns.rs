@@ -100,6 +100,7 @@ fn zone() -> Zone {
         addresses: vec![(NETWORK, address(SERVICES + number))],
         state: EndpointState::Serving,
         hostname: String::new(),
+        version: 0,
     };
     let known = |number: u32| {
         let tasks = (0..TASKS_PER_SERVICE).map(|task| endpoint(task * SERVICES + number));

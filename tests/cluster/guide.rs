@@ -23,11 +23,12 @@ const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Time limit for all commands of a page, on a busy machine.
 const PAGE_DEADLINE: Duration = Duration::from_secs(180);
 /// Pages with a test in this file.
-const PAGES: [&str; 11] = [
+const PAGES: [&str; 12] = [
     "quick-start",
     "stacks",
     "services",
     "networking",
+    "https",
     "secrets",
     "data",
     "backups",
@@ -152,6 +153,11 @@ async fn services_commands_succeed() {
 #[tokio::test]
 async fn networking_commands_succeed() {
     run_page("networking").await;
+}
+
+#[tokio::test]
+async fn https_commands_succeed() {
+    run_page("https").await;
 }
 
 #[tokio::test]

@@ -24,6 +24,7 @@ mod doctor;
 mod engine_lost;
 mod etcd;
 mod guide;
+mod https;
 mod images;
 mod lab;
 mod live;

@@ -35,6 +35,7 @@ use common::shutdown::BackgroundTasks;
 use common::time::{Clock, Timestamp};
 use common::transport::TransportStream;
 use common::wire::assignment::{AssignedNetwork, AssignmentUpdate, PayloadKey, TaskReport};
+use common::wire::http::HttpTable;
 use futures_util::stream::StreamExt;
 use tokio::sync::{Notify, Semaphore, watch};
 use tracing::{info, warn};
@@ -99,6 +100,8 @@ pub struct AgentState {
     whole_sets: watch::Sender<u64>,
     /// Services and endpoints that connections from this node can reach.
     mesh: watch::Sender<Arc<MeshTable>>,
+    /// The routes by domain, with their keys. They are never written to the journal.
+    pub(crate) http: watch::Sender<Arc<HttpTable>>,
     /// Notified when a task has changed, so that the traffic process receives the change.
     mesh_tasks: Notify,
     traffic: TrafficRelays,
@@ -135,6 +138,7 @@ impl Agent {
             written: watch::Sender::default(),
             whole_sets: watch::Sender::new(0),
             mesh: watch::Sender::default(),
+            http: watch::Sender::default(),
             mesh_tasks: Notify::new(),
             traffic: TrafficRelays::default(),
             port_owners: PortOwners::default(),
@@ -330,6 +334,7 @@ impl AgentHandle {
             table.is_leaving = true;
             table.assigned = Default::default();
             self.shared.mesh.send_replace(Arc::default());
+            self.shared.http.send_replace(Arc::default());
             let tasks: Vec<TaskId> = table.entries.keys().copied().collect();
             tasks.into_iter().for_each(|task| table.unassign(task));
         }

@@ -193,6 +193,7 @@ impl LeaderSession {
         let (lost, mut is_lost) = watch::channel(false);
         let must_respond = Notify::new();
         let reading = async {
+            let mut knows_routes = false;
             loop {
                 match read_known_message(&mut recv).await {
                     Ok(Some(ManagerMessage::Membership(membership))) => {
@@ -204,7 +205,20 @@ impl LeaderSession {
                         return SessionEnd::Redirected(to_peer(leader));
                     }
                     Ok(Some(ManagerMessage::Goodbye)) => return SessionEnd::Goodbye,
+                    Ok(Some(ManagerMessage::HttpRoutes(sealed))) => {
+                        let plain = key.decrypt(sealed.reveal()).ok().map(SensitiveBytes::new);
+                        match plain.and_then(|plain| common::wire::codec::decode(plain.reveal()).ok()) {
+                            Some(table) => agent.set_routes(table),
+                            None => {
+                                warn!(manager = ?target, "cannot read the routes, keeping the previous ones")
+                            }
+                        }
+                        knows_routes = true;
+                    }
                     Ok(Some(ManagerMessage::Assignments(mut update))) => {
+                        if !std::mem::replace(&mut knows_routes, true) {
+                            agent.set_routes(Default::default());
+                        }
                         if let Err(error) = decrypt_payloads(&mut update, &key) {
                             return SessionEnd::Lost(error.to_string());
                         }
@@ -347,6 +361,7 @@ async fn register(
         ManagerMessage::Membership(_)
         | ManagerMessage::Goodbye
         | ManagerMessage::Assignments(_)
+        | ManagerMessage::HttpRoutes(_)
         | ManagerMessage::Reported { .. }
         | ManagerMessage::Ping => {
             Err(SessionEnd::Lost("unexpected message before the session was accepted".into()))

@@ -38,6 +38,8 @@ pub enum Subject {
     Services,
     /// Publish ports and connect services
     Networking,
+    /// Give services domains with HTTPS
+    Https,
     /// Give passwords, keys and settings to tasks
     Secrets,
     /// Keep the data of databases, and get it back after a failure
@@ -63,6 +65,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
         Some(Subject::Networking) => page(include_str!("../../guide/networking.md")),
+        Some(Subject::Https) => page(include_str!("../../guide/https.md")),
         Some(Subject::Secrets) => page(include_str!("../../guide/secrets.md")),
         Some(Subject::Data) => page(include_str!("../../guide/data.md")),
         Some(Subject::Backups) => page(include_str!("../../guide/backups.md")),

@@ -11,6 +11,7 @@ mod document;
 mod error;
 pub mod event;
 pub mod exec;
+pub mod http;
 pub mod image;
 pub mod live_container;
 pub mod load;

@@ -4,6 +4,7 @@
 //! the verified result. It is stored in a single file (`file`). The other modules:
 //! - `client`: certificates for remote clients of the API
 //! - `traffic`: the certificate of the node's traffic process
+//! - `domain`: certificates for the domains of services
 //! - `token`: join tokens
 //! - `data_key`: the key that encrypts the Raft log of a manager
 //! - `unlock_key`: the key that users need to unlock a manager if autolock is enabled
@@ -20,6 +21,7 @@ pub mod certificate;
 pub mod client;
 pub mod custom_root;
 pub mod data_key;
+pub mod domain;
 pub mod external;
 pub mod file;
 pub mod key;

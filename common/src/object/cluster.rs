@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backup_target::BackupTarget;
 use super::client::Clients;
+use super::http::HttpState;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
@@ -42,6 +43,9 @@ pub struct Cluster {
     /// Places for the backups of volumes, by their name.
     #[serde(default, skip_serializing_if = "is_default")]
     pub backup_targets: BTreeMap<String, BackupTarget>,
+    /// Settings and certificates for routing by domain.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub http: HttpState,
 }
 
 impl Cluster {
@@ -64,6 +68,7 @@ impl Cluster {
             at_rest: EncryptionAtRest::default(),
             registry_logins: BTreeMap::new(),
             backup_targets: BTreeMap::new(),
+            http: HttpState::default(),
         }
     }
 }

@@ -11,6 +11,7 @@ use super::backup_policy::{
     TARGET_LABEL,
 };
 use super::dependency::{AFTER_LABEL, ServiceDependency};
+use super::http_labels::{HTTP_LABELS, HTTP_PREFIX};
 use super::lease::WRITERS_LABEL;
 use super::ports::{
     ACCEPT_PROXY_LABEL, AFFINITY_LABEL, Affinity, BALANCE_LABEL, Balance, HOST_IP_LABEL,
@@ -65,7 +66,7 @@ pub struct ConfigLabel {
     pub values: &'static str,
     /// Effect of the label. The text starts with a verb in the third person.
     pub help: &'static str,
-    is_valid: fn(&str) -> bool,
+    pub(super) is_valid: fn(&str) -> bool,
 }
 
 pub const SERVICE_LABELS: [ConfigLabel; 19] = [
@@ -251,13 +252,14 @@ pub fn check_network_labels(labels: &BTreeMap<String, String>) -> Result<(), Str
     check_own_labels(&NETWORK_LABELS, labels)
 }
 
-fn parses<T: FromStr>(value: &str) -> bool {
+pub(super) fn parses<T: FromStr>(value: &str) -> bool {
     value.parse::<T>().is_ok()
 }
 
 /// Checks all `swarm.*` labels of a service. The error is a message for users about the first invalid label.
 pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
-    check_own_labels(&SERVICE_LABELS, labels)
+    let (http, others) = labels.clone().into_iter().partition(|(label, _)| label.starts_with(HTTP_PREFIX));
+    check_own_labels(&SERVICE_LABELS, &others).and_then(|()| check_own_labels(HTTP_LABELS, &http))
 }
 
 fn check_own_labels(table: &[ConfigLabel], labels: &BTreeMap<String, String>) -> Result<(), String> {

@@ -11,6 +11,8 @@ pub mod client;
 pub mod cluster;
 pub mod container;
 pub mod dependency;
+pub mod http;
+pub mod http_labels;
 pub mod id;
 pub mod image;
 pub mod labels;

@@ -5,9 +5,10 @@
 //! in `wire`.
 //!
 //! `traffic_tls` and `mux` connect the traffic processes of nodes over TCP. `tls` serves the API, whose clients are not
-//! nodes.
+//! nodes. `domain_tls` serves the domains of services.
 
 mod chain;
+pub mod domain_tls;
 mod kind;
 pub mod memory;
 pub mod mux;

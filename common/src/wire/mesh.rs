@@ -68,6 +68,9 @@ pub struct RoutedEndpoint {
     /// Hostname that the spec of the task sets, in lower case and with expanded templates. Empty if there is none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: String,
+    /// Number of the version of the service that the task runs, for statistics.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub version: u64,
 }
 
 /// Determines whether a task can open and accept connections through the routing mesh.
@@ -154,7 +157,7 @@ pub fn service_digest(service: &RoutedService) -> u64 {
 
 /// Returns the hash that one endpoint contributes to the digest of a node's assignments.
 pub fn endpoint_digest(endpoint: &RoutedEndpoint) -> u64 {
-    let RoutedEndpoint { task, service, slot, node, addresses, state, hostname: _ } = endpoint;
+    let RoutedEndpoint { task, service, slot, node, addresses, state, hostname: _, version: _ } = endpoint;
     digest_of(3, &encode(&(task, service, slot, node, addresses, state)))
 }
 
@@ -188,6 +191,7 @@ mod tests {
             addresses: Vec::new(),
             state: EndpointState::Serving,
             hostname: String::new(),
+            version: 1,
         };
         let other_port = vec![PortConfig { target: 81, published: 8080, ..PortConfig::default() }];
         let digests = [

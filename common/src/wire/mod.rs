@@ -6,6 +6,7 @@ pub mod backups;
 pub mod codec;
 mod element_count;
 pub mod frame;
+pub mod http;
 pub mod images;
 pub mod join;
 pub mod lease;

@@ -15,6 +15,7 @@ use super::join::KnownManager;
 use super::load::LoadReport;
 use crate::identity::ValueEncryptionKey;
 use crate::limits::FRAME_BYTES_MAX;
+use crate::object::sensitive::SensitiveBytes;
 use crate::object::trial::TrialMessage;
 use crate::object::{AccessRole, FeatureLevel, LivenessPreset, NodeDescription, NodeRole};
 use crate::program;
@@ -78,6 +79,9 @@ pub enum ManagerMessage {
     Reported { number: u64 },
     /// Checks whether the node is alive, because gossip suspects a failure or the session was idle for a long time.
     Ping,
+    /// The encoded `HttpTable`, encrypted like a secret. It precedes the assignments that it belongs to. If the first
+    /// assignments of a session arrive without it, there are no routes.
+    HttpRoutes(SensitiveBytes),
 }
 
 /// What a node must know as a member of the cluster: its role, the managers, the trusted roots and other settings. The

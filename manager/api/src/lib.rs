@@ -67,6 +67,7 @@ pub use host::{
     ApiHost, ClusterControl, ContainerAttachment, ControlError, HostStatus, InitOptions, JoinOptions,
     LabFault, LocalState, LogsError, NodeFailure, RestoreOptions,
 };
+pub use http::client::HttpClient;
 pub use http::error::{self, ApiError};
 pub use http::json as request_json;
 pub use payload::rotation as rotation_rules;

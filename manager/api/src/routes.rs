@@ -11,7 +11,9 @@ use common::object::AccessRole;
 use futures_util::future::BoxFuture;
 
 use super::access::caller::ApiCaller;
-use super::cluster::{backup, client_certs, load, membership, nodes, registries, status, system, upgrade};
+use super::cluster::{
+    backup, client_certs, domains, load, membership, nodes, registries, status, system, upgrade,
+};
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
 use super::context::{ApiCall, ApiContext};
@@ -186,6 +188,8 @@ routes! {
     GET    "swarm/x/registries"            Viewer   Rejected Request registries::list;
     POST   "swarm/x/registries"            Operator Always   Request registries::login;
     DELETE "swarm/x/registries/*"          Operator Always   Request registries::logout;
+    GET    "swarm/x/http"                  Viewer   Rejected Request domains::status;
+    POST   "swarm/x/http"                  Admin    Always   Request domains::update;
     GET    "swarm/x/backup"                Admin    Always   Request backup::take;
     POST   "swarm/x/restore"               Admin    Always   Handler backup::restore;
     POST   "swarm/x/rotate-data-keys"      Admin    Always   Request membership::rotate_data_keys;
@@ -358,7 +362,7 @@ mod tests {
                 GET swarm/x/overview, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
-                GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
+                GET swarm/x/http, GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
             (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
                 POST secrets/create, POST secrets/s/update, DELETE secrets/s, \
                 POST configs/create, POST configs/c/update, DELETE configs/c, \
@@ -370,7 +374,7 @@ mod tests {
                 POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
                 POST swarm/x/registries, DELETE swarm/x/registries/r"),
-            (Admin, "POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
+            (Admin, "POST swarm/x/http, POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
                 POST swarm/unlock, DELETE nodes/n, POST networks/n/connect, GET containers/c/attach/ws, GET swarm/x/debug, \
                 POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
                 POST swarm/x/rotate-data-keys, GET swarm/x/client-certs, POST swarm/x/client-certs, \

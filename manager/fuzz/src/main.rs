@@ -6,7 +6,7 @@ mod store;
 
 use common_fuzz::{FuzzTarget, take_byte};
 
-const TARGETS: [FuzzTarget; 7] = [
+const TARGETS: [FuzzTarget; 8] = [
     FuzzTarget { name: "raft-message", run: raft_message, seeds: manager::raft::fuzz::message_seeds },
     FuzzTarget {
         name: "snapshot-file",
@@ -18,6 +18,7 @@ const TARGETS: [FuzzTarget; 7] = [
     FuzzTarget { name: "backup", run: manager::api::fuzz::backup, seeds: store::backup_seeds },
     FuzzTarget { name: "api", run: api::run, seeds: api::seeds },
     FuzzTarget { name: "service-spec", run: manager::api::fuzz::service_spec, seeds: api::spec_seeds },
+    FuzzTarget { name: "http-labels", run: manager::http::fuzz, seeds: manager::http::fuzz_seeds },
 ];
 
 libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| common_fuzz::run(data));

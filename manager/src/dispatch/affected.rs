@@ -122,8 +122,13 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
                 look.mark_service(attached::service_id(attachment));
             }
         }
+        AppliedChange::Cluster { before, after } => {
+            let reads_traefik = |cluster: &Arc<Cluster>| cluster.http.settings.traefik_labels;
+            if before.as_ref().is_some_and(reads_traefik) != after.as_ref().is_some_and(reads_traefik) {
+                *look = mesh::DirtyMesh::all();
+            }
+        }
         AppliedChange::Node { .. }
-        | AppliedChange::Cluster { .. }
         | AppliedChange::Payload { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }

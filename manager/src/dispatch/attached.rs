@@ -90,6 +90,7 @@ pub fn endpoint(attachment: &Attachment) -> RoutedEndpoint {
         addresses: attachment.addresses(),
         state: if is_serving { EndpointState::Serving } else { EndpointState::Starting },
         hostname: String::new(),
+        version: 0,
     }
 }
 

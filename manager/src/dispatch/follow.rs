@@ -16,6 +16,9 @@ pub async fn wake_sessions(store: ClusterStore, sessions: Sessions) {
             Ok((changes, next)) => {
                 version = next;
                 let tables = store.snapshot();
+                if changes.iter().any(|change| cluster_state::http::is_affected(&tables, change)) {
+                    sessions.recheck_routes();
+                }
                 let mut look = mesh::DirtyMesh::default();
                 for change in &changes {
                     affected::for_each_affected_node(&tables, change, |node, part| {

@@ -1,7 +1,7 @@
 //! Determines which part of the mesh a node receives: the services that it can connect to, and the location of their
 //! tasks.
 //!
-//! Pure. All nodes receive all services with published ports in ingress mode, with the tasks that are serving or about
+//! Pure. All nodes receive all services with routes or with published ports in ingress mode, with the tasks that are serving or about
 //! to stop. Services on a cluster network are only sent to nodes with a task on this network. For these services, tasks
 //! that are still starting are included, because they already connect to others.
 //!
@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use cluster_state::http;
 use common::object::ports::{PortConfig, PublishMode, is_connection_label};
 use common::object::template::{TemplateValues, expand_hostname};
 use common::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
@@ -210,7 +211,7 @@ fn service_for(tables: &Tables, service: &Service, networks: &BTreeSet<NetworkId
             there.extend(routed_network(tables, id, vip, aliases));
         }
     }
-    (!ports.is_empty() || !there.is_empty()).then(|| RoutedService {
+    (!ports.is_empty() || !there.is_empty() || http::is_routed(tables, service)).then(|| RoutedService {
         id: service.id,
         name: service.name().into(),
         mode: service.spec().endpoint_mode(),
@@ -281,6 +282,7 @@ pub fn endpoint(tables: &Tables, task: &Task) -> Option<RoutedEndpoint> {
         addresses: addresses(tables, task).collect(),
         state,
         hostname: hostname(tables, task).unwrap_or_default(),
+        version: task.spec,
     })
 }
 
@@ -322,22 +324,23 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
     let seen = |service: &Service| {
         let spec = service.spec();
         let networks = spec.task.networks.clone();
-        let is_known = !networks.is_empty() || !published(service).is_empty();
+        let routes = http::has_labels(service).then(|| spec.labels.clone());
+        let is_known = !networks.is_empty() || !published(service).is_empty() || routes.is_some();
         is_known.then(|| {
             let (name, mode) = (service.name().to_owned(), spec.endpoint_mode());
             let vips = (!service.removed).then(|| service.virtual_ips.clone());
-            (name, mode, published(service), networks, vips, labels(service))
+            (name, mode, published(service), networks, vips, labels(service), routes)
         })
     };
     before.and_then(seen) != after.and_then(seen)
 }
 
-/// Returns `true` if the service has a cluster network or a port that all nodes listen on, so that nodes can receive it
+/// Returns `true` if the service has a cluster network, a route or a port that all nodes listen on, so that nodes can receive it
 /// for their mesh.
 pub fn is_in_mesh(tables: &Tables, service: ServiceId) -> bool {
     let is_known = |service: &Service| {
         let mut networks = service.spec().task.cluster_networks();
-        networks.next().is_some() || !published(service).is_empty()
+        networks.next().is_some() || !published(service).is_empty() || http::is_routed(tables, service)
     };
     tables.services.get(service).is_some_and(|service| is_known(service))
 }

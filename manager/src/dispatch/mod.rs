@@ -4,6 +4,7 @@
 //! - `assignments`: the tasks of a node, as the difference to what the node already has.
 //! - `payloads`: the secrets and configs that a node needs.
 //! - `mesh`: the services that a node can connect to, and the location of their tasks.
+//! - `routes`: the routes by domain and their certificates, which all nodes receive.
 //! - `attach`: attaches a container that was started with `docker run --network` to cluster networks.
 //! - `attached`: attached containers as nodes see them.
 //! - `affected`: the nodes that a change affects.
@@ -16,6 +17,7 @@ mod attached;
 pub mod follow;
 pub mod mesh;
 pub mod payloads;
+mod routes;
 pub mod session;
 
 pub use session::{SessionEvent, Sessions};

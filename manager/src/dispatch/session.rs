@@ -21,8 +21,9 @@ use common::rate_limit::RateLimiter;
 use common::time::Clock;
 use common::transport::TransportStream;
 use common::wire::assignment::{AssignmentUpdate, TaskReport};
-use common::wire::codec::encoded_bytes;
+use common::wire::codec::{encode, encoded_bytes};
 use common::wire::frame::{MessageError, expect_message, write_message};
+use common::wire::http::HttpTable;
 use common::wire::join::KnownManager;
 use common::wire::session::{
     ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage, read_known_message, send_trial_message,
@@ -34,6 +35,7 @@ use tracing::{debug, info, warn};
 use super::affected::AffectedPart;
 use super::assignments::{DirtyAssignments, PendingProviderQueries, SentAssignments};
 use super::mesh;
+use super::routes::RouteCache;
 use crate::copies::AddressHistory;
 use crate::decide::health::ClockComparison;
 use crate::decide::liveness::SessionActivity;
@@ -110,6 +112,7 @@ pub struct Sessions {
     events: mpsc::Sender<SessionEvent>,
     next_number: Arc<AtomicU64>,
     load: LeaderLoad,
+    routes: RouteCache,
     store: ClusterStore,
     drivers: SecretDrivers,
     clock: Arc<dyn Clock>,
@@ -157,8 +160,8 @@ impl Sessions {
     ) -> (Self, mpsc::Receiver<SessionEvent>) {
         let (events, receiver) = mpsc::channel(SESSION_EVENTS_MAX);
         let lead = watch::Sender::new(SessionLeadership::Follower(None));
-        let (open, addresses, next_number, load) = Default::default();
-        (Self { open, addresses, lead, events, next_number, load, store, drivers, clock }, receiver)
+        let (open, addresses, next_number, load, routes) = Default::default();
+        (Self { open, addresses, lead, events, next_number, load, routes, store, drivers, clock }, receiver)
     }
 
     /// Returns the load that nodes have reported since this manager became the leader.
@@ -168,6 +171,7 @@ impl Sessions {
 
     /// Starts or stops accepting sessions. Sessions that were opened under the previous leadership are closed.
     pub fn set_lead(&self, lead: SessionLeadership) {
+        self.routes.invalidate();
         let before = self.lead.send_replace(lead);
         self.addresses.lock().expect("no holder panics").clear();
         self.load.clear();
@@ -215,7 +219,13 @@ impl Sessions {
         }
     }
 
+    pub fn recheck_routes(&self) {
+        self.routes.invalidate();
+        self.mark_all(|_| ());
+    }
+
     pub fn recheck_everything(&self) {
+        self.routes.invalidate();
         self.mark_all(|dirty| *dirty = DirtyAssignments::all());
     }
 
@@ -381,6 +391,7 @@ impl Sessions {
         (queries, mut responses): (watch::Sender<PendingProviderQueries>, mpsc::Receiver<SecretDriverResult>),
     ) -> Result<(), MessageError> {
         let mut sent = SentAssignments::default();
+        let mut sent_routes = None;
         let mut reported = 0;
         let mut dirty = DirtyAssignments::all();
         loop {
@@ -397,6 +408,15 @@ impl Sessions {
                     }
                     Some(_) => {}
                 }
+            }
+            let routes = self.routes.get(&self.store);
+            if routes.as_ref().map(Arc::as_ptr) != sent_routes.as_ref().map(Arc::as_ptr) {
+                let none = encode(&HttpTable::default());
+                let sealed = seal
+                    .encrypt(routes.as_ref().map_or(&none[..], |table| table.reveal()), &mut SystemRandom);
+                let sealed = SensitiveBytes::new(sealed.map_err(|_| MessageError::Ended)?);
+                sent_routes = routes;
+                send_to(writer, &ManagerMessage::HttpRoutes(sealed)).await?;
             }
             let updates = if calls.resync.swap(false, Ordering::Relaxed) {
                 sent.resync(&tables, node)

@@ -3,11 +3,13 @@
 //!
 //! - `store`: tables of objects, their versions, and a change feed.
 //! - `decide`: what the leader should change next.
+//! - `http`: the routes by domain that the labels of services request, and when certificates are ordered.
 //! - `problems`: what is wrong with the cluster, since when, and which command helps.
 //! - `load`: load of nodes, services and tasks, as the nodes report it to the leader. It is not replicated.
 //! - `root_ca`: validates a request to replace the root CA, and starts and completes the replacement.
 
 pub mod decide;
+pub mod http;
 pub mod load;
 pub mod problems;
 pub mod root_ca;

@@ -19,6 +19,7 @@ use common::object::trial::{TrialMessage, TrialRecord};
 use common::object::{Attachment, Cluster, Network, Node, Payload, Service, StackRevision, Task, VolumeCopy};
 use common::wire::attach::{AttachRequest, AttachResponse};
 use common::wire::codec;
+use common::wire::http::HttpTable;
 use common::wire::images::{
     ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart,
 };
@@ -77,6 +78,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         TrialRecord TrialMessage LeaseRequest LeaseResponse
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord
         ProjectArchive
+        HttpTable
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));
     let unlisted = types.filter(|name| !check.covered.contains(name));

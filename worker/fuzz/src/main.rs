@@ -1,13 +1,15 @@
-//! Fuzz targets of `worker`: DNS queries from tasks, responses from DNS servers, and resolv.conf files.
+//! Fuzz targets of `worker`: DNS queries from tasks, responses from DNS servers, resolv.conf files and HTTP requests.
 #![no_main]
 
 use common_fuzz::FuzzTarget;
 use worker::mesh::dns::fuzz;
+use worker::traffic::http::head;
 
-const TARGETS: [FuzzTarget; 3] = [
+const TARGETS: [FuzzTarget; 4] = [
     FuzzTarget { name: "dns-question", run: fuzz::question, seeds: fuzz::question_seeds },
     FuzzTarget { name: "dns-answer", run: fuzz::answer, seeds: fuzz::answer_seeds },
     FuzzTarget { name: "resolv-conf", run: fuzz::resolv_conf, seeds: fuzz::resolv_conf_seeds },
+    FuzzTarget { name: "http-head", run: head::fuzz, seeds: head::fuzz_seeds },
 ];
 
 libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| common_fuzz::run(data));

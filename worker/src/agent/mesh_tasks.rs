@@ -1,10 +1,12 @@
 //! Describes the tasks of this node for the traffic process.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use common::limits::LOOK_TIME_MAX;
 use common::object::ports::{PROXY_PROTOCOL_LABEL, PublishMode};
 use common::object::{TaskId, TaskState};
+use common::wire::http::HttpTable;
 
 use super::AgentHandle;
 use crate::mesh::dns::client_config::dns_client;
@@ -22,6 +24,13 @@ impl AgentHandle {
             changed.extend(table.entries.keys());
         }
         changed.into_iter().map(|task| (task, table.entries.get(&task).and_then(local_task))).collect()
+    }
+
+    pub(crate) fn set_routes(&self, table: HttpTable) {
+        let is_leaving = self.shared.table().is_leaving;
+        if !is_leaving && **self.shared.http.borrow() != table {
+            self.shared.http.send_replace(Arc::new(table));
+        }
     }
 
     /// Waits until `take_mesh_tasks` may return a task. Cancel safe.

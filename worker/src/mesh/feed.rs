@@ -9,6 +9,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use common::object::TaskId;
+use common::wire::http::HttpTable;
 use common::wire::mesh::MeshUpdate;
 use tokio::sync::watch;
 
@@ -27,6 +28,7 @@ pub(super) type PreparedOrder = (TrafficOrder, Arc<Vec<OwnedFd>>);
 pub(super) struct OrderFeed {
     nodes: (watch::Receiver<KnownNodes>, Option<KnownNodes>),
     table: (watch::Receiver<Arc<MeshTable>>, Option<Arc<MeshTable>>),
+    routes: (watch::Receiver<Arc<HttpTable>>, Option<Arc<HttpTable>>),
     containers: (watch::Receiver<u64>, BTreeMap<TaskId, Vec<IpAddr>>),
     locations: (watch::Receiver<BTreeMap<TaskId, TaskLocation>>, BTreeMap<TaskId, TaskLocation>),
     listeners: (watch::Receiver<ListenerFiles>, ListenerFiles),
@@ -40,6 +42,7 @@ impl OrderFeed {
         Self {
             nodes: (inner.nodes.subscribe(), None),
             table: (inner.table.clone(), None),
+            routes: (inner.agent.shared.http.subscribe(), None),
             containers: (inner.containers.changed(), BTreeMap::new()),
             locations: (inner.locations.subscribe(), BTreeMap::new()),
             listeners: (inner.listeners.subscribe(), open),
@@ -54,6 +57,7 @@ impl OrderFeed {
             () = inner.agent.wait_for_mesh(), if self.table.1.is_none() => {}
             Ok(()) = self.nodes.0.changed() => {}
             Ok(()) = self.table.0.changed() => {}
+            Ok(()) = self.routes.0.changed() => {}
             Ok(()) = self.containers.0.changed() => {}
             Ok(()) = self.locations.0.changed() => {}
             Ok(()) = self.listeners.0.changed() => {}
@@ -75,6 +79,7 @@ impl OrderFeed {
         let mut orders = Vec::new();
         self.add_nodes(&mut orders);
         self.add_table(inner, &mut orders);
+        self.add_routes(&mut orders);
         self.add_tasks(inner, &mut orders);
         let mut changed = changed_entries(&self.containers.1, &containers);
         let removed = self.containers.1.keys().filter(|task| !containers.contains_key(task));
@@ -129,6 +134,19 @@ impl OrderFeed {
         orders.push(TrafficOrder::TableEnd { is_whole: before.is_none() });
     }
 
+    /// The routes are known as soon as the services are, because the leader sends them first.
+    fn add_routes(&mut self, orders: &mut Vec<TrafficOrder>) {
+        let routes = self.routes.0.borrow_and_update().clone();
+        if self.table.1.is_none() || self.routes.1.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &routes)) {
+            return;
+        }
+        // A route makes the tasks of its service reachable, so `add_tasks` must check all of them.
+        if self.routes.1.replace(routes.clone()).unwrap_or_default().services() != routes.services() {
+            self.sent_tasks = None;
+        }
+        orders.push(TrafficOrder::Routes(routes));
+    }
+
     fn add_tasks(&mut self, inner: &MeshState, orders: &mut Vec<TrafficOrder>) {
         // If the journal was lost, the daemon does not know the running tasks until a manager responds.
         let is_known = self.table.1.is_some();
@@ -140,8 +158,11 @@ impl OrderFeed {
         }
         orders.extend(in_parts(&tasks, TrafficOrder::Tasks));
         // `survey` finds the locations of the tasks that can receive connections.
+        let routes = self.routes.1.as_ref().map_or(&[][..], |table| &table.routes);
         let is_reachable = |task: &LocalTask| {
-            task.has_started && !(task.published.is_empty() && task.client.networks.is_empty())
+            let is_routed = || routes.iter().any(|route| route.service == task.service);
+            task.has_started
+                && (!task.published.is_empty() || !task.client.networks.is_empty() || is_routed())
         };
         inner.locations.send_if_modified(|locations| {
             let mut is_changed = false;

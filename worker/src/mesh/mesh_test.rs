@@ -1,6 +1,9 @@
 //! Tests of the mesh of one node with real sockets. Its traffic process runs as a part of the test. The other
 //! nodes are simulated, and only respond through the daemon.
 
+#[path = "http_test.rs"]
+mod http;
+
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
@@ -39,6 +42,8 @@ enum PeerBehaviour {
     Echoes,
     /// Accepts the connection, sends this number of bytes, and resets the stream.
     Breaks(usize),
+    ServesHttp,
+    ServesH2c,
 }
 
 /// Simulates the node at the other end of a stream, and records its request.
@@ -48,6 +53,7 @@ async fn play(
     asked: Arc<Mutex<Vec<MeshRequest>>>,
 ) {
     let request: MeshRequest = expect_message(&mut stream, 1024).await.unwrap();
+    let task = request.task;
     asked.lock().unwrap().push(request);
     match answer {
         PeerBehaviour::Refuses => {
@@ -61,6 +67,10 @@ async fn play(
             while let Ok(count @ 1..) = stream.read(&mut buffer).await {
                 stream.write_all(&buffer[..count]).await.unwrap();
             }
+        }
+        PeerBehaviour::ServesHttp | PeerBehaviour::ServesH2c => {
+            write_message(&mut stream, &MeshResponse::Open).await.unwrap();
+            http::play_server(stream, task, answer == PeerBehaviour::ServesH2c).await;
         }
         PeerBehaviour::Breaks(count) => {
             write_message(&mut stream, &MeshResponse::Open).await.unwrap();

@@ -221,7 +221,9 @@ impl Mesh {
     /// Writes the known services and their connection statistics as Prometheus metrics.
     pub async fn metrics(&self, page: &mut MetricsPage) {
         let (table, taken, served) = self.0.numbers().await;
-        metrics::write(page, &table, &taken, &served, self.problems().borrow().list().len())
+        metrics::write(page, &table, &taken, &served, self.problems().borrow().list().len());
+        let responses = self.0.agent.shared.traffic().ask(TrafficRequest::Responses).await;
+        crate::traffic::http::stats::write_metrics(page, &table, &responses.unwrap_or_default());
     }
 
     /// Stops the daemon's part of the mesh. The traffic process, its listeners and the kernel rules remain, because the

@@ -47,6 +47,7 @@ fn endpoint(task: u128, service: u128, slot: TaskSlot, addresses: &[(NetworkId, 
         addresses: addresses.iter().map(|(network, text)| (*network, address(text))).collect(),
         state: EndpointState::Serving,
         hostname: String::new(),
+        version: 0,
     }
 }
 

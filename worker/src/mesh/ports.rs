@@ -27,14 +27,18 @@ const MESH_LISTEN_RETRY_MIN: Duration = Duration::from_millis(200);
 /// Maximum pause between attempts to listen on a published port.
 const MESH_LISTEN_RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// Opens and closes listeners so that they match the published ports of the known services.
+/// Opens and closes listeners so that they match the published ports of the known services, and the ports of routes.
 pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     // Until a manager has sent the services, the listeners of the previous daemon stay open.
     inner.agent.wait_for_mesh().await;
     let mut table = inner.table.clone();
+    let mut routes = inner.agent.shared.http.subscribe();
     let mut opening: BTreeMap<PublishedPort, BackgroundTasks> = BTreeMap::new();
     loop {
-        let wanted = table.borrow_and_update().published();
+        let mut wanted = table.borrow_and_update().published();
+        let http = routes.borrow_and_update().clone();
+        let http = http.http_port.into_iter().chain(http.https_port);
+        wanted.extend(http.map(|port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None }));
         let unused: BTreeMap<_, _>;
         (opening, unused) = opening.into_iter().partition(|(port, _)| wanted.contains(port));
         for (port, tasks) in unused {
@@ -49,8 +53,10 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
                 tasks
             });
         }
-        if table.changed().await.is_err() {
-            return;
+        tokio::select! {
+            Ok(()) = table.changed() => {}
+            Ok(()) = routes.changed() => {}
+            else => return,
         }
     }
 }

@@ -38,6 +38,7 @@ pub fn endpoint(task: u128, service: u128, node: u128, leaving: bool) -> RoutedE
         addresses: Vec::new(),
         state,
         hostname: String::new(),
+        version: 1,
     }
 }
 

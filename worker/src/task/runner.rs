@@ -240,7 +240,14 @@ impl TaskRunner {
             observed: self.observed.as_ref(),
             stopping: self.stopping.as_ref(),
             needs_drain: !self.drained
-                && self.desired.spec.ports.iter().any(|port| port.mode == PublishMode::Ingress),
+                && (self.desired.spec.ports.iter().any(|port| port.mode == PublishMode::Ingress)
+                    || self
+                        .shared
+                        .http
+                        .borrow()
+                        .routes
+                        .iter()
+                        .any(|route| route.service == self.desired.assigned.service)),
             needs_pre_stop: !container.extra.pre_stop.is_empty() && !self.pre_stop_done && self.setup.is_ok(),
             refusal,
             no_runtime: self.runtime.is_none(),

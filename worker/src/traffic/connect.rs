@@ -65,11 +65,11 @@ enum ConnectFailure {
 /// Counts one open connection towards the load of a task while it exists. New connections prefer tasks with less load.
 pub struct TaskLoad {
     inner: Arc<TrafficState>,
-    task: TaskId,
+    pub task: TaskId,
 }
 
 impl TaskLoad {
-    fn new(inner: &Arc<TrafficState>, task: TaskId) -> Self {
+    pub(super) fn new(inner: &Arc<TrafficState>, task: TaskId) -> Self {
         *inner.open_connections.lock().expect("no holder panics").entry(task).or_default() += 1;
         Self { inner: inner.clone(), task }
     }
@@ -107,7 +107,19 @@ impl TrafficState {
         arrived: Instant,
         share: &SocketShare,
     ) -> Option<TaskConnection> {
-        let outlet = self.find_outlet(way, client, arrived, share).await;
+        self.connect_first(way, client, arrived, share, None).await
+    }
+
+    /// Like `connect`, but tries the task `first` before all others.
+    pub(super) async fn connect_first(
+        self: &Arc<Self>,
+        way: MeshRoute,
+        client: SocketAddr,
+        arrived: Instant,
+        share: &SocketShare,
+        first: Option<RoutedEndpoint>,
+    ) -> Option<TaskConnection> {
+        let outlet = self.find_outlet(way, client, arrived, share, first).await;
         if outlet.is_none() {
             self.stats.arrived.failed(way.service);
         }
@@ -120,6 +132,7 @@ impl TrafficState {
         client: SocketAddr,
         arrived: Instant,
         share: &SocketShare,
+        mut first: Option<RoutedEndpoint>,
     ) -> Option<TaskConnection> {
         let deadline = Instant::now() + MESH_ENDPOINT_WAIT;
         let mut table = self.table.subscribe();
@@ -129,7 +142,9 @@ impl TrafficState {
             table.mark_unchanged();
             {
                 let _turn = timeout_at(deadline, share.dials.acquire()).await.ok()?;
-                while let Some(endpoint) = self.pick_endpoint((way, client.ip()), &tried) {
+                while let Some(endpoint) =
+                    first.take().or_else(|| self.pick_endpoint((way, client.ip()), &tried))
+                {
                     tried.insert(endpoint.task);
                     let busy = TaskLoad::new(self, endpoint.task);
                     match self.request_connection(&endpoint, way, client).await {
@@ -165,7 +180,11 @@ impl TrafficState {
         }
     }
 
-    fn pick_endpoint(&self, call: (MeshRoute, IpAddr), tried: &BTreeSet<TaskId>) -> Option<RoutedEndpoint> {
+    pub(super) fn pick_endpoint(
+        &self,
+        call: (MeshRoute, IpAddr),
+        tried: &BTreeSet<TaskId>,
+    ) -> Option<RoutedEndpoint> {
         let table = self.table.borrow().clone();
         let busy = self.open_connections.lock().expect("no holder panics");
         let mut random = self.random.lock().expect("no holder panics");
@@ -174,7 +193,7 @@ impl TrafficState {
         table.pick(call, tried, chance, busy, || random.next_u64()).cloned()
     }
 
-    fn reachability(&self, node: NodeId) -> Reachability {
+    pub(super) fn reachability(&self, node: NodeId) -> Reachability {
         let is_good = || !self.is_unresponsive(node) && self.links.is_alive(node);
         match () {
             () if node == self.node => Reachability::Local,

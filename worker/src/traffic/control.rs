@@ -85,8 +85,13 @@ async fn carry_out(
             let table = Arc::new(inner.table.borrow().with(&std::mem::take(change), is_whole));
             inner.zone.write().expect("no holder panics").replace_services(table.shared_services());
             inner.stats.forget(&table);
-            inner.shares.divide(table.shared_services().count());
+            inner.http.stats.forget(&table);
             inner.table.send_replace(table);
+            divide_sockets(inner);
+        }
+        TrafficOrder::Routes(table) => {
+            inner.http.set_table(table);
+            divide_sockets(inner);
         }
         TrafficOrder::Tasks(tasks) => set_tasks(inner, tasks),
         TrafficOrder::KeepTasks(kept) => {
@@ -122,6 +127,12 @@ async fn carry_out(
         }
     }
     Ok(())
+}
+
+/// The clients of all routes count as one more service.
+fn divide_sockets(inner: &TrafficState) {
+    let has_routes = !inner.http.routes.borrow().table.routes.is_empty();
+    inner.shares.divide(inner.table.borrow().shared_services().count() + usize::from(has_routes));
 }
 
 fn set_tasks(inner: &TrafficState, tasks: Vec<(TaskId, Option<LocalTask>)>) {
@@ -184,6 +195,7 @@ async fn answer(inner: Arc<TrafficState>, mut stream: TransportStream) {
             inner.stats.served.add_to(&mut traffic);
             respond(stream, &traffic).await;
         }
+        TrafficRequest::Responses => respond(stream, &inner.http.stats.read()).await,
         TrafficRequest::BlockedNodes => respond(stream, &inner.check_blocked_nodes()).await,
     }
 }

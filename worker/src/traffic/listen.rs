@@ -26,9 +26,10 @@ use super::gate::GatePass;
 use super::inlet::ListenerKind;
 use super::orders::ListenerId;
 use super::serve::DialedTask;
+use super::shares::SocketShare;
 use super::splice::StreamHalf;
 use super::stats::CountedConnection;
-use super::{OpenListener, TrafficState, control, links_in, proxy, udp};
+use super::{OpenListener, TrafficState, control, http, links_in, proxy, udp};
 use crate::mesh::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
 
 /// Starts to serve a listener with the files that the daemon has sent.
@@ -145,7 +146,14 @@ async fn serve_client(
 ) -> io::Result<()> {
     let arrived = Instant::now();
     let Some((way, mut addr)) = inlet.route_of_stream(inner, &client, addr).await else {
-        return reject(&client, "no service is reachable at this address");
+        let is_https = match inlet {
+            ListenerKind::Published(port) => inner.http.routes.borrow().is_https_port(*port),
+            ListenerKind::Redirected(_) => None,
+        };
+        return match is_https {
+            Some(is_https) => http::serve(inner, client, addr, is_https).await,
+            None => reject(&client, "no service is reachable at this address"),
+        };
     };
     let Some(mut share) = inner.admit(way, addr) else {
         return reject(&client, "too many connections are open");
@@ -161,19 +169,33 @@ async fn serve_client(
     reset_unless_finished(&client);
     let (recv, send) = client.split();
     let mut side = ConnectionSide { recv: rest.as_slice().chain(recv), send };
-    let result = match outlet.end {
+    let result = forward_to_end(&mut side, outlet.end, &outlet.tally, &mut share).await;
+    drop(outlet.busy);
+    result.inspect(|()| finish(&client))
+}
+
+/// Forwards a connection to the task that has accepted it, on this node or on another one.
+pub(super) async fn forward_to_end<R, W>(
+    client: &mut ConnectionSide<R, W>,
+    end: ConnectedTask,
+    tally: &CountedConnection,
+    share: &mut SocketShare,
+) -> io::Result<()>
+where
+    R: AsyncRead + StreamHalf + Unpin,
+    W: AsyncWrite + StreamHalf + Unpin,
+{
+    match end {
         ConnectedTask::Local(DialedTask::Tcp(task, pass)) => {
             share.add_socket();
-            forward_to_task(&mut side, task, pass.as_ref(), Some(&outlet.tally)).await
+            forward_to_task(client, task, pass.as_ref(), Some(tally)).await
         }
         ConnectedTask::Remote(stream) => {
             let mut task = ConnectionSide { recv: stream.recv, send: stream.send };
-            forward_connection(&mut side, &mut task, None, Some(&outlet.tally)).await
+            forward_connection(client, &mut task, None, Some(tally)).await
         }
         ConnectedTask::Local(DialedTask::Udp(..)) => Err(io::ErrorKind::Unsupported.into()), // not possible for a TCP request
-    };
-    drop(outlet.busy);
-    result.inspect(|()| finish(&client))
+    }
 }
 
 /// Makes the kernel reset the connection when the socket is closed, even if this process is killed. The peer then does

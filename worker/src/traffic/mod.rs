@@ -13,6 +13,7 @@
 //! - `serve`: runs on the task's node: decides whether a connection to the task is allowed, and responds before the
 //!   first byte. `locations`: where tasks listen. `gate`: lets a stopping task finish its connections.
 //! - `forward`, `udp`: forward bytes and datagrams; `splice`: lets the kernel move the bytes. `proxy`: PROXY protocol.
+//! - `http`: serves HTTP and HTTPS for the domains of services.
 //! - `shares`: divides the sockets among services and clients. `stats`: counts connections and bytes.
 //!
 //! The task's node accepts or refuses a connection before any data is sent. A node with outdated information therefore
@@ -26,6 +27,7 @@ mod control;
 mod daemon;
 mod forward;
 mod gate;
+pub mod http;
 mod inlet;
 mod links;
 mod links_in;
@@ -108,6 +110,7 @@ struct TrafficState {
     gates: TaskGates,
     shares: SocketBudget,
     stats: MeshStats,
+    http: http::HttpServer,
     /// The file of the control socket. The process ends when this file is deleted.
     socket_file: OnceLock<File>,
     /// Time at which a newer process has taken over the listeners.
@@ -151,6 +154,7 @@ pub(crate) async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: Ba
         gates: TaskGates::default(),
         shares: SocketBudget::new(settings.sockets_max),
         stats: MeshStats::default(),
+        http: http::HttpServer::new(),
         socket_file: OnceLock::new(),
         retired_at: OnceLock::new(),
     });

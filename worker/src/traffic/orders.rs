@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
+use std::sync::Arc;
 use std::time::Duration;
 
 use common::identity::TrafficIdentity;
@@ -14,6 +15,7 @@ use common::object::{NodeId, ServiceId, TaskId};
 use common::transport::TransportStream;
 use common::transport::mux::Mux;
 use common::wire::frame::{expect_message, write_message};
+use common::wire::http::HttpTable;
 use common::wire::mesh::{MeshRequest, MeshUpdate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -85,6 +87,8 @@ pub enum TrafficOrder {
     Close(ListenerId),
     /// A newer process has the listeners. This process finishes its connections and exits.
     Retire,
+    /// Replaces the routes by domain, and the keys of these domains.
+    Routes(Arc<HttpTable>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -132,6 +136,8 @@ pub enum TrafficRequest {
     Traffic,
     /// Returns the addresses of the nodes that only the daemon can reach.
     BlockedNodes,
+    /// Returns `ResponsesByVersion`.
+    Responses,
 }
 
 /// A request of the traffic process. The daemon does not trust it.

@@ -125,6 +125,7 @@ pub(super) async fn wait_until_unneeded(inner: &TrafficState, first_daemon: &Joi
     let mut was_idle = false;
     loop {
         tokio::time::sleep(CHECK_PERIOD).await;
+        inner.http.pool.close_expired();
         let is_unreachable = match inner.socket_file.get() {
             Some(file) => file.metadata().is_ok_and(|file| file.nlink() == 0),
             None => first_daemon.is_finished(),

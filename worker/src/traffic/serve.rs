@@ -1,7 +1,7 @@
 //! The task's side of a connection: decides whether a connection to a task of this node is allowed, connects to the
 //! task, and responds before the first byte.
 //!
-//! Other nodes can only reach the published ports of ready tasks, and all ports of a task if the caller is a task on the
+//! Other nodes can only reach the published and routed ports of ready tasks, and all ports of a task if the caller is a task on the
 //! same network. Managers can reach all ports of ready tasks, for `swarm port-forward`. No node can reach anything else
 //! on this machine.
 
@@ -228,7 +228,10 @@ fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) ->
         is_ready: task.is_ready,
         is_stopping: task.is_stopping,
         is_allowed: match request.access {
-            MeshAccess::Published => is_published,
+            MeshAccess::Published => {
+                let is_routed = || inner.http.routes.borrow().leads_to(request.service, request.target);
+                is_published || (request.protocol == PortProtocol::Tcp && is_routed())
+            }
             MeshAccess::Network { network, .. } => {
                 table.allows(from.node, request.service, request.access)
                     && task.client.networks.contains(&network)

@@ -335,6 +335,11 @@ impl ConnectTimes {
         self.ranges.iter().sum()
     }
 
+    pub fn record(&mut self, time: Duration) {
+        self.ranges[CONNECT_TIME_BUCKETS_US.partition_point(|end| *end < microseconds(time))] += 1;
+        (self.last, self.sum) = (time, self.sum.saturating_add(time));
+    }
+
     pub fn mean(&self) -> Duration {
         let micros = microseconds(self.sum).checked_div(self.count()).unwrap_or_default();
         Duration::from_micros(micros)

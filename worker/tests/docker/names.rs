@@ -42,6 +42,7 @@ fn zone() -> Zone {
         addresses: vec![(NETWORK, [10, 0, 1, 11].into())],
         state: EndpointState::Serving,
         hostname: String::new(),
+        version: 0,
     };
     let all = [
         KnownService { service: service(1, "web", NETWORK, [10, 0, 1, 2]), endpoints: vec![endpoint] },

@@ -96,7 +96,10 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
             Ok(())
         }
         ProposedChange::Payload(ObjectWrite::Update { value, .. }) if is_limited => {
-            check_payload(tables, value)
+            check_payload(tables, value).and_then(|()| check_route_secret(tables, value))
+        }
+        ProposedChange::Payload(ObjectWrite::Create(value)) if is_limited => {
+            check_route_secret(tables, value)
         }
         ProposedChange::Network(write) if is_limited => check_network(tables, write),
         ProposedChange::Service(ObjectWrite::Remove { .. })
@@ -192,6 +195,22 @@ fn check_payload(tables: &Tables, next: &Payload) -> Result<(), ApiError> {
         }
     }
     Ok(())
+}
+
+/// Rejects a new value for the passwords or the certificate of a privileged service's route. Labels refer to secrets by
+/// name, so a new secret counts as well.
+fn check_route_secret(tables: &Tables, next: &Payload) -> Result<(), ApiError> {
+    let is_new = tables.payloads.get(next.id).is_none() || is_rotated(tables, next);
+    let mut privileged =
+        tables.services.iter().filter(|service| is_new && !service.removed && service.current.privileged);
+    match privileged.find(|service| cluster_state::http::secret_names(service).contains(&next.spec.name)) {
+        None => Ok(()),
+        Some(service) => Err(forbidden(format!(
+            "{} protects a route of the privileged service {}, so its value needs the role admin",
+            next.spec.name,
+            service.name()
+        ))),
+    }
 }
 
 /// Returns `true` if the write adds a new version to a stored secret or config.

@@ -314,3 +314,26 @@ fn expect(checked: Result<(), ApiError>, start: &str, case: &str) {
     assert_eq!(error.status, StatusCode::FORBIDDEN);
     assert!(error.message.contains("swarm update --privileged-operators"), "{error}");
 }
+
+#[test]
+fn operators_cannot_set_the_passwords_of_a_privileged_route() {
+    let mut spec = spec(json!({"ContainerSpec": {"Image": "portainer"}}));
+    let labels = [
+        ("swarm.http.host", "a"),
+        ("swarm.http.auth", "secret:users"),
+        ("com.docker.stack.namespace", "ops"),
+    ];
+    spec.labels.extend(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    for (is_privileged, name, is_allowed) in
+        [(true, "users", false), (true, "ops_users", false), (true, "other", true), (false, "users", true)]
+    {
+        let (mut tables, mut service) = (Tables::default(), Service::new(ServiceId(1), spec.clone(), NOW));
+        service.current.privileged = is_privileged;
+        tables.set(service.id, Some(Arc::new(service)));
+        let (spec, value) =
+            (PayloadSpec { name: name.into(), ..PayloadSpec::default() }, SensitiveBytes::new(vec![1]));
+        let secret = Payload::new(PayloadId(1), PayloadKind::Secret, spec, value, NOW);
+        let changes = &mut [ProposedChange::Payload(ObjectWrite::create(secret))];
+        assert_eq!(authorize(AccessRole::Operator, &tables, changes).is_ok(), is_allowed, "{name}");
+    }
+}

@@ -166,6 +166,7 @@ fn action_and_object(method: &str, path: &[&str], tables: Option<&Tables>) -> (O
     };
     match (method, rest) {
         ("POST", ["stacks", name]) => of("stack", "deploy", Some(name)),
+        ("POST", ["http"]) => of("http", "update", None),
         ("POST", ["registries"]) => of("registry", "login", None),
         ("DELETE", ["registries", name]) => of("registry", "logout", Some(name)),
         ("POST", [collection, "create"]) | ("POST", [collection @ "client-certs"])

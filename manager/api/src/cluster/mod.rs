@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 pub(crate) mod client_certs;
+pub(crate) mod domains;
 pub(crate) mod load;
 pub(crate) mod membership;
 pub(crate) mod nodes;

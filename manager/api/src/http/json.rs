@@ -10,6 +10,7 @@ use std::fmt::{self, Display};
 
 use common::engine_api::access::ClientCertRequest;
 use common::engine_api::exec::{ExecCreateRequest, ExecStartRequest};
+use common::engine_api::http::HttpSettingsRequest;
 use common::engine_api::network::{CreateRequest, UpdateRequest};
 use common::engine_api::node::NodeSpec;
 use common::engine_api::payload::{PayloadSpec, RotateRequest};
@@ -46,6 +47,7 @@ request_bodies!(
     CreateRequest,
     ExecCreateRequest,
     ExecStartRequest,
+    HttpSettingsRequest,
     InitRequest,
     JoinRequest,
     NodeSpec,

@@ -6,18 +6,15 @@ use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
-use common::error_chain::Report;
 use common::object::backup_target::S3Location;
 use common::time::{Clock, SystemClock, Timestamp};
-use common::transport::tls::{TlsClient, TlsIo};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
+use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
+
+use crate::http::client::HttpClient;
 
 /// Number of attempts for a request while the server is unreachable or reports a temporary error.
 const ATTEMPTS_MAX: u32 = 4;
@@ -25,18 +22,14 @@ const ATTEMPTS_MAX: u32 = 4;
 const RETRY_PAUSE: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 500 });
 /// Maximum time of one attempt. A part of the usual size therefore needs about 300 kbit/s.
 const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(240);
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum size of a response. A larger one is an error.
 const RESPONSE_BYTES_MAX: usize = 9 << 20;
-/// Files with the CA certificates of the machine, on common Linux distributions.
-const CA_FILES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 pub struct S3Server {
     location: S3Location,
     url: Uri,
-    tls: Option<TlsClient>,
+    client: HttpClient,
 }
 
 #[derive(Default)]
@@ -52,20 +45,9 @@ pub struct S3Request {
 
 impl S3Server {
     pub async fn new(location: &S3Location, url: Uri) -> Result<Self, String> {
-        let mut tls = None;
-        if url.scheme_str() == Some("https") {
-            let mut roots = String::new();
-            for file in std::env::var("SSL_CERT_FILE").into_iter().chain(CA_FILES.map(String::from)) {
-                roots += &tokio::fs::read_to_string(file).await.unwrap_or_default();
-                roots.push('\n');
-            }
-            let client = TlsClient::new(&roots, None);
-            tls = Some(
-                client
-                    .map_err(|_| "the manager has no CA certificates: install the package ca-certificates")?,
-            );
-        }
-        Ok(Self { location: location.clone(), url, tls })
+        let is_https = url.scheme_str() == Some("https");
+        let client = if is_https { HttpClient::with_tls("").await? } else { HttpClient::default() };
+        Ok(Self { location: location.clone(), url, client })
     }
 
     /// Returns the response if the request has succeeded.
@@ -110,34 +92,8 @@ impl S3Server {
     }
 
     async fn attempt(&self, request: &S3Request) -> Result<Response<Bytes>, String> {
-        let stream = timeout(CONNECT_TIME_MAX, self.connect()).await.map_err(text)?.map_err(text)?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(text)?;
-        let request = signed(&self.location, self.host(), request, SystemClock.now()).map_err(text)?;
-        let exchange = async move {
-            let (head, body) = sender.send_request(request).await.map_err(text)?.into_parts();
-            let body =
-                Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
-            Ok(Response::from_parts(head, body.to_bytes()))
-        };
-        // If the connection fails, `exchange` returns the error.
-        let driving = async {
-            let _ = connection.await;
-            std::future::pending().await
-        };
-        tokio::select! {
-            response = exchange => response,
-            never = driving => never,
-        }
-    }
-
-    async fn connect(&self) -> std::io::Result<Box<dyn TlsIo>> {
-        let host = self.url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let port = self.url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let stream = TcpStream::connect((host, port)).await?;
-        match &self.tls {
-            Some(tls) => tls.connect(host, stream).await,
-            None => Ok(Box::new(stream)),
-        }
+        let request = signed(&self.location, self.host(), request, SystemClock.now());
+        self.client.send(&self.url, request.map_err(|error| error.to_string())?, RESPONSE_BYTES_MAX).await
     }
 }
 
@@ -198,8 +154,4 @@ fn sha256(bytes: &[u8]) -> String {
 
 fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn text(error: impl std::error::Error) -> String {
-    Report(&error).to_string()
 }

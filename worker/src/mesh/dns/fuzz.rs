@@ -131,6 +131,7 @@ fn zone() -> Zone {
         addresses: vec![(NETWORK, IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + number)))],
         state: EndpointState::Serving,
         hostname: format!("host-{number}"),
+        version: 0,
     };
     let web = service(1, "web", EndpointMode::Vip, Some(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 9))));
     let db = service(2, "db", EndpointMode::Dnsrr, None);

@@ -134,6 +134,7 @@ fn zone() -> Zone {
         addresses: vec![(NETWORK, IpAddr::V4(Ipv4Addr::from(0x0a00_0100 + number)))],
         state: EndpointState::Serving,
         hostname: String::new(),
+        version: 0,
     });
     let web = service(1, "web", EndpointMode::Vip, Some("10.0.0.9"));
     let many = service(2, "many", EndpointMode::Dnsrr, None);

@@ -40,6 +40,11 @@ pub fn check_free(tables: &Tables, spec: &ServiceSpec, except: Option<ServiceId>
     if wanted.is_empty() {
         return Ok(());
     }
+    let mut tcp = wanted.keys().filter(|(protocol, _)| *protocol == PortProtocol::Tcp);
+    if let Some((_, port)) = tcp.find(|(_, port)| cluster_state::http::uses_port(tables, *port, except)) {
+        let message = format!("port '{port}' is already in use by the routes that `swarm http ls` shows");
+        return Err(ApiError::invalid(message).with_kind(ApiErrorKind::PortInUse));
+    }
     let others = tables.services.iter().filter(|other| !other.removed && Some(other.id) != except);
     for other in others {
         for port in published_ports(other) {

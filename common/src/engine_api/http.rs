@@ -1,0 +1,56 @@
+//! `/swarm/x/http`, an extension to Docker's API: routing by domain, and certificates for HTTPS.
+
+use super::document::document;
+
+document! {
+    /// Response of `GET /swarm/x/http`.
+    pub struct HttpStatus {
+        always:
+        pub http_port: u16,
+        pub https_port: u16,
+        pub traefik_labels: bool,
+        pub trusted_proxies: Vec<String>,
+        /// Directory of the ACME server. Empty if the cluster orders no certificates.
+        pub acme_directory: String,
+        pub routes: Vec<HttpRouteStatus>,
+    }
+
+    pub struct HttpRouteStatus {
+        always:
+        pub host: String,
+        pub path: String,
+        /// `http`, `https` or `http,https`.
+        pub schemes: String,
+        pub service: String,
+        pub port: u16,
+        /// `ready`, `impaired` or `closed`.
+        pub state: String,
+
+        when_set:
+        /// End of the validity of the certificate.
+        pub expires_at: String,
+        /// Why the route is not ready, and what helps.
+        pub problem: String,
+    }
+
+    /// Body of `POST /swarm/x/http`. Missing members stay unchanged.
+    pub struct HttpSettingsRequest {
+        when_set:
+        pub http_port: Option<u16>,
+        pub https_port: Option<u16>,
+        pub traefik_labels: Option<bool>,
+        /// Addresses and ranges, separated by commas.
+        pub trusted_proxies: Option<String>,
+        pub acme: Option<AcmeRequest>,
+    }
+
+    /// Accepts the terms of a certificate authority. Without a directory, the cluster stops ordering certificates.
+    pub struct AcmeRequest {
+        when_set:
+        pub directory: String,
+        pub email: String,
+        pub roots: String,
+        pub challenge: String,
+        pub dns_program: String,
+    }
+}

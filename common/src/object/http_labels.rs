@@ -1,0 +1,183 @@
+//! The `swarm.http.*` labels of services, and the syntax of their values. Pure.
+//!
+//! Not here: the routes that result from the labels (`http` in `manager/state`).
+
+use std::net::IpAddr;
+use std::num::{NonZeroU16, NonZeroU32};
+use std::time::Duration;
+
+use hyper::header::{HeaderName, HeaderValue};
+
+use super::Cidr;
+use super::labels::{ConfigLabel, parses};
+
+pub const HTTP_PREFIX: &str = "swarm.http.";
+/// Maximum number of domains, addresses, headers or users in one label.
+pub const LIST_ITEMS_MAX: usize = 100;
+/// Headers that describe a connection or the length of a message, and that labels therefore cannot set.
+const RESERVED_HEADERS: [&str; 7] =
+    ["connection", "content-length", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
+/// Highest accepted cost of a bcrypt hash. A check with this cost takes about a quarter of a second.
+const BCRYPT_COST_MAX: u8 = 12;
+
+macro_rules! http_labels {
+    ($($name:literal, $values:expr, $is_valid:expr, $help:literal;)+) => {
+        pub const HTTP_LABELS: &[ConfigLabel] = &[$(ConfigLabel {
+            name: concat!("swarm.http.", $name),
+            has_port_suffix: !matches!($name.as_bytes(), b"port"),
+            values: $values,
+            help: $help,
+            is_valid: $is_valid,
+        }),+];
+    };
+}
+
+const SWITCH: &str = "true or false";
+const HEADERS: &str = "headers such as X-Frame-Options: DENY | Server:";
+
+http_labels! {
+    "host", "domains in lower case, such as shop.example.com,*.example.org", |value| parse_hosts(value).is_some(),
+        "routes requests for these domains to the service";
+    "path", "a path such as /api", is_route_path, "routes only requests below this path";
+    "port", "a port number", parses::<NonZeroU16>, "selects the port on which the tasks listen";
+    "scheme", "http or h2c", |value| matches!(value, "http" | "h2c"), "selects the protocol of the tasks";
+    "tls", "auto, off, secret:NAME or secret:CERTIFICATE,KEY",
+        |value| matches!(value, "auto" | "off") || parse_secrets(value).is_some(),
+        "selects the source of the certificate";
+    "redirect", SWITCH, parses::<bool>, "redirects HTTP to HTTPS";
+    "strip", SWITCH, parses::<bool>, "removes the path of the route from requests";
+    "sticky", SWITCH, parses::<bool>, "sends all requests of a browser to the same task";
+    "auth", "secret:NAME", |value| parse_secrets(value).is_some(), "requires a password from this htpasswd file";
+    "allow", "addresses and ranges, such as 10.0.0.0/8,192.0.2.7", |value| parse_ranges(value).is_some(),
+        "rejects clients with other addresses";
+    "rate", "a number of requests per second", parses::<NonZeroU32>, "limits the requests of each client";
+    "max-body", "a size, such as 512k or 10m", |value| parse_size(value).is_some(), "limits the size of requests";
+    "timeout", "a duration, such as 30s or 5m", |value| parse_duration(value).is_some(),
+        "limits the time until a task begins its response";
+    "request-headers", HEADERS, |value| parse_headers(value).is_some(), "sets or removes headers of requests";
+    "response-headers", HEADERS, |value| parse_headers(value).is_some(), "sets or removes headers of responses";
+    "log", SWITCH, parses::<bool>, "writes each request to the log of the daemon";
+}
+
+fn list<'a, T>(items: impl Iterator<Item = &'a str>, parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+    let items = items.map(str::trim).filter(|item| !item.is_empty()).take(LIST_ITEMS_MAX + 1);
+    items.map(parse).collect::<Option<Vec<T>>>().filter(|items| (1..=LIST_ITEMS_MAX).contains(&items.len()))
+}
+
+pub fn parse_hosts(value: &str) -> Option<Vec<String>> {
+    list(value.split(','), |host| is_host_pattern(host).then(|| host.into()))
+}
+
+/// Returns `true` for a domain, and for `*.` with a domain, which matches one further name.
+pub fn is_host_pattern(text: &str) -> bool {
+    is_domain(text.strip_prefix("*.").unwrap_or(text))
+}
+
+pub fn is_domain(text: &str) -> bool {
+    let is_letter = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_');
+    text.len() <= 253
+        && text.split('.').all(|name| (1..=63).contains(&name.len()) && name.bytes().all(is_letter))
+}
+
+/// Returns the pattern with a wildcard that matches a domain.
+pub fn wildcard_of(domain: &str) -> Option<String> {
+    domain.split_once('.').map(|(_, parent)| format!("*.{parent}"))
+}
+
+/// Returns `true` for a path that needs no escaping and has only one spelling.
+pub fn is_route_path(path: &str) -> bool {
+    path.starts_with('/')
+        && path.len() <= 1024
+        && path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.~@:+=".contains(&byte))
+        && !path.contains("//")
+        && !path.split('/').any(|segment| matches!(segment, "." | ".."))
+}
+
+/// Returns the names in `secret:NAME,NAME`.
+pub fn parse_secrets(value: &str) -> Option<Vec<String>> {
+    list(value.strip_prefix("secret:")?.split(','), |name| Some(name.into())).filter(|names| names.len() <= 3)
+}
+
+pub fn parse_ranges(value: &str) -> Option<Vec<Cidr>> {
+    list(value.split(','), |range| match range.parse::<IpAddr>() {
+        Ok(address) => Cidr::around(address, if address.is_ipv4() { 32 } else { 128 }),
+        Err(_) => range.parse().ok(),
+    })
+}
+
+pub fn parse_size(value: &str) -> Option<u64> {
+    let (number, unit) =
+        value.split_at(value.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(value.len()));
+    let power = ["", "k", "m", "g"].iter().position(|known| unit.eq_ignore_ascii_case(known))?;
+    number.parse::<u64>().ok()?.checked_mul(1 << (10 * power))
+}
+
+pub fn parse_duration(value: &str) -> Option<Duration> {
+    humantime::parse_duration(value).ok().filter(|time| !time.is_zero() && time.as_secs() <= 24 * 3600)
+}
+
+/// Parses `Name: value`, separated by `|` or line breaks.
+pub fn parse_headers(value: &str) -> Option<Vec<(String, String)>> {
+    list(value.split(['|', '\n']), |line| {
+        line.split_once(':').and_then(|(name, value)| parse_header(name, value))
+    })
+}
+
+pub fn parse_header(name: &str, value: &str) -> Option<(String, String)> {
+    let (name, value) = (name.parse::<HeaderName>().ok()?, value.trim());
+    let is_valid = !RESERVED_HEADERS.contains(&name.as_str()) && value.parse::<HeaderValue>().is_ok();
+    is_valid.then(|| (name.to_string(), value.into()))
+}
+
+/// Parses the lines of `htpasswd -B`, and returns the users with their hashes.
+pub fn parse_users(value: &str) -> Option<Vec<(String, String)>> {
+    list(value.split([',', '\n']).filter(|line| !line.starts_with('#')), |line| {
+        let (user, hash) = line.split_once(':')?;
+        let ["", "2a" | "2b" | "2y", cost, rest] = hash.split('$').collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let is_valid = (4..=BCRYPT_COST_MAX).contains(&cost.parse::<u8>().ok()?)
+            && (cost.len(), rest.len()) == (2, 53)
+            && rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte));
+        is_valid.then(|| (user.into(), hash.into()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::labels::check_labels;
+    use super::*;
+
+    #[test]
+    fn values_are_checked() {
+        #[rustfmt::skip]
+        let cases: [(&str, &[&str], &[&str]); 10] = [ // label, valid values, invalid values
+            ("host.8080",        &["a.example, *.b.example", "localhost"],     &["", "A.example", "a..example", "a.example:80", "a.*.example", "*"]),
+            ("path",             &["/", "/api/v1/"],                           &["api", "/a//b", "/a/../b", "/a%2f", "/a b"]),
+            ("port",             &["8080"],                                    &["0", "http"]),
+            ("port.80",          &[],                                          &["8080"]),
+            ("tls",              &["auto", "off", "secret:a", "secret:a,b"],   &["true", "secret:"]),
+            ("allow",            &["10.0.0.0/8, ::1"],                         &["", "10.0.0.1/8", "office"]),
+            ("max-body",         &["0", "10M"],                                &["m", "1.5m", "99999999999999g"]),
+            ("timeout",          &["90s"],                                     &["0s", "90", "2days"]),
+            ("response-headers", &["A: b | Server:", "A: b\nC: d\n"],          &["A", "A b: c", "Content-Length: 1", "A: b\rC: d"]),
+            ("hots",             &[],                                          &["a.example"]),
+        ];
+        for (label, valid, invalid) in cases {
+            for value in valid.iter().chain(invalid) {
+                let result = check_labels(&[(format!("{HTTP_PREFIX}{label}"), value.to_string())].into());
+                assert_eq!(result.is_ok(), valid.contains(value), "{label}={value}: {result:?}");
+            }
+        }
+        assert_eq!(parse_size("10m"), Some(10 << 20));
+    }
+
+    #[test]
+    fn only_affordable_bcrypt_hashes_are_accepted() {
+        let line = |kind: &str| format!("# users\nalice:{kind}{}\n\n", "a".repeat(53));
+        assert_eq!(parse_users(&line("$2y$05$")).unwrap()[0].0, "alice");
+        for kind in ["$2y$31$", "$2y$5$", "$apr1$05$", ""] {
+            assert_eq!(parse_users(&line(kind)), None, "{kind}");
+        }
+    }
+}

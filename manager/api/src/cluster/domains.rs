@@ -1,0 +1,123 @@
+//! Endpoint `/swarm/x/http`: the routes by domain, and their settings (`swarm http`).
+//!
+//! Only admins may change the settings, because the DNS program runs on the managers with the rights of the daemon.
+
+use cluster_state::http;
+use cluster_state::store::{ObjectWrite, ProposedChange};
+use common::engine_api::http::{AcmeRequest, HttpSettingsRequest};
+use common::identity::NodeKey;
+use common::object::Cluster;
+use common::object::http::{AcmeAccount, ChallengeKind, HttpState};
+use common::object::http_labels::parse_ranges;
+use common::transport::tls::TlsClient;
+use hyper::Uri;
+
+use crate::cluster::client_certs::no_cluster;
+use crate::context::{ApiCall, ApiContext, ClusterView, change};
+use crate::http::error::ApiError;
+use crate::http::response::{self, ApiResult};
+
+/// Maximum size of the settings of the ACME account. Larger ones are rejected.
+const ACCOUNT_BYTES_MAX: usize = 32 << 10;
+
+pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let status = http::status(&view.tables, context.control()?.now());
+    Ok(view.add_consistency_headers(response::json(&status)?))
+}
+
+pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let request: HttpSettingsRequest = call.json(context).await?;
+    change(&*context.control()?, |tables| {
+        let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
+        apply(&mut next.http, &request).map_err(ApiError::invalid)?;
+        Ok((vec![ProposedChange::Cluster(ObjectWrite::update(next))], ()))
+    })
+    .await?;
+    Ok(response::no_content())
+}
+
+fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), String> {
+    let settings = &mut state.settings;
+    settings.http_port = request.http_port.unwrap_or(settings.http_port);
+    settings.https_port = request.https_port.unwrap_or(settings.https_port);
+    if settings.http_port == settings.https_port || settings.http_port.min(settings.https_port) == 0 {
+        return Err("the ports for HTTP and HTTPS must differ, and must not be 0".into());
+    }
+    settings.traefik_labels = request.traefik_labels.unwrap_or(settings.traefik_labels);
+    match request.trusted_proxies.as_deref() {
+        None => {}
+        Some("") => settings.trusted_proxies.clear(),
+        Some(ranges) => {
+            settings.trusted_proxies = parse_ranges(ranges)
+                .ok_or("invalid trusted proxies: use addresses and ranges, such as 10.0.0.0/8,192.0.2.7")?;
+        }
+    }
+    if let Some(acme) = &request.acme {
+        settings.acme = match acme.directory.as_str() {
+            "" => None,
+            _ => Some(account(acme, settings.acme.as_ref())?),
+        };
+        // The admin may have removed the cause of failures.
+        for managed in state.certificates.values_mut() {
+            (managed.attempts, managed.retry_at, managed.problem) = Default::default();
+        }
+    }
+    Ok(())
+}
+
+fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> Result<AcmeAccount, String> {
+    let AcmeRequest { directory, email, roots, challenge, dns_program } = request.clone();
+    let challenge = (!challenge.is_empty()).then(|| challenge.parse::<ChallengeKind>());
+    let challenge = challenge.transpose().map_err(|error| error.to_string())?;
+    let is_https = directory.parse::<Uri>().is_ok_and(|url| url.scheme_str() == Some("https"));
+    #[rustfmt::skip]
+    let rules = [
+        (directory.len() + email.len() + roots.len() + dns_program.len() > ACCOUNT_BYTES_MAX, "the settings are too large"),
+        (!is_https || directory.contains('@'),                        "invalid directory: use a URL that starts with https://"),
+        (!email.contains('@') || email.contains([' ', ',']),          "invalid email address"),
+        (!roots.is_empty() && TlsClient::new(&roots, None).is_err(),  "the CA file contains no certificate in PEM format"),
+        (!dns_program.is_empty() && !dns_program.starts_with('/'),    "the DNS program needs an absolute path"),
+        (challenge == Some(ChallengeKind::Dns) && dns_program.is_empty(), "the challenge dns-01 needs --dns-program"),
+    ];
+    if let Some((_, reason)) = rules.into_iter().find(|(is_wrong, _)| *is_wrong) {
+        return Err(reason.into());
+    }
+    let key_pem = match before {
+        Some(account) => account.key_pem.clone(),
+        None => NodeKey::generate().map_err(|error| error.to_string())?.to_pem(),
+    };
+    Ok(AcmeAccount { directory, email, roots_pem: roots, challenge, dns_program, key_pem })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn settings_are_checked_and_the_account_keeps_its_key() {
+        let good = AcmeRequest {
+            directory: "https://ca.example/dir".into(),
+            email: "a@b.example".into(),
+            ..Default::default()
+        };
+        let acme = |acme| HttpSettingsRequest { acme: Some(acme), ..Default::default() };
+        let mut state = HttpState::default();
+        apply(&mut state, &acme(good.clone())).unwrap();
+        let before = state.clone();
+        apply(&mut state, &acme(good.clone())).unwrap();
+        assert_eq!(state, before);
+        for wrong in [
+            HttpSettingsRequest { http_port: Some(443), ..Default::default() },
+            HttpSettingsRequest { trusted_proxies: Some("all".into()), ..Default::default() },
+            acme(AcmeRequest { directory: "http://ca.example".into(), ..good.clone() }),
+            acme(AcmeRequest { roots: "text".into(), ..good.clone() }),
+            acme(AcmeRequest { challenge: "dns-01".into(), ..good.clone() }),
+            acme(AcmeRequest { dns_program: "hook".into(), ..good }),
+        ] {
+            assert!(apply(&mut state.clone(), &wrong).is_err(), "{wrong:?}");
+        }
+        apply(&mut state, &acme(AcmeRequest::default())).unwrap();
+        assert_eq!(state, HttpState::default());
+    }
+}

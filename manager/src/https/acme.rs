@@ -1,0 +1,128 @@
+//! Signs and sends the requests of an ACME account (RFC 8555).
+//!
+//! The server is not trusted: each response is limited in size, and the caller limits the time.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_state::http::orders::OrderFailure;
+use common::identity::domain::AcmeKey;
+use common::object::http::AcmeAccount;
+use http_body_util::Full;
+use hyper::{Method, Request, Response, Uri, header};
+use serde_json::{Value, json};
+
+use crate::api::HttpClient;
+
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of attempts for a request whose nonce the server rejects.
+const NONCE_ATTEMPTS_MAX: usize = 10;
+/// First and longest pause between two queries of an object that the server is processing.
+const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+pub struct AcmeSession {
+    client: HttpClient,
+    pub key: AcmeKey,
+    pub directory: Value,
+    account_url: Option<String>,
+    nonce: Option<String>,
+}
+
+impl AcmeSession {
+    /// Finds the account of the key, or creates it.
+    pub async fn open(account: &AcmeAccount) -> Result<Self, OrderFailure> {
+        let key = AcmeKey::from_pem(account.key_pem.reveal()).ok_or("the key of the account is damaged")?;
+        let client = HttpClient::with_tls(&account.roots_pem).await?;
+        let mut session = Self { client, key, directory: Value::Null, account_url: None, nonce: None };
+        session.directory = document(&session.send(Method::GET, &account.directory, String::new()).await?);
+        let url = text(&session.directory["newAccount"])?;
+        let contact =
+            json!({ "termsOfServiceAgreed": true, "contact": [format!("mailto:{}", account.email)] });
+        session.account_url = Some(location(&session.post(&url, Some(contact)).await?)?);
+        Ok(session)
+    }
+
+    /// Sends a signed request. A request without a payload only reads.
+    pub async fn post(&mut self, url: &str, payload: Option<Value>) -> Result<Response<Bytes>, OrderFailure> {
+        for _ in 0..NONCE_ATTEMPTS_MAX {
+            if self.nonce.is_none() {
+                self.send(Method::HEAD, &text(&self.directory["newNonce"])?, String::new()).await?;
+            }
+            let nonce = self.nonce.take().ok_or("the server has sent no nonce")?;
+            let body = self.key.sign(url, &nonce, self.account_url.as_deref(), payload.as_ref());
+            let response = self.send(Method::POST, url, body.ok_or("cannot sign a request")?).await?;
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            let problem = document(&response);
+            if problem["type"] != "urn:ietf:params:acme:error:badNonce" {
+                let seconds = header_text(&response, "retry-after").and_then(|seconds| seconds.parse().ok());
+                let reason = format!("status {}: {}", response.status().as_u16(), detail(&problem));
+                return Err(OrderFailure { reason, retry_after: Duration::from_secs(seconds.unwrap_or(0)) });
+            }
+        }
+        Err("the server rejects all nonces".into())
+    }
+
+    /// Reads an order or an authorization until it has the wanted status. Fails if it gets another final status.
+    pub async fn wait_for(&mut self, url: &str, wanted: &str) -> Result<Value, OrderFailure> {
+        let mut pause = POLL_PAUSE_MIN;
+        loop {
+            let object = document(&self.post(url, None).await?);
+            if object["status"] == wanted {
+                return Ok(object);
+            }
+            if object["status"] != "pending" && object["status"] != "processing" {
+                let mut parts = object["challenges"].as_array().into_iter().flatten().chain([&object]);
+                let failed = parts.find(|part| part["error"].is_object()).unwrap_or(&object);
+                return Err(detail(&failed["error"]).into());
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(POLL_PAUSE_MAX);
+        }
+    }
+
+    async fn send(
+        &mut self,
+        method: Method,
+        url: &str,
+        body: String,
+    ) -> Result<Response<Bytes>, OrderFailure> {
+        let url: Uri = url.parse().map_err(|_| "the server has sent an invalid URL")?;
+        let host = url.authority().map_or("", |authority| authority.as_str());
+        let request = Request::builder()
+            .method(method)
+            .uri(url.path_and_query().map_or("/", |path| path.as_str()))
+            .header(header::HOST, host)
+            .header(header::USER_AGENT, "swarm")
+            .header(header::CONTENT_TYPE, "application/jose+json")
+            .body(Full::new(Bytes::from(body)))
+            .map_err(|error| error.to_string())?;
+        let response = self.client.send(&url, request, RESPONSE_BYTES_MAX).await;
+        let response = response.map_err(|error| format!("{host} did not respond: {error}"))?;
+        self.nonce = header_text(&response, "replay-nonce");
+        Ok(response)
+    }
+}
+
+/// Returns `null` if the response is not JSON.
+pub fn document(response: &Response<Bytes>) -> Value {
+    serde_json::from_slice(response.body()).unwrap_or_default()
+}
+
+pub fn text(value: &Value) -> Result<String, OrderFailure> {
+    Ok(value.as_str().ok_or("the response of the server is not valid ACME")?.to_owned())
+}
+
+pub fn location(response: &Response<Bytes>) -> Result<String, OrderFailure> {
+    Ok(header_text(response, "location").ok_or("the server has sent no location")?)
+}
+
+fn header_text(response: &Response<Bytes>, name: &str) -> Option<String> {
+    response.headers().get(name)?.to_str().ok().map(Into::into)
+}
+
+fn detail(problem: &Value) -> &str {
+    problem["detail"].as_str().unwrap_or("the server has given no reason")
+}

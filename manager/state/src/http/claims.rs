@@ -1,0 +1,147 @@
+//! Decides which service gets a domain: the one that has claimed it first. The services of a stack share their domains.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use common::object::Service;
+use common::object::ports::{PROXY_PROTOCOL_LABEL, label_value};
+use common::object::stack::STACK_LABEL;
+use common::wire::http::RouteSchemes;
+
+use super::{RequestedRoute, SERVICE_ROUTES_MAX, has_labels, labels, settings, traefik};
+use crate::store::Tables;
+
+/// Maximum number of routes in a cluster. Further routes are rejected, those of the newest services first.
+const ROUTES_MAX: usize = 2_000;
+
+#[derive(Debug, Default)]
+pub struct DomainClaims {
+    /// The owner of each domain. The leader stores it, so that a later claim of an older service does not win.
+    pub owners: BTreeMap<String, String>,
+    /// The routes that nodes receive, in the order in which they are tried.
+    pub(super) granted: Vec<(Arc<Service>, RequestedRoute)>,
+    pub(super) rejected: Vec<(Arc<Service>, RequestedRoute)>,
+}
+
+impl DomainClaims {
+    pub fn of(tables: &Tables) -> Self {
+        let Some(cluster) = tables.cluster() else { return Self::default() };
+        let requested = requested_routes(tables);
+        let mut claims = Self::default();
+        for (service, RequestedRoute { route, .. }) in
+            requested.iter().filter(|(_, one)| !one.route.host.is_empty())
+        {
+            let owner = owner_of(service);
+            if cluster.http.owners.get(&route.host) == Some(&owner)
+                || !claims.owners.contains_key(&route.host)
+            {
+                claims.owners.insert(route.host.clone(), owner);
+            }
+        }
+        // An operator could otherwise receive the passwords and cookies of a service that has root access.
+        let privileged: BTreeSet<String> = requested
+            .iter()
+            .filter(|(service, _)| service.current.privileged && !cluster.spec.privileged_operators)
+            .map(|(_, one)| one.route.host.clone())
+            .collect();
+        let mut taken = BTreeSet::new();
+        for (service, mut one) in requested {
+            let (route, owner) = (&one.route, claims.owners.get(&one.route.host));
+            let key = (route.host.clone(), route.path.clone(), route.path_match, route.schemes, one.priority);
+            let rejection = match owner {
+                None => Some("the route has no domain".into()),
+                Some(owner) if *owner != owner_of(&service) => Some(format!(
+                    "the domain belongs to {}: remove it there first",
+                    owner_name(tables, owner)
+                )),
+                _ if privileged.contains(&route.host)
+                    && service.controlled_by_operators
+                    && !service.current.privileged =>
+                {
+                    Some("a service with privileged settings uses the domain: choose another domain".into())
+                }
+                _ if claims.granted.len() >= ROUTES_MAX => {
+                    Some(format!("the cluster has {ROUTES_MAX} routes"))
+                }
+                _ if !taken.insert(key) && !route.is_closed => {
+                    Some("another route has the same domain and path: change one of them".to_owned())
+                }
+                _ => None,
+            };
+            if label_value::<String>(&service.spec().labels, PROXY_PROTOCOL_LABEL, route.port).is_some() {
+                one.close(format!(
+                    "routes send X-Forwarded-For instead of PROXY headers: remove {PROXY_PROTOCOL_LABEL}"
+                ));
+            }
+            match rejection {
+                Some(problem) => {
+                    one.close(problem);
+                    claims.rejected.push((service, one));
+                }
+                None => claims.granted.push((service, one)),
+            }
+        }
+        let granted: BTreeSet<&String> = claims.granted.iter().map(|(_, one)| &one.route.host).collect();
+        claims.owners.retain(|host, _| granted.contains(host));
+        claims.granted.sort_by_key(|(_, one)| (Reverse(one.priority), !one.route.is_closed));
+        claims
+    }
+
+    /// Returns the domains that need a certificate from the ACME server.
+    pub fn managed_domains(&self) -> BTreeSet<String> {
+        let hosts = |has_secret: bool| -> BTreeSet<String> {
+            let with_tls = self.granted.iter().filter(|(_, one)| one.route.schemes != RouteSchemes::Http);
+            let selected = with_tls.filter(|(_, one)| one.tls_secrets.is_empty() != has_secret);
+            selected.map(|(_, one)| one.route.host.clone()).collect()
+        };
+        &hosts(false) - &hosts(true)
+    }
+}
+
+/// Returns the routes of all services, those of the oldest service first.
+fn requested_routes(tables: &Tables) -> Vec<(Arc<Service>, RequestedRoute)> {
+    let mut services: Vec<&Arc<Service>> =
+        tables.services.iter().filter(|service| has_labels(service)).collect();
+    services.sort_by_key(|service| (service.meta.created_at, service.id));
+    let middlewares = settings(tables).traefik_labels.then(|| traefik::shared_middlewares(&services));
+    let mut requested = Vec::new();
+    for service in services {
+        let foreign = middlewares.iter().flat_map(|shared| traefik::routes(service, shared));
+        let mut routes: Vec<RequestedRoute> = labels::routes(service).into_iter().chain(foreign).collect();
+        // A part of the routes must not stay open, because a missing route could be the one that needs a password.
+        if routes.len() > SERVICE_ROUTES_MAX || requested.len() + routes.len() > ROUTES_MAX {
+            let problem =
+                format!("a service can have {SERVICE_ROUTES_MAX} routes, and a cluster {ROUTES_MAX}");
+            routes.iter_mut().for_each(|route| route.close(&problem));
+        }
+        requested.extend(routes.into_iter().map(|route| (service.clone(), route)));
+    }
+    requested
+}
+
+fn owner_of(service: &Service) -> String {
+    service
+        .spec()
+        .labels
+        .get(STACK_LABEL)
+        .map_or_else(|| service.id.to_string(), |stack| format!("stack {stack:.128}"))
+}
+
+fn owner_name(tables: &Tables, owner: &str) -> String {
+    let service = owner.parse().ok().and_then(|id| tables.services.get(id));
+    service.map_or_else(|| owner.into(), |service| format!("service {}", service.name()))
+}
+
+/// Returns the names under which the secret in a label is looked up: first in the stack of the service.
+pub(super) fn candidates(service: &Service, name: &str) -> Vec<String> {
+    let in_stack = service.spec().labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
+    in_stack.into_iter().chain([name.to_owned()]).collect()
+}
+
+/// Returns the names of all secrets whose creation or change affects the routes of a service.
+pub fn secret_names(service: &Service) -> BTreeSet<String> {
+    let routes = labels::routes(service).into_iter();
+    let names = routes.flat_map(|one| [one.tls_secrets, one.auth_secrets].concat());
+    names.flat_map(|name| candidates(service, &name)).collect()
+}

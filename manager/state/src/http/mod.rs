@@ -1,0 +1,137 @@
+//! Routing by domain: converts the labels of services to the routes of all nodes. This folder is pure.
+//!
+//! - `labels`, `traefik`: the routes that one service requests. `traefik_rule`: the syntax of Traefik's rules.
+//! - `claims`: decides which service gets a domain. `table`: adds secrets and certificates, and finds problems.
+//! - `orders`: decides when certificates are ordered.
+//!
+//! Not here: sending the table (`dispatch`), ACME (`https` of the manager), and requests (`worker::traffic::http`).
+
+mod claims;
+mod labels;
+pub mod orders;
+mod table;
+#[cfg(test)]
+mod tests;
+mod traefik;
+mod traefik_rule;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use common::object::http::HttpSettings;
+use common::object::http_labels::HTTP_PREFIX;
+use common::object::ports::{PortProtocol, PublishMode};
+use common::object::{Service, ServiceId};
+use common::wire::http::HttpRoute;
+
+pub use self::claims::{DomainClaims, secret_names};
+pub use self::table::{status, table};
+use crate::store::{AppliedChange, Tables};
+
+/// Maximum number of routes of a service. With more, all of them are closed.
+const SERVICE_ROUTES_MAX: usize = 100;
+
+/// A route that the labels of a service request.
+#[derive(Clone, Debug, Default)]
+pub struct RequestedRoute {
+    route: HttpRoute,
+    /// Routes with a higher number are tried first.
+    priority: i64,
+    /// Secrets with the certificate and its key. Empty if the certificate is ordered.
+    tls_secrets: Vec<String>,
+    auth_secrets: Vec<String>,
+    /// Why the route is closed.
+    problem: Option<String>,
+}
+
+impl RequestedRoute {
+    fn close(&mut self, problem: impl Into<String>) {
+        self.route.is_closed = true;
+        self.problem.get_or_insert(problem.into());
+    }
+}
+
+/// Returns `true` if the labels of the service request routes in this cluster.
+pub fn is_routed(tables: &Tables, service: &Service) -> bool {
+    let reads_traefik = tables.cluster().is_some_and(|cluster| cluster.http.settings.traefik_labels);
+    let labels = &service.spec().labels;
+    !service.removed && (has_prefix(labels, HTTP_PREFIX) || (reads_traefik && traefik::is_enabled(labels)))
+}
+
+/// Returns `true` if the labels of the service can concern routes, with any settings of the cluster.
+pub fn has_labels(service: &Service) -> bool {
+    let labels = &service.spec().labels;
+    !service.removed && (has_prefix(labels, HTTP_PREFIX) || has_prefix(labels, "traefik."))
+}
+
+fn has_prefix(labels: &BTreeMap<String, String>, prefix: &str) -> bool {
+    labels.keys().any(|label| label.starts_with(prefix))
+}
+
+/// Returns `true` if the change can affect the result of `table`.
+pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
+    match change {
+        AppliedChange::Cluster { before, after } => {
+            before.as_ref().map(|cluster| &cluster.http) != after.as_ref().map(|cluster| &cluster.http)
+        }
+        AppliedChange::Service { before, after } => {
+            let HttpSettings { http_port, https_port, .. } = settings(tables);
+            let matters = |service: &Arc<Service>| {
+                has_labels(service) || publishes(service, http_port) || publishes(service, https_port)
+            };
+            before.iter().chain(after).any(matters)
+        }
+        AppliedChange::Payload { .. } => true,
+        AppliedChange::Node { .. }
+        | AppliedChange::Task { .. }
+        | AppliedChange::Network { .. }
+        | AppliedChange::StackRevision { .. }
+        | AppliedChange::Attachment { .. }
+        | AppliedChange::VolumeCopy { .. }
+        | AppliedChange::TrialRecord { .. } => false,
+    }
+}
+
+/// Returns `true` if nodes listen on this TCP port for the routes of a service other than `except`.
+pub fn uses_port(tables: &Tables, port: u16, except: Option<ServiceId>) -> bool {
+    let HttpSettings { http_port, https_port, .. } = settings(tables);
+    [http_port, https_port].contains(&port)
+        && publisher(tables, port).is_none()
+        && tables.services.iter().any(|service| Some(service.id) != except && is_routed(tables, service))
+}
+
+/// Returns the service that publishes a TCP port, which routes then cannot use.
+fn publisher(tables: &Tables, port: u16) -> Option<&Arc<Service>> {
+    tables.services.iter().find(|service| publishes(service, port))
+}
+
+fn publishes(service: &Service, number: u16) -> bool {
+    let requested = service.spec().endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let mut ports = requested.chain(service.ports.iter().filter(|port| port.mode == PublishMode::Ingress));
+    !service.removed && ports.any(|port| (port.protocol, port.published) == (PortProtocol::Tcp, number))
+}
+
+fn settings(tables: &Tables) -> HttpSettings {
+    tables.cluster().map(|cluster| cluster.http.settings.clone()).unwrap_or_default()
+}
+
+/// Entry point for the fuzz program: each line is a label of a service.
+pub fn fuzz(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    let labels = text.lines().filter_map(|line| line.split_once('='));
+    let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let _ = common::object::labels::check_labels(&labels);
+    let spec = common::object::ServiceSpec { labels, ..Default::default() };
+    let service = Service::new(ServiceId(1), spec, Default::default());
+    let routes = labels::routes(&service).into_iter().chain(traefik::routes(&service, &BTreeMap::new()));
+    routes.for_each(|route| assert_eq!(route.route.is_closed, route.problem.is_some()));
+    let _ = common::identity::domain::DomainCertificate::from_pem(&text);
+}
+
+pub fn fuzz_seeds() -> Vec<Vec<u8>> {
+    let own =
+        "swarm.http.host=a.example\nswarm.http.path.81=/a\nswarm.http.allow=::1\nswarm.http.max-body=1m";
+    let traefik = "traefik.enable=true\ntraefik.http.routers.a.rule=(Host(`a`,`b`) || !Path(`/a`)) && PathPrefix(`/b`)\n\
+        traefik.http.routers.a.middlewares=m\ntraefik.http.middlewares.m.ratelimit.average=1";
+    vec![own.into(), traefik.into()]
+}

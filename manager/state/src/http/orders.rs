@@ -1,0 +1,120 @@
+//! Decides when the leader orders a certificate, and records the results.
+//!
+//! Certificate authorities limit orders and failures. The pauses between attempts therefore grow, and the certificate
+//! of a removed domain is kept until it expires.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use common::object::http::{AcmeAccount, ChallengeKind, HttpState, IssuedCertificate, ManagedCertificate};
+use common::time::Timestamp;
+
+/// Maximum number of ordered certificates, which are part of one object. Further domains get no certificate.
+const CERTIFICATES_MAX: usize = 250;
+/// Maximum size of an ordered chain with its key. A larger one counts as a failure.
+pub const CERTIFICATE_BYTES_MAX: usize = 10 << 10;
+/// Seconds between attempts. The last pause is repeated. Let's Encrypt permits five failures per domain and hour.
+const PAUSES_SECONDS: [u64; 6] = [10, 60, 300, 1_800, 7_200, 21_600];
+/// Longest pause that a server can demand.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Longer reasons of failures are truncated.
+const PROBLEM_CHARS_MAX: usize = 300;
+
+/// Why an order has failed.
+#[derive(Debug, Default)]
+pub struct OrderFailure {
+    pub reason: String,
+    /// The pause that the server demands.
+    pub retry_after: Duration,
+}
+
+impl<T: Into<String>> From<T> for OrderFailure {
+    fn from(reason: T) -> Self {
+        Self { reason: reason.into(), retry_after: Duration::ZERO }
+    }
+}
+
+/// Returns the type of challenge if an order for the domain should start now.
+pub fn due(state: &HttpState, domain: &str, now: Timestamp) -> Option<ChallengeKind> {
+    let account = state.settings.acme.as_ref()?;
+    let Some(managed) = state.certificates.get(domain) else {
+        return challenge_kind(account, domain, 0).filter(|_| state.certificates.len() < CERTIFICATES_MAX);
+    };
+    let is_current =
+        |issued: &IssuedCertificate| now < issued.renew_at && issued.directory == account.directory;
+    let is_due = now >= managed.retry_at && !managed.issued.as_ref().is_some_and(is_current);
+    challenge_kind(account, domain, managed.attempts).filter(|_| is_due)
+}
+
+fn challenge_kind(account: &AcmeAccount, domain: &str, attempts: u32) -> Option<ChallengeKind> {
+    let is_possible = |kind: &ChallengeKind| match kind {
+        ChallengeKind::Dns => !account.dns_program.is_empty(),
+        _ => !domain.starts_with('*') && account.challenge.is_none_or(|only| only == *kind),
+    };
+    let mut kinds: Vec<ChallengeKind> = ChallengeKind::ALL.into_iter().filter(is_possible).collect();
+    if account.challenge.is_some() {
+        kinds.truncate(1);
+    }
+    kinds.get((attempts as usize).checked_rem(kinds.len())?).copied()
+}
+
+pub fn begin(managed: &mut ManagedCertificate, now: Timestamp) {
+    managed.attempts = managed.attempts.saturating_add(1);
+    managed.retry_at = now.plus(pause(managed.attempts));
+}
+
+pub fn finish(
+    managed: &mut ManagedCertificate,
+    result: &Result<IssuedCertificate, OrderFailure>,
+    now: Timestamp,
+) {
+    managed.challenge = None;
+    match result {
+        Ok(issued) => {
+            let (issued, retry_at) = (Some(issued.clone()), now.plus(pause(0)));
+            *managed = ManagedCertificate { issued, retry_at, ..ManagedCertificate::default() };
+        }
+        Err(OrderFailure { reason, retry_after }) => {
+            managed.problem =
+                reason.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS_MAX).collect();
+            managed.retry_at = now.plus(pause(managed.attempts).max(RETRY_AFTER_MAX.min(*retry_after)));
+        }
+    }
+}
+
+fn pause(attempts: u32) -> Duration {
+    Duration::from_secs(PAUSES_SECONDS[(attempts.saturating_sub(1) as usize).min(PAUSES_SECONDS.len() - 1)])
+}
+
+/// Returns the records that can be deleted. If the table is full, these are all records that no route needs.
+pub fn unused(state: &HttpState, wanted: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
+    let is_full = state.certificates.len() >= CERTIFICATES_MAX;
+    let has_ended = |managed: &ManagedCertificate| {
+        now >= managed.retry_at && managed.issued.as_ref().is_none_or(|issued| now >= issued.expires_at)
+    };
+    let others = state.certificates.iter().filter(|(domain, _)| !wanted.contains(*domain));
+    others.filter(|(_, managed)| is_full || has_ended(managed)).map(|(domain, _)| domain.clone()).collect()
+}
+
+/// Returns why a domain has no certificate, or why its certificate was not renewed.
+pub(super) fn problem(state: &HttpState, domain: &str) -> Option<String> {
+    let managed = state.certificates.get(domain);
+    let has_certificate = managed.is_some_and(|managed| managed.issued.is_some());
+    let Some(account) = &state.settings.acme else {
+        let text = if has_certificate { "the certificate will not be renewed" } else { "no certificate" };
+        return Some(format!("{text}: run `swarm http acme --email ADDRESS`, or set swarm.http.tls"));
+    };
+    match managed {
+        _ if challenge_kind(account, domain, 0).is_none() => {
+            Some("a certificate for a wildcard needs `swarm http acme --dns-program`".into())
+        }
+        Some(ManagedCertificate { problem, retry_at, .. }) if !problem.is_empty() => Some(format!(
+            "the order of a certificate has failed: {problem}. Next attempt at {}, or after `swarm http acme`",
+            retry_at.to_rfc3339()
+        )),
+        None if state.certificates.len() >= CERTIFICATES_MAX => {
+            Some(format!("the cluster has {CERTIFICATES_MAX} certificates: use wildcards or secrets"))
+        }
+        _ => (!has_certificate).then(|| "the certificate is being ordered".into()),
+    }
+}

@@ -1,0 +1,249 @@
+//! Converts the labels for the reverse proxy Traefik to routes.
+//!
+//! Whatever could protect a route and is not supported closes this route: middlewares, options of routers, conditions
+//! and entry points. Ignoring `forwardauth` would open an admin page to everybody.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::Service;
+use common::object::http_labels::{is_route_path, parse_duration, parse_header, parse_ranges, parse_users};
+use common::object::sensitive::Sensitive;
+use common::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
+
+use super::traefik_rule::{self, RuleCase};
+use super::{RequestedRoute, SERVICE_ROUTES_MAX, labels};
+
+/// Maximum number of middlewares of a router. With more, its routes are closed.
+const MIDDLEWARES_MAX: usize = 16;
+
+/// The options of a router, a service or a middleware, with their names in lower case.
+type TraefikOptions<'a> = BTreeMap<String, &'a str>;
+pub type TraefikObjects<'a> = BTreeMap<String, TraefikOptions<'a>>;
+
+pub fn is_enabled(labels: &BTreeMap<String, String>) -> bool {
+    labels.get("traefik.enable").is_some_and(|value| is_true(value))
+}
+
+fn is_true(value: &str) -> bool {
+    value.eq_ignore_ascii_case("true")
+}
+
+/// Returns the middlewares that routers of all services can use. The first definition of a name applies.
+pub fn shared_middlewares<'a>(services: &[&'a Arc<Service>]) -> TraefikObjects<'a> {
+    let enabled = services.iter().rev().filter(|service| is_enabled(&service.spec().labels));
+    enabled.flat_map(|service| objects(service, "middlewares")).collect()
+}
+
+pub fn routes(service: &Service, shared: &TraefikObjects<'_>) -> Vec<RequestedRoute> {
+    if !is_enabled(&service.spec().labels) {
+        return Vec::new();
+    }
+    let (own, backends) = (objects(service, "middlewares"), objects(service, "services"));
+    // Operators can change the middlewares of other services, and must not open a privileged service in this way.
+    let middleware = |name: &str| own.get(name).or(shared.get(name).filter(|_| !service.current.privileged));
+    let (mut routes, mut rule_problem) = (Vec::new(), None);
+    for (name, router) in objects(service, "routers") {
+        if routes.len() > SERVICE_ROUTES_MAX {
+            break;
+        }
+        let rule = router.get("rule").copied().unwrap_or_default();
+        let mut template = RequestedRoute {
+            route: HttpRoute {
+                service: service.id,
+                port: labels::default_port(service),
+                ..HttpRoute::default()
+            },
+            priority: router
+                .get("priority")
+                .and_then(|number| number.parse().ok())
+                .unwrap_or(rule.len() as i64),
+            ..RequestedRoute::default()
+        };
+        let route = &mut template.route;
+        let mut results = vec![set_router(route, &router), set_backend(route, &router, &backends)];
+        for (count, used) in names(&router, "middlewares").into_iter().enumerate() {
+            results.push(match middleware(&used) {
+                _ if count >= MIDDLEWARES_MAX => Err(format!("more than {MIDDLEWARES_MAX} middlewares")),
+                Some(options) => {
+                    add_middleware(route, options).map_err(|what| format!("{what} in middleware {used}"))
+                }
+                None => Err(format!("the unknown middleware {used}")),
+            });
+        }
+        if let Some(what) = results.into_iter().find_map(Result::err) {
+            let what: String = what.chars().take(200).collect();
+            template.close(format!(
+                "router {name:.64} uses {what}, which is not supported: see `swarm help https`"
+            ));
+        }
+        let (cases, unsupported) =
+            traefik_rule::parse(rule).unwrap_or((vec![RuleCase::default()], Some("invalid syntax".into())));
+        let without_host = cases.iter().any(|case| case.host.is_none()).then(|| "no Host".to_owned());
+        if let Some(what) = unsupported.or(without_host) {
+            rule_problem.get_or_insert(format!(
+                "the rule of router {name:.64} is not supported ({what}): see `swarm help https`"
+            ));
+        }
+        for RuleCase { host, path } in cases {
+            let (path_match, path) = path.unwrap_or((PathMatch::Prefix, String::new()));
+            let route =
+                HttpRoute { host: host.unwrap_or_default(), path, path_match, ..template.route.clone() };
+            routes.push(RequestedRoute { route, ..template.clone() });
+        }
+    }
+    // Another router of the service could otherwise serve the requests of this rule, with less protection.
+    if let Some(problem) = rule_problem {
+        routes.iter_mut().for_each(|route| route.close(&problem));
+    }
+    routes
+}
+
+/// Collects the labels `traefik.http.KIND.NAME.OPTION`.
+fn objects<'a>(service: &'a Service, kind: &str) -> TraefikObjects<'a> {
+    let (prefix, mut objects) = (format!("traefik.http.{kind}."), TraefikObjects::new());
+    for (label, value) in &service.spec().labels {
+        let label = label.to_ascii_lowercase();
+        if let Some((name, option)) = label.strip_prefix(&prefix).and_then(|rest| rest.split_once('.')) {
+            objects.entry(name.into()).or_default().insert(option.into(), value.trim());
+        }
+    }
+    objects
+}
+
+fn names(options: &TraefikOptions<'_>, option: &str) -> Vec<String> {
+    let names = options.get(option).into_iter().flat_map(|names| names.split(',')).map(str::trim);
+    let names = names.map(|name| name.trim_end_matches("@docker").trim_end_matches("@swarm"));
+    names.filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect()
+}
+
+fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), String> {
+    let (mut has_tls, mut is_plain) = (false, false);
+    for (option, value) in router {
+        match option.as_str() {
+            "rule" | "entrypoints" | "middlewares" | "service" | "priority" => {}
+            "tls" => has_tls |= !value.eq_ignore_ascii_case("false"),
+            _ if option == "tls.certresolver" || option.starts_with("tls.domains[") => has_tls = true,
+            _ => return Err(format!("the option {option}")),
+        }
+    }
+    let mut is_secure = has_tls;
+    for name in names(router, "entrypoints") {
+        match name.as_str() {
+            "web" | "http" => is_plain = !has_tls,
+            "websecure" | "web-secure" | "https" => is_secure = true,
+            _ => return Err(format!("the entry point {name}")),
+        }
+    }
+    route.schemes = match (is_plain, is_secure) {
+        (true, true) => RouteSchemes::Both,
+        (false, true) => RouteSchemes::Https,
+        (_, false) => RouteSchemes::Http,
+    };
+    Ok(())
+}
+
+fn set_backend(
+    route: &mut HttpRoute,
+    router: &TraefikOptions<'_>,
+    backends: &TraefikObjects<'_>,
+) -> Result<(), String> {
+    let backend = match names(router, "service").first() {
+        Some(name) => Some(backends.get(name).ok_or(format!("the service {name}"))?),
+        None if backends.len() > 1 => return Err("several services without selecting one".into()),
+        None => backends.values().next(),
+    };
+    for (option, value) in backend.into_iter().flatten() {
+        match (option.strip_prefix("loadbalancer.").unwrap_or_default(), *value) {
+            ("server.port", port) => route.port = port.parse().map_err(|_| "an invalid port")?,
+            ("server.scheme", scheme @ ("http" | "h2c")) => route.is_h2c = scheme == "h2c",
+            ("passhostheader", value) if is_true(value) => {}
+            (name, value) if name.starts_with("sticky") => route.is_sticky |= value != "false",
+            (name, _) if name.starts_with("healthcheck.") || name.starts_with("responseforwarding.") => {}
+            _ => return Err(format!("the option {option}")),
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name of an option that is not supported, or whose value is not.
+fn add_middleware(route: &mut HttpRoute, options: &TraefikOptions<'_>) -> Result<(), String> {
+    for (option, value) in options {
+        add_option(route, options, option, value).ok_or_else(|| match option.as_str() {
+            "basicauth.users" => "a second list of users, or a hash that is not from `htpasswd -B`".into(),
+            _ => option.clone(),
+        })?;
+    }
+    Ok(())
+}
+
+fn add_option(route: &mut HttpRoute, options: &TraefikOptions<'_>, option: &str, value: &str) -> Option<()> {
+    let (kind, name) = option.split_once('.').unwrap_or((option, ""));
+    match (kind, name) {
+        ("redirectscheme", "scheme") if value == "https" => route.redirects = true,
+        ("stripprefix", "prefixes") if route.stripped.is_empty() => {
+            let prefix = |path: &str| is_route_path(path.trim()).then(|| path.trim().to_owned());
+            route.stripped = value.split(',').map(prefix).collect::<Option<_>>()?;
+        }
+        ("basicauth", "users") if route.users.is_empty() => {
+            route.users =
+                parse_users(value)?.into_iter().map(|(user, hash)| (user, Sensitive::new(hash))).collect();
+        }
+        ("basicauth", "realm" | "removeheader") if options.contains_key("basicauth.users") => {}
+        ("ipallowlist" | "ipwhitelist", "sourcerange") if route.allowed.is_empty() => {
+            route.allowed = parse_ranges(value)?
+        }
+        ("ratelimit", "average") if route.rate.is_none() => {
+            let period = options
+                .get("ratelimit.period")
+                .map_or(Some(Duration::from_secs(1)), |text| parse_duration(text))?;
+            let burst =
+                options.get("ratelimit.burst").map_or(Some(1), |text| text.parse::<u32>().ok())?.max(1);
+            route.rate = Some(RequestRate { requests: value.parse().ok()?, period, burst })
+                .filter(|rate| rate.requests > 0);
+        }
+        ("buffering", "maxrequestbodybytes") => {
+            route.body_bytes_max = Some(value.parse().ok()?).filter(|bytes| *bytes > 0)
+        }
+        ("headers", _) => add_header(route, options, name, value)?,
+        // These options change the speed or details of a response, but not who receives it.
+        ("compress", _)
+        | ("redirectscheme", "permanent" | "port")
+        | ("stripprefix", "forceslash")
+        | ("ratelimit", "burst" | "period")
+        | ("buffering", "memrequestbodybytes" | "memresponsebodybytes") => {}
+        _ => return None,
+    }
+    Some(())
+}
+
+fn add_header(route: &mut HttpRoute, options: &TraefikOptions<'_>, name: &str, value: &str) -> Option<()> {
+    let flag =
+        |option: &str, text| if options.get(option).is_some_and(|value| is_true(value)) { text } else { "" };
+    let (header, value) = match name.split_once('.').unwrap_or((name, "")) {
+        ("customrequestheaders", header) => {
+            route.request_headers.push(parse_header(header, value)?);
+            return Some(());
+        }
+        ("customresponseheaders", header) => (header, value.to_owned()),
+        ("stsincludesubdomains" | "stspreload" | "forcestsheader", "") => return Some(()),
+        ("framedeny" | "contenttypenosniff" | "browserxssfilter", "") if !is_true(value) => return Some(()),
+        ("framedeny", "") if options.contains_key("headers.customframeoptionsvalue") => return Some(()),
+        ("framedeny", "") => ("x-frame-options", "DENY".into()),
+        ("contenttypenosniff", "") => ("x-content-type-options", "nosniff".into()),
+        ("browserxssfilter", "") => ("x-xss-protection", "1; mode=block".into()),
+        ("customframeoptionsvalue", "") => ("x-frame-options", value.into()),
+        ("contentsecuritypolicy", "") => ("content-security-policy", value.into()),
+        ("referrerpolicy", "") => ("referrer-policy", value.into()),
+        ("permissionspolicy", "") => ("permissions-policy", value.into()),
+        ("stsseconds", "") => {
+            let subdomains = flag("headers.stsincludesubdomains", "; includeSubDomains");
+            let preload = flag("headers.stspreload", "; preload");
+            ("strict-transport-security", format!("max-age={value}{subdomains}{preload}"))
+        }
+        _ => return None,
+    };
+    route.response_headers.push(parse_header(header, &value)?);
+    Some(())
+}

@@ -1,0 +1,210 @@
+//! Certificates from pebble, the ACME test server of Let's Encrypt.
+
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use harness::skip::skipped;
+use tokio::process::Child;
+
+use super::*;
+
+/// An ACME server, and a DNS server that resolves every name to one node.
+struct Pebble {
+    address: IpAddr,
+    folder: PathBuf,
+    /// The root of the certificates that the server issues.
+    root: PathBuf,
+    _servers: [Child; 2],
+}
+
+fn is_installed(test: &str) -> bool {
+    let is_installed = Command::new("pebble").arg("-h").output().is_ok();
+    if !is_installed {
+        skipped(test, "pebble", "the program is not installed");
+    }
+    is_installed
+}
+
+impl Pebble {
+    async fn start(cluster: &TestCluster, node: usize, validity_seconds: u64) -> Self {
+        let (address, folder) = (run::address().ip(), run::folder());
+        let (chain, key) = certificate(&address.to_string());
+        let config = json!({ "pebble": {
+            "listenAddress": format!("{address}:28140"), "managementListenAddress": format!("{address}:28150"),
+            "certificate": "server.pem", "privateKey": "server.key", "httpPort": HTTP, "tlsPort": HTTPS,
+            "certificateValidityPeriod": validity_seconds,
+        } });
+        for (name, content) in
+            [("server.pem", chain), ("server.key", key), ("pebble.json", config.to_string())]
+        {
+            std::fs::write(folder.join(name), content).unwrap();
+        }
+        let spawn = |program: &str, arguments: String| {
+            let log = std::fs::File::create(folder.join(format!("{program}.log"))).unwrap();
+            let mut command = tokio::process::Command::new(program);
+            command.args(arguments.split(' ')).current_dir(&folder).kill_on_drop(true);
+            command.env_clear().env("PATH", std::env::var("PATH").unwrap());
+            command.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0");
+            command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()
+        };
+        let (dns, node) = (format!("{address}:28153"), cluster.nodes[node].addr().ip());
+        let unused = "-defaultIPv6= -http01= -https01= -tlsalpn01=";
+        let servers = [
+            spawn(
+                "pebble-challtestsrv",
+                format!("-dns01 {dns} -management {address}:28155 -defaultIPv4 {node} {unused}"),
+            ),
+            spawn("pebble", format!("-config pebble.json -dnsserver {dns}")),
+        ];
+        let url = format!("https://{address}:28150/roots/0");
+        let started = async || {
+            TcpStream::connect(&dns).await.map_err(|error| error.to_string())?;
+            curl(&["-k", &url]).await
+        };
+        let root = folder.join("root.pem");
+        std::fs::write(&root, cluster.wait_until("pebble has started", SOON, started).await.unwrap())
+            .unwrap();
+        Self { address, folder, root, _servers: servers }
+    }
+
+    async fn accept_terms(&self, node: &TestDaemon, options: &str) {
+        let server = format!(
+            "--directory https://{}:28140/dir --ca-file {}/server.pem",
+            self.address,
+            self.folder.display()
+        );
+        swarm(node, format!("http acme --email admin@example.com {server} {options}").trim_end(), "").await;
+    }
+
+    fn count(&self, event: &str) -> usize {
+        std::fs::read_to_string(self.folder.join("pebble.log")).unwrap().matches(event).count()
+    }
+
+    /// Writes a DNS program that hangs at its first call, and returns its path.
+    fn dns_program(&self) -> String {
+        let (path, called) = (self.folder.join("dns"), self.folder.join("called"));
+        let script = format!(
+            "#!/bin/sh\nif mkdir {}; then exec sleep 30; fi\n[ $1 = present ] && action=set || action=clear\n\
+             exec curl -sf --noproxy '*' -d \"{{\\\"host\\\":\\\"$2\\\",\\\"value\\\":\\\"$3\\\"}}\" http://{}:28155/$action-txt\n",
+            called.display(),
+            self.address
+        );
+        std::fs::write(&path, script).unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        path.to_str().unwrap().into()
+    }
+}
+
+async fn create(cluster: &TestCluster, name: &str, domain: &str) {
+    cluster
+        .client(0)
+        .create_service(&web_service(name, 1, json!({ "swarm.http.host": domain })))
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn domains_get_their_certificates_with_one_order_each() {
+    if !is_installed("domains_get_their_certificates_with_one_order_each") {
+        return;
+    }
+    let cluster = start(1, 1).await;
+    let pebble = Pebble::start(&cluster, 1, 90 * 24 * 3600).await;
+    create(&cluster, "shop", "shop.example.com").await;
+    wait_for_route(&cluster, &["shop", "impaired", "swarm http acme --email"]).await;
+    let door = published_address(&cluster, 1, HTTPS);
+    cluster
+        .wait_until("the route works", SOON, async || get(door, "shop.example.com", &["-k"]).await)
+        .await
+        .unwrap();
+    pebble.accept_terms(&cluster.nodes[0], "--challenge http-01").await;
+    wait_until_trusted(&cluster, "shop.example.com", &pebble.root).await;
+    wait_for_route(&cluster, &["shop", "ready"]).await;
+    pebble.accept_terms(&cluster.nodes[0], "--challenge tls-alpn-01").await;
+    create(&cluster, "blog", "blog.example.com").await;
+    wait_until_trusted(&cluster, "blog.example.com", &pebble.root).await;
+    assert_eq!(pebble.count("Issued certificate"), 2);
+    for node in &cluster.nodes {
+        let found = Command::new("grep")
+            .args(["-rl", "-D", "skip", "PRIVATE KEY"])
+            .arg(node.state_folder())
+            .output()
+            .unwrap();
+        let files = String::from_utf8(found.stdout).unwrap();
+        assert!(files.lines().all(|file| file.ends_with("/identity.pem")), "{files}");
+    }
+}
+
+#[tokio::test]
+async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
+    let test = "orders_survive_failures_the_loss_of_the_leader_and_a_restore";
+    if is_left_out(test) || !is_installed(test) {
+        return;
+    }
+    let mut cluster = start(3, 2).await;
+    let pebble = Pebble::start(&cluster, 4, 90 * 24 * 3600).await;
+    pebble.accept_terms(&cluster.nodes[0], &format!("--dns-program {}", pebble.dns_program())).await;
+    let began = tokio::time::Instant::now();
+    create(&cluster, "shop", "shop.example.com").await;
+    wait_until_trusted(&cluster, "shop.example.com", &pebble.root).await;
+    eprintln!("five nodes served a new domain after {:?}", began.elapsed());
+    assert_eq!(pebble.count("Added order"), 1);
+
+    let elsewhere = json!({ "host": "lost.example.com.", "addresses": [pebble.address] }).to_string();
+    curl(&["-d", &elsewhere, &format!("http://{}:28155/add-a", pebble.address)]).await.unwrap();
+    create(&cluster, "lost", "lost.example.com").await;
+    wait_for_route(&cluster, &["lost", "has failed", "connection refused", "Next attempt"]).await;
+    cluster.client(0).remove_service("lost").await.unwrap();
+    std::fs::remove_dir(pebble.folder.join("called")).unwrap_or_default();
+
+    create(&cluster, "any", "*.example.org").await;
+    let ordering =
+        async || std::fs::metadata(pebble.folder.join("called")).map(drop).map_err(|error| error.to_string());
+    cluster.wait_until("the order is in progress", SOON, ordering).await.unwrap();
+    let leader = cluster.leader(SOON).await.unwrap();
+    cluster.nodes[leader].kill();
+    wait_until_trusted(&cluster, "a.example.org", &pebble.root).await;
+
+    let file = pebble.folder.join("backup").to_str().unwrap().to_owned();
+    let output = swarm(&cluster.nodes[(leader + 1) % 3], &format!("backup {file}"), "").await;
+    let key = output.split_whitespace().find(|word| word.starts_with("SWMBACKUP-1-")).unwrap();
+    let issued = pebble.count("Issued certificate");
+    drop(cluster);
+    let restored = TestCluster::of_new_daemons(options(1, 0)).await.unwrap();
+    let (listen, advertise) = restored.nodes[0].listen_and_advertise();
+    swarm(
+        &restored.nodes[0],
+        &format!("restore --listen-addr {listen} --advertise-addr {advertise} {file}"),
+        key,
+    )
+    .await;
+    wait_until_trusted(&restored, "shop.example.com", &pebble.root).await;
+    assert_eq!(pebble.count("Issued certificate"), issued);
+}
+
+#[tokio::test]
+async fn certificates_are_renewed_before_they_expire() {
+    let test = "certificates_are_renewed_before_they_expire";
+    if is_left_out(test) || !is_installed(test) {
+        return;
+    }
+    let cluster = start(1, 1).await;
+    let pebble = Pebble::start(&cluster, 1, 30).await;
+    pebble.accept_terms(&cluster.nodes[0], "").await;
+    create(&cluster, "shop", "shop.example.com").await;
+    wait_until_trusted(&cluster, "shop.example.com", &pebble.root).await;
+    // The first certificate has expired when the third one is issued.
+    let renewed = async || {
+        get(
+            published_address(&cluster, 1, HTTPS),
+            "shop.example.com",
+            &["--cacert", pebble.root.to_str().unwrap()],
+        )
+        .await
+        .unwrap();
+        if pebble.count("Issued certificate") >= 3 { Ok(()) } else { Err("not yet".into()) }
+    };
+    cluster.wait_until("the certificate is renewed twice", LATER, renewed).await.unwrap();
+}

@@ -1,0 +1,54 @@
+//! Serves HTTP and HTTPS for the domains of services.
+//!
+//! ```text
+//! client ── server: TLS, limits ── request: route, checks ── task: connection through the mesh ──▶ task
+//! ```
+//!
+//! - `routes`: the routes and certificates of this node. `server`: one connection of a client.
+//! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`: basic authentication.
+//! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
+//! - `body`: limits of bodies. `stats`: counts responses.
+//!
+//! Not here: labels, owners of domains and certificate orders, which are the leader's work.
+
+mod body;
+pub mod head;
+mod password;
+mod pool;
+mod request;
+mod routes;
+mod server;
+pub(crate) mod stats;
+mod task;
+
+use std::sync::{Arc, OnceLock};
+
+use common::transport::domain_tls::DomainTls;
+use common::wire::http::HttpTable;
+use tokio::sync::{Semaphore, watch};
+
+use self::pool::ConnectionPool;
+use self::routes::RouteIndex;
+pub(super) use self::server::serve;
+use self::stats::HttpStats;
+
+pub(super) struct HttpServer {
+    pub(super) routes: watch::Sender<Arc<RouteIndex>>,
+    pub(super) pool: ConnectionPool,
+    pub(super) stats: HttpStats,
+    /// Lets passwords use only one processor.
+    hashing: Arc<Semaphore>,
+    untrusted: OnceLock<Option<DomainTls>>,
+}
+
+impl HttpServer {
+    pub fn new() -> Self {
+        let (routes, pool, stats, untrusted) = Default::default();
+        Self { routes, pool, stats, hashing: Arc::new(Semaphore::new(1)), untrusted }
+    }
+
+    pub fn set_table(&self, table: Arc<HttpTable>) {
+        let index = RouteIndex::new(table, &self.routes.borrow());
+        self.routes.send_replace(Arc::new(index));
+    }
+}

@@ -1,0 +1,58 @@
+//! Basic authentication with bcrypt hashes.
+//!
+//! Hashing is slow on purpose, so correct passwords are remembered. Routes take turns with one processor for all other
+//! passwords: a client that guesses passwords only delays the first request of other users of the same route.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use aws_lc_rs::digest::{SHA256, digest};
+use common::object::sensitive::Sensitive;
+use hyper::HeaderMap;
+use tokio::sync::Semaphore;
+use zeroize::Zeroizing;
+
+use super::head;
+
+#[derive(Default)]
+pub struct PasswordCheck {
+    /// The digest of the last correct password of each user, salted with the user's hash.
+    correct: Mutex<BTreeMap<String, Vec<u8>>>,
+    turn: tokio::sync::Mutex<()>,
+}
+
+impl PasswordCheck {
+    pub async fn accepts(
+        &self,
+        users: &[(String, Sensitive)],
+        headers: &HeaderMap,
+        hashing: &Arc<Semaphore>,
+    ) -> bool {
+        let (Some((user, password)), Some(first)) = (head::credentials(headers), users.first()) else {
+            return false;
+        };
+        // An unknown user takes as long as a wrong password.
+        let (name, hash) = users.iter().find(|(name, _)| *name == user).unwrap_or(first).clone();
+        let salted = Zeroizing::new([hash.reveal().as_bytes(), &password].concat());
+        let proof = digest(&SHA256, &salted).as_ref().to_vec();
+        let is_known = || self.correct.lock().expect("no holder panics").get(&user) == Some(&proof);
+        if is_known() {
+            return true;
+        }
+        let _turn = self.turn.lock().await;
+        if is_known() {
+            return true;
+        }
+        // The thread keeps the permit, because it continues if the client cancels its request.
+        let permit = hashing.clone().acquire_owned().await;
+        let checking = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            bcrypt::verify(&password[..], hash.reveal()).unwrap_or(false)
+        });
+        let is_correct = checking.await.unwrap_or(false) && name == user;
+        if is_correct {
+            self.correct.lock().expect("no holder panics").insert(user, proof);
+        }
+        is_correct
+    }
+}
