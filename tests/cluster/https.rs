@@ -131,6 +131,16 @@ async fn routes_work_on_every_node_and_lose_no_request_during_an_update() {
     };
     cluster.wait_until("requests are counted by version", SOON, counted).await.unwrap();
 
+    let shown = async || {
+        get(published_address(&cluster, 1, HTTPS), "mesh", &["-k"]).await?;
+        let table = swarm(&cluster.nodes[0], "service stats --no-stream", "").await;
+        if table.contains("REQ/S") { Ok(()) } else { Err(table) }
+    };
+    // Nodes report their load only every five seconds.
+    if harness::sample::is_full() {
+        cluster.wait_until("the leader receives the numbers of requests", LATER, shown).await.unwrap();
+    }
+
     // The traffic process keeps its routes and keys without a daemon, and the next daemon closes its ports.
     cluster.nodes[1].kill_daemon();
     let alone = async || {

@@ -84,7 +84,7 @@ fn position(state: &TopState, data: &TopData, first: usize, shown: usize) -> Str
 /// Returns the lines of the table, beginning with the titles. An arrow marks the column that determines the order.
 fn table(state: &TopState, rows: &[LoadRow], width: usize) -> Vec<String> {
     let texts: Vec<_> = rows.iter().map(LoadRow::texts).collect();
-    let cells = state.subject.listing().cells(&texts).unwrap_or_else(|failure| failure.text);
+    let cells = state.subject.listing(rows).cells(&texts).unwrap_or_else(|failure| failure.text);
     let title = state.sort.title();
     let arrow = if state.is_reversed { '▲' } else { '▼' };
     let cells = cells.replacen(title, &format!("{arrow}{title}"), 1);

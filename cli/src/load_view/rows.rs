@@ -1,6 +1,6 @@
 //! Rows and columns of the tables with the load of services, nodes and tasks.
 
-use common::engine_api::load::{ClusterLoad, Load, LoadPoint, NodeLoad, ServiceLoad, TaskLoad};
+use common::engine_api::load::{ClusterLoad, Load, LoadPoint, NodeLoad, RequestLoad, ServiceLoad, TaskLoad};
 use serde_json::{Value, json};
 
 use crate::output::listing::Listing;
@@ -31,11 +31,18 @@ const COLUMNS: &[(&str, &str)] = &[
     ("Connections", "CONN/S"),
     ("Failures", "FAILED/S"),
     ("FirstByte", "FIRST BYTE"),
+    ("Requests", "REQ/S"),
+    ("Errors", "5XX/S"),
+    ("Response", "RESPONSE"),
 ];
 
 impl LoadSubject {
-    pub fn listing(self) -> Listing<'static> {
+    /// The columns for HTTP requests are only displayed while a service receives some.
+    pub fn listing(self, rows: &[LoadRow]) -> Listing<'static> {
         let table = match self {
+            Self::Services if rows.iter().any(|row| !row.requests.is_empty()) => {
+                "{{.Name}}\t{{.Tasks}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.Requests}}\t{{.Errors}}\t{{.Response}}\t{{.NetIO}}\t{{.Open}}\t{{.Connections}}\t{{.Failures}}\t{{.FirstByte}}"
+            }
             Self::Services => {
                 "{{.Name}}\t{{.Tasks}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.NetIO}}\t{{.Open}}\t{{.Connections}}\t{{.Failures}}\t{{.FirstByte}}"
             }
@@ -73,6 +80,7 @@ pub struct LoadRow {
     /// Memory of the node, or memory limit of the task. 0 without a limit.
     memory_limit_bytes: u64,
     pub load: Option<Load>,
+    requests: Vec<RequestLoad>,
 }
 
 impl From<&ServiceLoad> for LoadRow {
@@ -82,6 +90,7 @@ impl From<&ServiceLoad> for LoadRow {
             name: service.name.clone(),
             tasks: Some(service.measured_tasks),
             load: service.load.clone(),
+            requests: service.requests.clone(),
             ..Self::default()
         }
     }
@@ -121,6 +130,11 @@ impl LoadRow {
             |read: fn(&Load) -> f64| shown(load.map(|load| format!("{:.1}", read(load).max(0.0))));
         let memory = load.and_then(|load| load.memory_bytes);
         let limit = Some(self.memory_limit_bytes).filter(|limit| *limit > 0);
+        let sum =
+            |read: fn(&RequestLoad) -> f64| self.requests.iter().map(read).reduce(|sum, more| sum + more);
+        let rate = |rate: Option<f64>| shown(rate.map(|rate| format!("{rate:.1}")));
+        let requests = sum(|version| version.requests_per_second);
+        let time = sum(|version| version.response_ms * version.requests_per_second).zip(requests);
         json!({
             "ID": self.id,
             "Name": self.name,
@@ -140,6 +154,9 @@ impl LoadRow {
             "Connections": connections(|load| load.new_connections_per_second),
             "Failures": connections(|load| load.failed_connections_per_second),
             "FirstByte": shown(load.and_then(|load| load.first_byte_ms).map(|time| format!("{time:.1} ms"))),
+            "Requests": rate(requests),
+            "Errors": rate(sum(|version| version.errors_per_second)),
+            "Response": shown(time.map(|(time, requests)| format!("{:.1} ms", time / requests))),
         })
     }
 }
@@ -227,7 +244,7 @@ mod tests {
 
     fn shown(table: &LoadTable) -> String {
         let rows: Vec<Value> = table.rows.iter().map(LoadRow::texts).collect();
-        table.subject.listing().cells(&rows).expect("a valid template").replace('\t', "|")
+        table.subject.listing(&table.rows).cells(&rows).expect("a valid template").replace('\t', "|")
     }
 
     #[test]

@@ -167,7 +167,12 @@ pub fn seeds() -> Vec<Vec<u8>> {
         ..AssignmentUpdate::default()
     };
     let sample = LoadSample { cpu_millis: Some(1_500), open_connections: 3, ..LoadSample::default() };
-    let load = LoadReport { node: sample, tasks: vec![(TaskId(1), sample)], sent_at: Timestamp(5) };
+    let load = LoadReport {
+        node: sample,
+        tasks: vec![(TaskId(1), sample)],
+        sent_at: Timestamp(5),
+        ..LoadReport::default()
+    };
     let report = TaskReport { task: TaskId(1), status: TaskStatus::default() };
     let line = LogLine { task: TaskId(1), at: Timestamp(5), stream: LogStream::Stderr, data: vec![b'x'] };
     vec![

@@ -41,6 +41,9 @@ pub struct ServiceLoad {
     /// Number of tasks that are included in `load`.
     pub measured_tasks: u64,
     pub load: Option<Load>,
+    /// Requests through the routes of the service, for each version that has received some.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub requests: Vec<RequestLoad>,
     /// Load of the last ten minutes, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub history: Vec<LoadPoint>,
@@ -61,6 +64,18 @@ pub struct TaskLoad {
     /// Memory limit of the task in bytes, or 0 without a limit.
     pub memory_limit_bytes: u64,
     pub load: Option<Load>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct RequestLoad {
+    /// `None` for responses of the nodes themselves, such as redirects and errors.
+    pub version: Option<u64>,
+    pub requests_per_second: f64,
+    /// Responses with a status of 500 or more.
+    pub errors_per_second: f64,
+    /// Mean time until a response has begun.
+    pub response_ms: f64,
 }
 
 /// Mean load during an interval of 15 seconds (`LOAD_POINT_TIME`).

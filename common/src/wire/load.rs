@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::codec::is_default;
-use crate::object::TaskId;
+use crate::object::{ServiceId, TaskId};
 use crate::time::Timestamp;
 
 /// Load of a node and of its running tasks, measured since the last report.
@@ -14,6 +14,22 @@ pub struct LoadReport {
     pub tasks: Vec<(TaskId, LoadSample)>,
     /// The node's wall clock when it sent the report. The leader compares it with its own clock.
     pub sent_at: Timestamp,
+    /// At most `LOAD_REPORT_TASKS_MAX`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub requests: Vec<RequestSample>,
+}
+
+/// The HTTP requests for one version of a service that have arrived on the node during the interval.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestSample {
+    pub service: ServiceId,
+    /// `None` for responses of the node itself.
+    pub version: Option<u64>,
+    pub requests: u64,
+    /// Number of responses with a status of 500 or more.
+    pub errors: u64,
+    /// Sum of the times until the responses have begun.
+    pub time_us: u64,
 }
 
 /// Measurements of one interval. A value is `None` if the node cannot measure it.

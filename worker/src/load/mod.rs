@@ -31,6 +31,7 @@ use self::sample::{NetworkUsage, ResourceUsage, load_sample};
 use crate::agent::AgentHandle;
 use crate::mesh::Mesh;
 use crate::mesh::traffic::{MeshTraffic, TaskTraffic};
+use crate::traffic::http::stats::samples;
 
 /// The first process of a running task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,9 +53,11 @@ pub async fn measure(
 ) {
     let mut timer = tokio::time::interval(LOAD_PERIOD);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut meter = LoadMeter::default();
+    let (mut meter, mut responses) = (LoadMeter::default(), None);
     loop {
         timer.tick().await;
+        let before = std::mem::replace(&mut responses, mesh.responses().await);
+        let requests = before.as_ref().zip(responses.as_ref()).map(|(before, now)| samples(before, now));
         // Without a response, this interval has no traffic, and the next one includes it.
         let traffic = mesh.traffic().await.unwrap_or_else(|| meter.before.traffic.clone());
         let (processes, now) = (agent.running_processes(), clock.monotonic());
@@ -64,7 +67,11 @@ pub async fn measure(
         });
         meter = match measuring.await {
             Ok((meter, report)) => {
-                reports.send_replace(Some(LoadReport { sent_at: clock.now(), ..report }));
+                reports.send_replace(Some(LoadReport {
+                    sent_at: clock.now(),
+                    requests: requests.unwrap_or_default(),
+                    ..report
+                }));
                 meter
             }
             Err(error) => {

@@ -59,6 +59,7 @@ use self::table::MeshTable;
 use self::traffic::MeshTraffic;
 use crate::agent::AgentHandle;
 use crate::session::StreamOpener;
+use crate::traffic::http::stats::{ResponsesByVersion, write_metrics};
 use crate::traffic::orders::{NodeAddress, TaskLocation, TrafficRequest};
 use crate::traffic::stats::StatsByService;
 
@@ -222,8 +223,16 @@ impl Mesh {
     pub async fn metrics(&self, page: &mut MetricsPage) {
         let (table, taken, served) = self.0.numbers().await;
         metrics::write(page, &table, &taken, &served, self.problems().borrow().list().len());
-        let responses = self.0.agent.shared.traffic().ask(TrafficRequest::Responses).await;
-        crate::traffic::http::stats::write_metrics(page, &table, &responses.unwrap_or_default());
+        write_metrics(page, &table, &self.responses().await.unwrap_or_default());
+    }
+
+    /// Returns the responses to HTTP requests since the traffic process was started, or `None` without routes or a
+    /// response.
+    pub(crate) async fn responses(&self) -> Option<ResponsesByVersion> {
+        if self.0.agent.shared.http.borrow().routes.is_empty() {
+            return None;
+        }
+        self.0.agent.shared.traffic().ask(TrafficRequest::Responses).await
     }
 
     /// Stops the daemon's part of the mesh. The traffic process, its listeners and the kernel rules remain, because the

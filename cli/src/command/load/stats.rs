@@ -27,6 +27,7 @@ the mean time until a task responds.
 
 Columns for --format:
   .ID .Name .Node .Tasks .CPUPerc .MemUsage .MemPerc .NetIO .Open .Connections .Failures .FirstByte
+  .Requests .Errors .Response
 
 Examples:
   swarm service stats
@@ -136,7 +137,7 @@ pub async fn show(
 /// has specified `--format` or `--no-trunc`.
 fn text(table: &LoadTable, flags: &StatsFlags) -> anyhow::Result<String> {
     let rows: Vec<Value> = table.rows.iter().map(LoadRow::texts).collect();
-    let listing = table.subject.listing();
+    let listing = table.subject.listing(&table.rows);
     Ok(match (&flags.list.format, terminal_width()) {
         (ListFormat::Table, Some(width)) if !flags.list.no_trunc => {
             let graphs = graphs(&table.history);

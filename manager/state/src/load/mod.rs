@@ -9,6 +9,7 @@
 
 mod history;
 mod overview;
+mod requests;
 mod values;
 mod view;
 mod windows;
@@ -50,7 +51,7 @@ impl LeaderLoad {
         let is_accepted = self.lock().accepts_report(from, now);
         if is_accepted {
             let tasks = windows::tasks_of_node(tables, from, report.tasks);
-            self.lock().record(from, report.node, tasks, now);
+            self.lock().record(from, report.node, tasks, report.requests, now);
         }
         is_accepted
     }

@@ -6,6 +6,7 @@ use common::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad, TaskLoad};
 use common::object::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 use common::time::{Monotonic, Timestamp};
 
+use super::requests;
 use super::values::LoadValues;
 use super::windows::LoadWindows;
 use crate::store::Tables;
@@ -45,6 +46,7 @@ impl<'a> LoadView<'a> {
     /// Returns the current load of all services, ordered by ID.
     pub fn services(&self) -> Vec<ServiceLoad> {
         let sums = self.windows.service_sums(self.now, |_| true);
+        let mut requests = requests::by_service(self.windows.requests(self.now));
         let services = self.tables.services.iter().filter(|service| !service.removed).map(|service| {
             let sum = sums.get(&service.id);
             ServiceLoad {
@@ -52,6 +54,7 @@ impl<'a> LoadView<'a> {
                 name: service.name().into(),
                 measured_tasks: sum.map_or(0, |sum| sum.tasks),
                 load: sum.map(|sum| sum.values.to_api()),
+                requests: requests.remove(&service.id).unwrap_or_default(),
                 ..ServiceLoad::default()
             }
         });
@@ -68,11 +71,13 @@ impl<'a> LoadView<'a> {
         tasks.retain(|running| is_wanted(running.task.id));
         let sum = measured.iter().fold(LoadValues::NONE, |sum, values| sum.plus(values));
         let history = self.windows.history_of_service(id);
+        let samples = self.windows.requests(self.now).filter(|sample| sample.service == id);
         ServiceLoad {
             id: id.to_string(),
             name: service.name().into(),
             measured_tasks: measured.len() as u64,
             load: (!measured.is_empty()).then(|| sum.to_api()),
+            requests: requests::by_service(samples).remove(&id).unwrap_or_default(),
             history: history.map(|history| history.points(self.now, self.wall)).unwrap_or_default(),
             tasks: listed(tasks),
         }

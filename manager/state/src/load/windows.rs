@@ -11,7 +11,7 @@ use common::limits::{
 };
 use common::object::{NodeId, ServiceId, TaskId};
 use common::time::Monotonic;
-use common::wire::load::LoadSample;
+use common::wire::load::{LoadSample, RequestSample};
 
 use super::history::{LoadHistory, interval_at};
 use super::values::LoadValues;
@@ -34,6 +34,7 @@ struct NodeWindow {
     sample: LoadSample,
     /// Ordered by ID.
     tasks: Vec<MeasuredTask>,
+    requests: Vec<RequestSample>,
     history: LoadHistory,
 }
 
@@ -78,9 +79,18 @@ impl LoadWindows {
     }
 
     /// Replaces the load of a node and of all its tasks.
-    pub fn record(&mut self, node: NodeId, sample: LoadSample, tasks: Vec<MeasuredTask>, now: Monotonic) {
+    pub fn record(
+        &mut self,
+        node: NodeId,
+        sample: LoadSample,
+        tasks: Vec<MeasuredTask>,
+        mut requests: Vec<RequestSample>,
+        now: Monotonic,
+    ) {
+        requests.truncate(LOAD_REPORT_TASKS_MAX);
+        requests.shrink_to_fit();
         let history = self.nodes.remove(&node).map(|known| known.history).unwrap_or_default();
-        self.nodes.insert(node, NodeWindow { reported_at: now, sample, tasks, history });
+        self.nodes.insert(node, NodeWindow { reported_at: now, sample, tasks, requests, history });
         self.begun_at.get_or_insert(now);
         let added_at = *self.added_at.get_or_insert(now);
         if now.since(added_at) >= LOAD_PERIOD {
@@ -119,6 +129,11 @@ impl LoadWindows {
             sum.values = sum.values.plus(&LoadValues::of(&task.sample));
         }
         sums
+    }
+
+    /// Returns the requests in the recent reports of all nodes.
+    pub fn requests(&self, now: Monotonic) -> impl Iterator<Item = &RequestSample> {
+        self.nodes.values().filter(move |node| node.is_current(now)).flat_map(|node| &node.requests)
     }
 
     /// Returns the numbers of the intervals of which the histories contain values, oldest first. Omits the interval in

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use common::limits::LOAD_REPORT_TASKS_MAX;
 use common::metrics::{MetricsPage, escape_label_value};
 use common::object::ServiceId;
+use common::wire::load::RequestSample;
 use serde::{Deserialize, Serialize};
 
 use crate::mesh::table::MeshTable;
@@ -45,6 +47,24 @@ impl HttpStats {
     pub fn read(&self) -> ResponsesByVersion {
         self.0.lock().expect("no holder panics").clone()
     }
+}
+
+/// Returns the requests between two readings. Counters that have decreased belong to a new process.
+pub fn samples(before: &ResponsesByVersion, now: &ResponsesByVersion) -> Vec<RequestSample> {
+    let numbers = |counts: &ResponseCounts| {
+        [counts.times.count(), counts.classes[4], counts.times.sum.as_micros() as u64]
+    };
+    let samples = now.iter().map(|(&(service, version), counts)| {
+        let now = numbers(counts);
+        let before = before
+            .get(&(service, version))
+            .map(numbers)
+            .filter(|before| before[0] <= now[0])
+            .unwrap_or_default();
+        let [requests, errors, time_us] = [0, 1, 2].map(|index| now[index].saturating_sub(before[index]));
+        RequestSample { service, version, requests, errors, time_us }
+    });
+    samples.filter(|sample| sample.requests > 0).take(LOAD_REPORT_TASKS_MAX).collect()
 }
 
 pub fn write_metrics(page: &mut MetricsPage, table: &MeshTable, responses: &ResponsesByVersion) {
