@@ -180,8 +180,10 @@ async fn traefik_route_is_served_next_to_ten_thousand_idle_connections() {
             .unwrap();
     }
     let mut idle = Vec::new();
-    for _ in 0..10_000 {
-        idle.push(TcpStream::connect(published_address(&cluster, 0, HTTP)).await.unwrap());
+    for number in 0..10_000 {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 92, 0, (number % 20 + 1) as u8], 0).into()).unwrap();
+        idle.push(socket.connect(published_address(&cluster, 0, HTTP)).await.unwrap());
     }
     get(published_address(&cluster, 0, HTTPS), "web.example", &["-k"]).await.unwrap();
     let status =

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::object::Service;
+use common::object::http_labels::wildcard_of;
 use common::object::ports::{PROXY_PROTOCOL_LABEL, label_value};
 use common::object::stack::STACK_LABEL;
 use common::wire::http::RouteSchemes;
@@ -45,6 +46,10 @@ impl DomainClaims {
             .filter(|(service, _)| service.current.privileged && !cluster.spec.privileged_operators)
             .map(|(_, one)| one.route.host.clone())
             .collect();
+        let is_privileged = |host: &str| {
+            privileged.contains(host)
+                || wildcard_of(host).is_some_and(|pattern| privileged.contains(&pattern))
+        };
         let mut taken = BTreeSet::new();
         for (service, mut one) in requested {
             let (route, owner) = (&one.route, claims.owners.get(&one.route.host));
@@ -55,7 +60,7 @@ impl DomainClaims {
                     "the domain belongs to {}: remove it there first",
                     owner_name(tables, owner)
                 )),
-                _ if privileged.contains(&route.host)
+                _ if is_privileged(&route.host)
                     && service.controlled_by_operators
                     && !service.current.privileged =>
                 {

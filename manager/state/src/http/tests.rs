@@ -111,6 +111,9 @@ fn first_claim_owns_a_domain_for_its_stack() {
     assert_eq!(routes(&view), "a s2:80", "an operator cannot take a part of a privileged service's domain");
     (2..=4).for_each(|id| put(&mut view, id, "", |_| ()));
     assert_eq!(routes(&view), "a/login s1:80");
+    put(&mut view, 1, "host=*.ops", |service| service.current.privileged = true);
+    put(&mut view, 2, "host=login.ops", |service| service.controlled_by_operators = true);
+    assert_eq!(routes(&view), "*.ops s1:80");
 }
 
 #[test]

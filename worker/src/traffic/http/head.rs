@@ -4,7 +4,7 @@
 //! Ambiguous requests are therefore rejected. The length of a body is never forwarded as received: hyper decodes the
 //! body, and encodes it again.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -68,6 +68,12 @@ pub fn target(head: &Parts) -> Result<RequestTarget, &'static str> {
 
 /// Decodes a path, and removes parameters and empty segments. Returns `None` for the segments `.` and `..`.
 fn plain_path(path: &str) -> Option<String> {
+    // Servers disagree about whether an escaped separator ends a parameter.
+    let hides_separator =
+        |(_, rest): (&str, &str)| percent_decode_str(rest).any(|byte| b"/\\".contains(&byte));
+    if path.split('/').filter_map(|segment| segment.split_once(';')).any(hides_separator) {
+        return None;
+    }
     let (decoded, mut plain) = (percent_decode_str(path).decode_utf8_lossy(), String::new());
     for segment in decoded.split(['/', '\\']) {
         let segment = segment.split(';').next().unwrap_or_default();
@@ -84,7 +90,9 @@ fn plain_path(path: &str) -> Option<String> {
 
 /// Returns the path without a prefix, or `None` if the rest is ambiguous.
 pub fn strip(path: &str, prefix: &str) -> Option<String> {
-    let rest = format!("/{}", path.strip_prefix(prefix)?.trim_start_matches('/'));
+    // Otherwise, `/apiadmin` would reach `/admin` without the protection of the route `/api/admin`.
+    let is_segment = |rest: &&str| prefix.ends_with('/') || rest.is_empty() || rest.starts_with('/');
+    let rest = format!("/{}", path.strip_prefix(prefix).filter(is_segment)?.trim_start_matches('/'));
     plain_path(&rest).map(|_| rest)
 }
 
@@ -103,10 +111,14 @@ pub fn origin(headers: &HeaderMap, peer: IpAddr, is_tls: bool, proxies: &[Cidr])
     if origin.is_proxied {
         // Each proxy appends its client, so the entries before the last untrusted address can be forged.
         for entry in items(headers, "x-forwarded-for").rev() {
-            match std::str::from_utf8(entry).ok().and_then(|text| text.parse::<IpAddr>().ok()) {
-                Some(address) if is_trusted(origin.address) => origin.address = address.to_canonical(),
-                _ => break,
+            if !is_trusted(origin.address) {
+                break;
             }
+            // An unknown client must not get the address of the proxy, which routes may allow.
+            let text = String::from_utf8_lossy(entry);
+            let address =
+                text.parse::<IpAddr>().or_else(|_| text.parse::<SocketAddr>().map(|socket| socket.ip()));
+            origin.address = address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_canonical();
         }
         origin.is_https =
             items(headers, "x-forwarded-proto").next_back().map_or(is_tls, |scheme| scheme == b"https");
@@ -232,7 +244,9 @@ mod tests {
         let cases = [ // URL and headers, domain and plain path
             ("/a/b/?c=/../\nHost: A.example.:8080",       Some("a.example/a/b/")),
             ("https://a.example/\nHost: a.example",       Some("a.example/")),
-            ("//%61dmin;v=1%2Fx%5Cy\nHost: a",            Some("a/admin/x/y")),
+            ("//%61dmin;v=1/x%5Cy%2Fz\nHost: a",          Some("a/admin/x/y/z")),
+            ("/;%2Fx/admin\nHost: a",                     None),
+            ("/api;%5cx/admin\nHost: a",                  None),
             ("/.well-known/...\nHost: a",                 Some("a/.well-known/...")),
             ("/",                                         None),
             ("*\nHost: a",                                None),
@@ -251,7 +265,7 @@ mod tests {
             let found = target(&parse_head(text).unwrap()).map(|found| found.domain + &found.plain_path);
             assert_eq!(found.ok().as_deref(), expected, "{text}");
         }
-        assert_eq!((strip("/api//x", "/api").as_deref(), strip("/api../x", "/api")), (Some("/x"), None));
+        assert_eq!((strip("/api//x", "/api").as_deref(), strip("/apiadmin", "/api")), (Some("/x"), None));
         fuzz_seeds().iter().for_each(|seed| fuzz(seed));
     }
 
@@ -262,7 +276,8 @@ mod tests {
             ("192.0.2.1", "10.0.0.2",                     "192.0.2.1", false),
             ("10.0.0.1",  "192.0.2.7",                    "192.0.2.7", true),
             ("10.0.0.1",  "10.0.0.3, 192.0.2.7,10.0.0.2", "192.0.2.7", true),
-            ("10.0.0.1",  "192.0.2.7, unknown",           "10.0.0.1",  true),
+            ("10.0.0.1",  "192.0.2.7, unknown",           "0.0.0.0",   true),
+            ("10.0.0.1",  "192.0.2.7:4000",               "192.0.2.7", true),
         ];
         for (peer, chain, client, is_https) in cases {
             let head = parse_head(&format!("/\nX-Forwarded-For: {chain}\nX-Forwarded-Proto: https")).unwrap();

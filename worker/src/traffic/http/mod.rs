@@ -7,7 +7,7 @@
 //! - `routes`: the routes and certificates of this node. `server`: one connection of a client.
 //! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`: basic authentication.
 //! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
-//! - `body`: limits of bodies. `stats`: counts responses.
+//! - `body`: limits of bodies. `quota`: limits of clients. `stats`: counts responses.
 //!
 //! Not here: labels, owners of domains and certificate orders, which are the leader's work.
 
@@ -15,6 +15,7 @@ mod body;
 pub mod head;
 mod password;
 mod pool;
+mod quota;
 mod request;
 mod routes;
 mod server;
@@ -28,6 +29,7 @@ use common::wire::http::HttpTable;
 use tokio::sync::{Semaphore, watch};
 
 use self::pool::ConnectionPool;
+use self::quota::ClientQuota;
 use self::routes::RouteIndex;
 pub(super) use self::server::serve;
 use self::stats::HttpStats;
@@ -38,13 +40,25 @@ pub(super) struct HttpServer {
     pub(super) stats: HttpStats,
     /// Lets passwords use only one processor.
     hashing: Arc<Semaphore>,
+    connections: ClientQuota,
+    requests: ClientQuota,
+    guesses: ClientQuota,
     untrusted: OnceLock<Option<DomainTls>>,
 }
 
 impl HttpServer {
     pub fn new() -> Self {
-        let (routes, pool, stats, untrusted) = Default::default();
-        Self { routes, pool, stats, hashing: Arc::new(Semaphore::new(1)), untrusted }
+        let (routes, pool, stats, connections, requests, guesses, untrusted) = Default::default();
+        Self {
+            routes,
+            pool,
+            stats,
+            hashing: Arc::new(Semaphore::new(1)),
+            connections,
+            requests,
+            guesses,
+            untrusted,
+        }
     }
 
     pub fn set_table(&self, table: Arc<HttpTable>) {

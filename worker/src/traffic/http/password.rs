@@ -4,15 +4,18 @@
 //! passwords: a client that guesses passwords only delays the first request of other users of the same route.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::net::IpAddr;
+use std::sync::Mutex;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use common::object::sensitive::Sensitive;
 use hyper::HeaderMap;
-use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-use super::head;
+use super::{HttpServer, head};
+
+/// Maximum number of passwords of one client that wait for their check. Further requests are rejected.
+const CLIENT_CHECKS_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct PasswordCheck {
@@ -22,14 +25,16 @@ pub struct PasswordCheck {
 }
 
 impl PasswordCheck {
-    pub async fn accepts(
+    /// Returns `None` if too many passwords of the client are waiting.
+    pub(super) async fn accepts(
         &self,
         users: &[(String, Sensitive)],
         headers: &HeaderMap,
-        hashing: &Arc<Semaphore>,
-    ) -> bool {
+        client: IpAddr,
+        server: &HttpServer,
+    ) -> Option<bool> {
         let (Some((user, password)), Some(first)) = (head::credentials(headers), users.first()) else {
-            return false;
+            return Some(false);
         };
         // An unknown user takes as long as a wrong password.
         let (name, hash) = users.iter().find(|(name, _)| *name == user).unwrap_or(first).clone();
@@ -37,14 +42,15 @@ impl PasswordCheck {
         let proof = digest(&SHA256, &salted).as_ref().to_vec();
         let is_known = || self.correct.lock().expect("no holder panics").get(&user) == Some(&proof);
         if is_known() {
-            return true;
+            return Some(true);
         }
+        let _waiting = server.guesses.take(client, CLIENT_CHECKS_MAX, usize::MAX)?;
         let _turn = self.turn.lock().await;
         if is_known() {
-            return true;
+            return Some(true);
         }
         // The thread keeps the permit, because it continues if the client cancels its request.
-        let permit = hashing.clone().acquire_owned().await;
+        let permit = server.hashing.clone().acquire_owned().await;
         let checking = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             bcrypt::verify(&password[..], hash.reveal()).unwrap_or(false)
@@ -53,6 +59,6 @@ impl PasswordCheck {
         if is_correct {
             self.correct.lock().expect("no holder panics").insert(user, proof);
         }
-        is_correct
+        Some(is_correct)
     }
 }

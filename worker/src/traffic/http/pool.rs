@@ -4,7 +4,11 @@
 //! port. Statistics, and the end of connections to a stopping task, therefore work in the same way.
 
 use std::collections::{HashMap, VecDeque};
+use std::io;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use common::object::TaskId;
@@ -14,6 +18,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::time::Instant;
 
 use super::body::HttpBody;
@@ -79,8 +84,13 @@ impl BorrowedConnection {
         route: &HttpRoute,
     ) -> Option<Self> {
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
+        let has_failed = Arc::new(AtomicBool::new(false));
+        let (recv, send) = tokio::io::split(near);
+        let near = tokio::io::join(recv.chain(EndOfPipe(has_failed.clone())), send);
         inner.tasks.spawn_until_stopped(async move {
-            let _ = listen::forward_to_end(&mut side(far), end, &tally, &mut share).await; // hyper sees the end
+            let mut far = side(far);
+            let result = listen::forward_to_end(&mut far, end, &tally, &mut share).await;
+            has_failed.store(result.is_err(), Ordering::Release);
         });
         let (near, task) = (TokioIo::new(near), busy.task);
         // Errors of a connection reach its request.
@@ -90,7 +100,8 @@ impl BorrowedConnection {
             inner.tasks.spawn_until_stopped(async move { drop(connection.await) });
             TaskSender::Http2(sender)
         } else {
-            let (sender, connection) = http1::handshake(near).await.ok()?;
+            let (sender, connection) =
+                http1::Builder::new().max_buf_size(PIPE_BYTES).handshake(near).await.ok()?;
             inner.tasks.spawn_until_stopped(async move { drop(connection.with_upgrades().await) });
             TaskSender::Http1(sender)
         };
@@ -105,6 +116,19 @@ impl BorrowedConnection {
             TaskSender::Http1(sender) => sender.send_request(request).await,
             TaskSender::Http2(sender) => sender.send_request(request).await,
         }
+    }
+}
+
+/// Reports the failure of a connection after its data, so that a truncated response does not look complete.
+struct EndOfPipe(Arc<AtomicBool>);
+
+impl AsyncRead for EndOfPipe {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(if self.0.load(Ordering::Acquire) {
+            Err(io::ErrorKind::ConnectionReset.into())
+        } else {
+            Ok(())
+        })
     }
 }
 

@@ -105,14 +105,15 @@ async fn check(
         return with_header(page(StatusCode::TOO_MANY_REQUESTS, "try again later"), "retry-after", "1");
     }
     if !route.users.is_empty() {
-        let checking = served.passwords.accepts(&route.users, &head.headers, &client.inner.http.hashing);
+        let checking =
+            served.passwords.accepts(&route.users, &head.headers, origin.address, &client.inner.http);
         match timeout(PASSWORD_WAIT, checking).await {
-            Ok(true) => {}
-            Ok(false) => {
+            Ok(Some(true)) => {}
+            Ok(Some(false)) => {
                 let response = page(StatusCode::UNAUTHORIZED, "a user and a password are required");
                 return with_header(response, "www-authenticate", "Basic realm=\"swarm\", charset=\"UTF-8\"");
             }
-            Err(_) => {
+            Ok(None) | Err(_) => {
                 return Some(page(StatusCode::SERVICE_UNAVAILABLE, "too many passwords are being checked"));
             }
         }
@@ -194,7 +195,7 @@ fn redirect(head: &Parts, target: &RequestTarget, https_port: u16) -> Response<H
     response
 }
 
-fn page(status: StatusCode, reason: &str) -> Response<HttpBody> {
+pub fn page(status: StatusCode, reason: &str) -> Response<HttpBody> {
     let mut response = Response::new(body::full(format!("{status}: {reason}\n")));
     *response.status_mut() = status;
     head::set(response.headers_mut(), "content-type", "text/plain; charset=utf-8");

@@ -24,6 +24,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::body::{self, HttpBody};
+use super::quota::ClientPermit;
 use super::request;
 use super::routes::RouteIndex;
 use crate::traffic::TrafficState;
@@ -39,6 +40,13 @@ const HEAD_BYTES_MAX: usize = 64 << 10;
 const STREAMS_MAX: u32 = 100;
 /// Maximum size of the data that waits for the client of one request with HTTP/2.
 const STREAM_BUFFER_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of the request bodies that wait for tasks, on one connection with HTTP/2.
+const WINDOW_BYTES_MAX: u32 = 256 << 10;
+/// Maximum number of connections, and of requests in progress, of a client that is no trusted proxy. Further ones are
+/// rejected.
+const CLIENT_LOAD_MAX: usize = 1_000;
+/// Maximum number of requests in progress on this node, without WebSockets. Further ones get the status 503.
+const REQUESTS_MAX: usize = 20_000;
 /// How long an ACME server waits for a challenge that has not reached this node yet.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(5);
 
@@ -48,7 +56,8 @@ pub struct HttpClientConnection {
     pub peer: SocketAddr,
     pub is_tls: bool,
     requests: AtomicU64,
-    _share: SocketShare,
+    load_max: usize,
+    _share: (SocketShare, ClientPermit),
 }
 
 #[derive(Clone)]
@@ -66,7 +75,11 @@ pub(in crate::traffic) async fn serve(
     peer: SocketAddr,
     is_tls: bool,
 ) -> io::Result<()> {
-    let share = inner.shares.take(CLIENTS, peer.ip()).ok_or(io::ErrorKind::ConnectionRefused)?;
+    let is_proxy =
+        inner.http.routes.borrow().table.trusted_proxies.iter().any(|range| range.contains(peer.ip()));
+    let load_max = if is_proxy { usize::MAX } else { CLIENT_LOAD_MAX };
+    let permit = inner.http.connections.take(peer.ip(), load_max, usize::MAX);
+    let share = inner.shares.take(CLIENTS, peer.ip()).zip(permit).ok_or(io::ErrorKind::ConnectionRefused)?;
     // The kernel closes the connection of a client that does not read.
     rustix::net::sockopt::set_tcp_user_timeout(&stream, MESH_STALL_MAX.as_millis() as u32)?;
     // The future is boxed, so that idle connections do not keep its memory.
@@ -76,6 +89,7 @@ pub(in crate::traffic) async fn serve(
         peer,
         is_tls,
         requests: AtomicU64::new(0),
+        load_max,
         _share: share,
     });
     let stream = TokioIo::new(stream);
@@ -141,6 +155,7 @@ async fn serve_http2(
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
+        .initial_connection_window_size(WINDOW_BYTES_MAX)
         .max_send_buf_size(STREAM_BUFFER_BYTES_MAX)
         .keep_alive_interval(MESH_STALL_MAX)
         .serve_connection(stream, service);
@@ -177,7 +192,11 @@ impl Service<Request<Incoming>> for ClientService {
         let (client, is_http2) = (self.client.clone(), self.is_http2);
         client.requests.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
-            let mut response = request::respond(&client, request).await;
+            let permit = client.inner.http.requests.take(client.peer.ip(), client.load_max, REQUESTS_MAX);
+            let mut response = match permit {
+                Some(_) => request::respond(&client, request).await,
+                None => request::page(StatusCode::SERVICE_UNAVAILABLE, "too many requests are in progress"),
+            };
             // The client sends its next request to the process that has taken over.
             if !is_http2
                 && client.inner.retired_at.get().is_some()
@@ -185,7 +204,7 @@ impl Service<Request<Incoming>> for ClientService {
             {
                 response.headers_mut().insert(header::CONNECTION, header::HeaderValue::from_static("close"));
             }
-            Ok(if is_http2 { response.map(|content| body::holding(content, client)) } else { response })
+            Ok(response.map(|content| body::holding(content, (client, permit))))
         })
     }
 }
