@@ -71,7 +71,7 @@ fn help_text(program: &clap::Command) -> String {
         }
     }
     text.push_str(&format!("\n{header}Options:{header:#}{OPTIONS}\n"));
-    text.push_str(&fit::wrap(&format!("\nOther commands: {}\n", OTHER_COMMANDS.join(", ")), WIDTH_MAX));
+    text.push_str(&fit::wrap(&format!("\nMore: {}\n", OTHER_COMMANDS.join(", ")), WIDTH_MAX));
     text.push_str("Run 'swarm COMMAND --help' for details, and 'swarm help' for the user guide.\n");
     text
 }

@@ -41,7 +41,7 @@ const IMPURE_IN_PATH: [&str; 2] = ["env", "process"];
 
 /// External crates that only their owner may use: the name of the crate, and the files and folders of its owner.
 const OWNERS: [(&str, &[&str]); 19] = [
-    ("bcrypt", &["worker/src/traffic/http/"]),
+    ("bcrypt", &["worker/src/traffic/http/", "worker/src/mesh/http_test.rs"]),
     ("age_core", &["common/src/backup/age_key.rs"]),
     ("croner", &["common/src/object/schedule.rs"]),
     ("zstd", &["worker/src/volume/"]),

@@ -90,7 +90,7 @@ macro_rules! numbers {
 impl<'de> Deserializer<'de> for &mut BodySample {
     type Error = NoError;
 
-    numbers!(deserialize_i64 deserialize_u32 deserialize_u64 deserialize_f64);
+    numbers!(deserialize_i64 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_f64);
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, NoError> {
         self.json.push_str("true");
@@ -140,7 +140,7 @@ impl<'de> Deserializer<'de> for &mut BodySample {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 i128 u8 u16 u128 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
+        i8 i16 i32 i128 u8 u128 f32 char str bytes byte_buf unit unit_struct tuple tuple_struct enum identifier
         ignored_any
     }
 }
