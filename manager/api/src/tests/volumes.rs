@@ -89,7 +89,9 @@ async fn standby_copies_are_recovered_together_and_a_failed_removal_changes_noth
     assert_eq!(api.get(PATH).await.json(), before);
 
     cluster.set_node_state(nodes[0], NodeState::Down);
-    assert_eq!(request("recover", "").await.json()[1]["CopiedAt"], json!(Timestamp(1).to_rfc3339()));
+    // No node of this cluster answers, so the copy cannot be verified.
+    assert!(request("recover", "").await.error().1.contains("To use it anyway, add --node"));
+    assert_eq!(request("recover", "host-3").await.json()[1]["CopiedAt"], json!(Timestamp(1).to_rfc3339()));
     let copies = api.get(PATH).await.json();
     assert_eq!([0, 1, 2, 3].map(|index| copies[index]["Outdated"] == true), [true, false, true, false]);
 }
