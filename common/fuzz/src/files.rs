@@ -21,7 +21,7 @@ static FOLDER: LazyLock<PathBuf> = LazyLock::new(|| {
 
 pub fn run(mut data: &[u8]) {
     let path = FOLDER.join("file");
-    if take_byte(&mut data) % 2 == 0 {
+    if take_byte(&mut data).is_multiple_of(2) {
         std::fs::write(&path, data).expect("write the test file");
         if let Ok(Some((format, content))) = disk::load(&path, KIND) {
             assert!(data.ends_with(&content) && format < u32::MAX);
