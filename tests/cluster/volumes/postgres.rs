@@ -28,9 +28,6 @@ type Commits = RefCell<Vec<(String, Monotonic)>>;
 #[tokio::test]
 async fn postgres_under_load_loses_no_committed_row_in_a_move() {
     const TEST: &str = "postgres_under_load_loses_no_committed_row_in_a_move";
-    if is_left_out(TEST) {
-        return;
-    }
     if !Path::new("/usr/lib/postgresql").exists() {
         return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
     }
