@@ -20,6 +20,9 @@ services:
     stop_signal: KILL # httpd ignores SIGTERM if it is the first process of a container
     ports:
       - "8080:8080"
+    deploy:
+      # With `stop-first`, requests to a single replica fail if a busy engine needs more than 10 s to replace it.
+      update_config: {order: start-first}
     depends_on:
       database:
         condition: service_healthy
