@@ -45,12 +45,16 @@ pub(super) fn missing_data(
     let reason = place::awaited_data_text(tables, &first.data, first.node);
     // Users copy the command, and operators choose the names of volumes.
     let name = Some(first.data.name()).filter(|name| is_safe_in_shell(name)).unwrap_or("NAME");
+    let mut standbys = tables.copies_of(&first.data).filter(|copy| copy.is_standby);
+    let remedy = match standbys.find(|copy| copy.node != first.node) {
+        Some(standby) => {
+            format!("`swarm volume recover {name}` starts it with the standby copy on {}", standby.hostname)
+        }
+        None => format!("`swarm volume release {name}` starts it elsewhere without this data"),
+    };
     Some(Problem {
         summary: words::waits_for_data(waiting.len(), total, &reason),
-        effect: format!(
-            "It starts as soon as the node returns. If the node is lost, `swarm volume release {name}` starts it \
-             elsewhere without this data."
-        ),
+        effect: format!("It starts as soon as the node returns. If the node is lost, {remedy}."),
         command: command("Inspect", "swarm volume ls".into()),
         tasks: waiting.len() as u64,
         ..problem(service, "data-unavailable", ProblemSeverity::Error, first.since)
@@ -79,7 +83,7 @@ mod tests {
     use std::sync::Arc;
 
     use common::object::container::Mount;
-    use common::object::{NodeAvailability, ServiceSpec, TaskSlot, TaskState};
+    use common::object::{NodeAvailability, ServiceSpec, TaskSlot, TaskState, VolumeCopyId};
 
     use super::super::services;
     use super::super::testing::{TestView, ago};
@@ -104,6 +108,10 @@ mod tests {
             view.problems(services::problems)[0].effect.split('`').nth(1).map(str::to_owned)
         };
         assert_eq!(command(&view).as_deref(), Some("swarm volume release shop"));
+        let standby = VolumeCopy::new(VolumeCopyId(1), LocalData::Volume("shop".into()), NodeId(1));
+        view.tables
+            .set(standby.id, Some(Arc::new(VolumeCopy { is_outdated: true, is_standby: true, ..standby })));
+        assert_eq!(command(&view).as_deref(), Some("swarm volume recover shop"));
         let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
         let mount = Mount { source: "x; reboot".into(), ..Mount::default() };
         Arc::make_mut(&mut service.current.spec).task.container.mounts = vec![mount];
