@@ -6,6 +6,7 @@
 //!
 //! Long because all steps share the state of the runner. `writers` contains the steps that prevent two writers.
 
+mod project_files;
 mod writers;
 
 use std::sync::Arc;
@@ -15,7 +16,6 @@ use common::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STOP_GRACE_DEFAULT};
 use common::metrics::Counter;
 use common::object::container::ReadyCheck;
 use common::object::ports::PublishMode;
-use common::object::project::{ChangedFiles, has_writable_files};
 use common::object::service::RuntimeKind;
 use common::object::task_error::TaskError;
 use common::object::{TaskId, TaskState, TaskStatus};
@@ -43,11 +43,6 @@ const START_TIME_MAX: Duration = Duration::from_secs(120);
 const STOP_TIME_EXTRA_MAX: Duration = Duration::from_secs(60);
 /// Minimum time between two progress reports for one step of a task.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
-/// Time until the first comparison of a running task's project files, and between further comparisons.
-const COMPARE_FIRST_PAUSE: Duration = Duration::from_secs(1);
-const COMPARE_PERIOD: Duration = Duration::from_secs(5);
-/// Minimum time between two reports that only differ in the names of changed files. Each report is a write to the store.
-const CHANGED_NAMES_PERIOD: Duration = Duration::from_secs(60);
 /// Length to which a node cuts the message and the error in the status of a task.
 const STATUS_TEXT_BYTES_MAX: usize = 1 << 10;
 
@@ -455,9 +450,7 @@ impl TaskRunner {
         let check = check.filter(|_| self.status.state == TaskState::Running);
         let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
         let mut changed = runtime.wait_until_changed(self.task, &seen);
-        let may_change_files = has_writable_files(&self.desired.spec.task.container);
-        let mut compared =
-            Box::pin(next_changed_files(&*runtime, self.task, self.status.changed_files.clone()));
+        let mut compared = self.watch_files(&*runtime);
         loop {
             tokio::select! {
                 biased;
@@ -471,7 +464,7 @@ impl TaskRunner {
                     }
                     return;
                 }
-                changes = &mut compared, if may_change_files => {
+                changes = &mut compared => {
                     self.status.changed_files = Some(changes);
                     return self.publish();
                 }
@@ -481,20 +474,6 @@ impl TaskRunner {
                     self.next_check = Instant::now() + check.as_ref().map(pause).unwrap_or_default();
                     self.set_ready(verdict);
                 }
-            }
-        }
-    }
-
-    /// Adds the last changes of project files to the status. Managers need them together with the end of the task, because
-    /// they then select the node of its successor.
-    async fn compare_files_of_ended_task(&mut self) {
-        let may_change_files = has_writable_files(&self.desired.spec.task.container);
-        let Some(runtime) = self.runtime.as_ref().filter(|_| may_change_files) else { return };
-        match with_timeout(LOOK_TIME_MAX, "compare", runtime.changed_files(self.task, true)).await {
-            Ok(Some(changes)) => self.status.changed_files = Some(Box::new(changes)),
-            Ok(None) => {}
-            Err(error) => {
-                warn!(task.id = %self.task, %error, "could not compare project files of an ended task")
             }
         }
     }
@@ -675,30 +654,6 @@ async fn next_readiness(
     let Some(check) = check else { return std::future::pending().await };
     tokio::time::sleep_until(not_before).await;
     ready::check(runtime, owners, task, check).await
-}
-
-/// Waits until the changes in the project files of a running task differ from `known`, and returns them.
-async fn next_changed_files(
-    runtime: &dyn TaskRuntime,
-    task: TaskId,
-    known: Option<Box<ChangedFiles>>,
-) -> Box<ChangedFiles> {
-    let started = Instant::now();
-    let is_news = |changes: &ChangedFiles| match known.as_deref() {
-        Some(known) if started.elapsed() < CHANGED_NAMES_PERIOD => {
-            known.changed_folders().ne(changes.changed_folders())
-        }
-        known => known != Some(changes),
-    };
-    let mut pause = if known.is_none() { COMPARE_FIRST_PAUSE } else { COMPARE_PERIOD };
-    loop {
-        tokio::time::sleep(std::mem::replace(&mut pause, COMPARE_PERIOD)).await;
-        match runtime.changed_files(task, false).await {
-            Ok(Some(changes)) if is_news(&changes) => return Box::new(changes),
-            Ok(_) => {}
-            Err(error) => debug!(task.id = %task, %error, "could not compare project files"),
-        }
-    }
 }
 
 async fn with_timeout<T>(
