@@ -63,7 +63,8 @@ fn age(revision: &StackRevision, now: Timestamp) -> String {
 /// is not safe in a shell.
 fn rollback(data: &StackPageData, context: &PageContext) -> Option<Action> {
     const CHANGES_MAX: usize = 3;
-    let [current, previous, ..] = &data.revisions[..] else { return None };
+    let (current, earlier) = data.revisions.split_first()?;
+    let previous = earlier.iter().find(|revision| !revision.rolled_back)?;
     if context.role < AccessRole::Operator || !is_safe_in_shell(&data.name) {
         return None;
     }

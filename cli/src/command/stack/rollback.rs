@@ -11,8 +11,8 @@ use crate::progress::WaitPurpose;
 /// Restore an earlier revision of a stack
 ///
 /// Restores the services and networks of the revision, and the versions of its secrets and configs. Without --to, the
-/// stack returns to the revision before the current one, and a second rollback reverts the first one. Use `swarm stack
-/// history` to list the revisions.
+/// stack returns to the revision before the current one, and a second rollback reverts the first one. Revisions that
+/// have failed and were rolled back automatically are skipped. Use `swarm stack history` to list the revisions.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -245,6 +245,11 @@ impl<'a> StackWait<'a> {
 
     /// Prints the logs of the failed tasks, and returns all errors, followed by `next_step`.
     async fn report_failures(self, next_step: &str) -> anyhow::Result<()> {
+        let is_rolled_back = self.failures.iter().all(|(_, failure)| failure.exit == ExitReason::RolledBack);
+        let next_step = match is_rolled_back {
+            true => "The changed services were rolled back. Correct the cause, and deploy the stack again.",
+            false => next_step,
+        };
         let mut errors: Vec<CommandFailure> = Vec::new();
         for (service, failure) in self.failures {
             failure.print_log(self.client, &service).await;

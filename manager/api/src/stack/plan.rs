@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::decide::place::FreeResources;
+use cluster_state::decide::was_rolled_back;
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use common::engine_api::stack::StackResult;
@@ -70,8 +71,8 @@ pub fn deploy(
     draft.finish(options)
 }
 
-/// Returns the changes that restore the revision `number` of a stack. Without a number, restores the revision before
-/// the newest one.
+/// Returns the changes that restore the revision `number` of a stack. Without a number, restores the last revision
+/// before the newest one that was not rolled back.
 pub fn roll_back(
     tables: &Tables,
     stack: &str,
@@ -94,7 +95,7 @@ fn revision_to_restore<'a>(
     let revisions = tables.revisions_of_stack(stack);
     let found = match number {
         Some(number) => revisions.iter().find(|revision| revision.number == number),
-        None => revisions.iter().rev().nth(1),
+        None => revisions.iter().rev().skip(1).find(|revision| !was_rolled_back(tables, revision)),
     };
     if let Some(found) = found {
         return Ok(found);
@@ -210,7 +211,9 @@ impl StackDraft<'_> {
         let deployed = members.services.iter().filter(|service| is_changed(service.name())).map(|service| {
             DeployedSpec { service: service.id, number: service.current.number, at: service.current.at }
         });
+        let newest = self.before.revisions_of_stack(self.stack).pop();
         StackRevision {
+            follows_failure: newest.is_some_and(|newest| was_rolled_back(self.before, newest)),
             deployed: deployed.collect(),
             id: StackRevisionId::generate(self.context.random),
             meta: ObjectMeta::default(),

@@ -17,6 +17,15 @@ use super::up_to_date::{ServiceContext, SpecComparison, compare};
 use super::update;
 use crate::store::Tables;
 
+/// Returns `true` if the deployment of a revision has failed and was rolled back automatically.
+pub fn was_rolled_back(tables: &Tables, revision: &StackRevision) -> bool {
+    let mut revisions = tables.revisions_of_stack(&revision.stack).into_iter();
+    match revisions.find(|next| next.number > revision.number) {
+        Some(next) => next.follows_failure,
+        None => revision.deployed.iter().any(|deployed| failed_service(tables, deployed).is_some()),
+    }
+}
+
 /// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of
 /// earlier deployments that the rollback would also undo.
 pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> Vec<String> {

@@ -103,6 +103,7 @@ prop_compose! {
             payloads: vec![StackPayload { kind: PayloadKind::Config, name: payload, version: number }],
             services: vec![Arc::new(ServiceSpec { name: service, ..ServiceSpec::default() })],
             deployed: Vec::new(),
+follows_failure: false,
         }
     }
 }

@@ -87,5 +87,12 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         fixture.edit_service("shop_other", |service| assert!(service.restore_spec(2, fixture.now)));
         fixture.settle();
         assert_eq!(image(&fixture, "shop_other"), "other:2");
+        // A rollback from the correction skips the failed revision.
+        fixture.deploy(stack("4", &other)).unwrap();
+        fixture.settle();
+        let rows = history::rows(&fixture.store.snapshot(), "shop", AccessRole::Admin).unwrap();
+        assert_eq!(rows.iter().map(|row| row.rolled_back).collect::<Vec<_>>(), [false, true, false]);
+        fixture.roll_back(None).unwrap();
+        assert_eq!(image(&fixture, "shop_web"), "web:1");
     }
 }
