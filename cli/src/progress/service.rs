@@ -10,7 +10,7 @@ use super::show::{ProgressLine, shorten_error};
 
 /// Length of the longest task state, in characters. Shorter states are padded, so that the progress bars are aligned.
 const STATE_CHARS: usize = 9;
-/// Kind of the cause that a service waits for other services before its first start.
+/// Kind of the cause that a service waits for other services before it starts new tasks.
 const WAITING_FOR_SERVICE: &str = "waiting-for-service";
 
 /// Returns the lines that display the progress of a service: the number of running tasks, and one line for each slot

@@ -45,7 +45,7 @@ pub struct Service {
     /// with endpoint mode `dnsrr`.
     pub virtual_ips: Vec<(NetworkId, IpAddr)>,
     /// Why the service has not started yet, such as `waiting for db to be healthy`. `None` as soon as the conditions of
-    /// the label `swarm.after` have been met once: they never delay restarts, scaling or updates.
+    /// the label `swarm.after` have been met. Afterwards, only an update waits again, for a job that changes with it.
     pub waiting: Option<Box<str>>,
     /// Number of requests to rebalance the tasks of the service across nodes (`service rebalance`).
     pub rebalance_requests: u64,

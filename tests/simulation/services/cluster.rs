@@ -213,8 +213,12 @@ impl ServiceWorld {
             );
         }
         for service in tables.services.iter() {
-            let started =
-                |task: &Arc<Task>| (TaskState::Pending..=TaskState::Running).contains(&task.status.state);
+            // While an update waits, the tasks of earlier specs keep running.
+            let started = |task: &Arc<Task>| {
+                let is_new = service.earlier.is_empty()
+                    || task.spec == service.current.number && task.meta.created_at > service.current.at;
+                is_new && (TaskState::Pending..=TaskState::Running).contains(&task.status.state)
+            };
             let waits = service.waiting.is_some();
             assert!(
                 !waits || !tables.tasks_of_service(service.id).any(started),

@@ -1,4 +1,4 @@
-//! Converts the steps in `pre_start` to jobs, which run one after the other before the first start of their service.
+//! Converts the steps in `pre_start` to jobs, which run one after the other before their service starts or is updated.
 
 use common::engine_api::container::{ContainerSpec, HealthCheck};
 use common::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};

@@ -226,9 +226,11 @@ impl<'a> PlanningPass<'a> {
         // are assigned to a node.
         let ingress = self.tables().ingress();
         let is_addressed = spec.is_some_and(|spec| spec.address_networks(ingress).next().is_some());
-        let is_held = is_addressed || context.service.waiting.is_some();
+        let is_current = beginning.spec == context.service.current.number;
+        let waiting = context.service.waiting.as_deref().filter(|_| is_current);
+        let is_held = is_addressed || waiting.is_some();
         task.status.state = if is_held { TaskState::New } else { TaskState::Pending };
-        task.status.error = waiting_error(context.service.waiting.as_deref());
+        task.status.error = waiting_error(waiting);
         self.unaddressed.extend(is_addressed.then_some(id));
         task.status.at = self.now;
         task.status.applied_at = self.now;

@@ -61,7 +61,7 @@ pub struct Planner {
     globals: BTreeSet<ServiceId>,
     /// Services with the label `swarm.order=slots`. Each changed task can affect all slots of its service.
     ordered: BTreeSet<ServiceId>,
-    /// Services that wait for a free port, or for another service (the value, if it exists) before their first start.
+    /// Services that wait for a free port, or for another service (the value, if it exists).
     waiting: BTreeMap<ServiceId, Option<ServiceId>>,
     /// The move of a volume waits for tasks to stop.
     has_stopping_moves: bool,
@@ -340,9 +340,7 @@ impl Planner {
         }
         super::deployment::follow_rollback(pass, &mut context);
         self.ordered.extend(context.slot_order().map(|_| id));
-        if context.service.waiting.is_some()
-            && let Some(unmet) = start_order::check(pass, &mut context)
-        {
+        if let Some(unmet) = start_order::check(pass, &mut context) {
             self.waiting.insert(id, unmet.service);
         }
         if !allocate::ports(pass, &mut context) {

@@ -39,7 +39,7 @@ pub(super) fn must_wait(pass: &mut PlanningPass, context: &ServiceContext, task:
     let Some(previous) = previous.filter(|previous| !is_restart(task) && !is_restart(previous)) else {
         return false;
     };
-    if previous.desired < TaskState::Running || context.service.waiting.is_some() {
+    if previous.desired < TaskState::Running || super::start_order::is_held(task) {
         return true;
     }
     if previous.is_serving() || !previous.status.error.is_empty() || pass.node_state(&previous).is_lost() {

@@ -1,9 +1,10 @@
 //! Start order: delays the first start of a service until the services in its label `swarm.after` are started, healthy
-//! or completed.
+//! or completed. An update only waits if one of these services is a job that has changed together with it, such as a
+//! migration.
 //!
 //! Pure. `Service::waiting` stores whether a service still waits, so a new leader neither starts it too early nor
-//! delays it again later. The tasks of a waiting service stay in the state `New`: they get neither addresses nor a
-//! node.
+//! delays it again later. The new tasks of a waiting service stay in the state `New`: they get neither addresses nor a
+//! node. Its old tasks keep running, as during a paused update.
 //!
 //! Not here: cycles, which the API rejects (`api::service::rules::start_order`).
 
@@ -15,7 +16,7 @@ use common::object::task_error::{TaskCause, TaskError};
 use common::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
 
 use super::pass::PlanningPass;
-use super::up_to_date::ServiceContext;
+use super::up_to_date::{ServiceContext, SpecComparison};
 use crate::store::Tables;
 
 /// A dependency whose condition is not met.
@@ -31,20 +32,29 @@ pub(super) fn waiting_error(reason: Option<&str>) -> TaskError {
     TaskError::new(TaskCause::WaitingForService, reason.unwrap_or_default())
 }
 
+/// Returns `true` if a task waits for the start conditions of its service.
+pub(super) fn is_held(task: &Task) -> bool {
+    task.status.state == TaskState::New
+        && task.should_run()
+        && task.status.error.cause() == Some(TaskCause::WaitingForService)
+}
+
 /// Starts a waiting service if its conditions are met. Otherwise, returns what it waits for.
 pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Option<UnmetDependency> {
+    if context.service.waiting.is_none() && !update_awaits_job(pass.tables(), context) {
+        return None;
+    }
     let (id, spec) = (context.service.id, context.service.current.number);
-    let unmet = first_unmet(pass.tables(), context.service.spec());
+    let needs_tasks = needs_new_tasks(pass.tables(), context);
+    let unmet = first_unmet(pass.tables(), context.service.spec()).filter(|_| needs_tasks);
     let waiting = unmet.as_ref().map(|unmet| unmet.reason.as_str().into());
     pass.draft.edit_service(id, |service| {
         service.waiting.clone_from(&waiting);
-        // No task has started yet, and all tasks get the newest spec below. An update or a rollback is therefore
-        // complete.
-        service.update = None;
+        // The waiting tasks get the newest spec below. If old tasks exist, their update begins after the wait.
+        service.update.take_if(|_| needs_tasks);
     });
     context.refresh(&pass.draft);
-    let tasks: Vec<_> =
-        pass.tables().tasks_of_service(id).filter(|task| has_not_started(task)).cloned().collect();
+    let tasks: Vec<_> = pass.tables().tasks_of_service(id).filter(|task| is_held(task)).cloned().collect();
     for task in tasks {
         pass.draft.edit_task(task.id, |task| {
             task.spec = spec;
@@ -60,8 +70,34 @@ pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     unmet
 }
 
-fn has_not_started(task: &Task) -> bool {
-    task.status.state == TaskState::New && task.should_run()
+/// Returns `true` if the current spec has no tasks yet, and depends on a job that has got a new spec at the same time and
+/// has not completed.
+fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
+    let service = context.service.clone();
+    let labels = &service.spec().labels;
+    let is_awaited = |dependency: ServiceDependency<'_>| {
+        let other = dependency.full_names(labels).find_map(|name| tables.service_by_name(&name));
+        other.is_some_and(|job| {
+            dependency.condition == DependencyCondition::Completed
+                && job.job.is_some()
+                && job.current.at == service.current.at
+                && !has_completed(job, tables.tasks_of_service(job.id))
+        })
+    };
+    service.update.is_none()
+        && service.previous.is_some()
+        && ServiceDependency::from_labels(labels).any(is_awaited)
+        && !tables.tasks_of_service(service.id).any(|task| task.spec == service.current.number)
+        && needs_new_tasks(tables, context)
+}
+
+/// Returns `false` if tasks have started and none of them must be replaced, for example after a rollback.
+fn needs_new_tasks(tables: &Tables, context: &mut ServiceContext) -> bool {
+    let tasks = tables.tasks_of_service(context.service.id);
+    let mut started = tasks.filter(|task| task.should_run() && !is_held(task)).peekable();
+    context.service.job.is_some()
+        || started.peek().is_none()
+        || started.any(|task| context.comparison(task.spec) == SpecComparison::Different)
 }
 
 /// Returns the first dependency of a service whose condition is not met.

@@ -64,8 +64,10 @@ impl ServiceContext {
         SlotOrder::of(self.service.spec())
     }
 
+    /// Returns `true` if outdated tasks keep their spec, because the update is paused or waits for a job.
     pub fn is_paused(&self) -> bool {
-        self.service.update.as_ref().is_some_and(|update| update.state.is_paused())
+        self.service.waiting.is_some()
+            || self.service.update.as_ref().is_some_and(|update| update.state.is_paused())
     }
 
     pub fn is_updating(&self) -> bool {

@@ -70,7 +70,7 @@ impl<'a> CauseFinder<'a> {
         slots.retain(|slot| is_in_use(self.tables, service, slot));
         let (port, is_unreachable) = self.port_conflict(service).unzip();
         if service.waiting.is_some() {
-            let causes = port.into_iter().chain(self.waiting(service)).collect();
+            let causes = port.into_iter().chain(self.waiting(service, &slots)).collect();
             return ServiceFindings { slots, causes, faulty: BTreeSet::new() };
         }
         let total = slots.iter().filter(|slot| slot.wanted.is_some() || has_failed(slot.newest)).count();
@@ -201,13 +201,18 @@ impl<'a> CauseFinder<'a> {
         })
     }
 
-    fn waiting(&self, service: &Service) -> Option<ServiceCause> {
+    fn waiting(&self, service: &Service, slots: &[ServiceSlot<'_>]) -> Option<ServiceCause> {
         let reason = service.waiting.as_deref().filter(|reason| !reason.is_empty())?;
-        let since = service.meta.created_at;
+        let (state, effect, since) = match slots.iter().any(|slot| slot.runs) {
+            true => ("Not updated", "Its old tasks run until this condition is met.", service.current.at),
+            false => {
+                ("Not started", "Its tasks start as soon as this condition is met.", service.meta.created_at)
+            }
+        };
         Some(ServiceCause {
             problem: Problem {
-                summary: format!("Not started: {reason}"),
-                effect: "Its tasks start as soon as this condition is met.".into(),
+                summary: format!("{state}: {reason}"),
+                effect: effect.into(),
                 command: explain(service),
                 ..problem(service, "waiting-for-service", ProblemSeverity::Error, since)
             },

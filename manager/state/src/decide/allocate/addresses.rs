@@ -160,7 +160,9 @@ impl AddressAllocator {
             self.wait(holder, None);
             return true;
         };
-        let service = pass.tables().services.get(task.service).filter(|service| service.waiting.is_none());
+        let service = pass.tables().services.get(task.service);
+        let service = service
+            .filter(|service| service.waiting.is_none() || !crate::decide::start_order::is_held(&task));
         let Some(spec) = service.and_then(|service| service.spec_at(task.spec)).cloned() else { return true };
         let ingress = pass.tables().ingress();
         let mut assigned = Vec::new();
