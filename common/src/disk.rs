@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{SHA256, digest};
 
+use crate::identity::token::to_hex;
 use crate::limits::STATE_FILE_BYTES_MAX;
 
 /// Why a state file could not be read or written.
@@ -163,7 +164,7 @@ fn parse(bytes: &[u8], kind: &str) -> Result<(u32, Vec<u8>), String> {
 
 fn checksum(kind: &str, format: u32, content: &[u8]) -> String {
     let sum = digest(&SHA256, &[format!("{kind} {format} ").as_bytes(), content].concat());
-    sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    to_hex(sum.as_ref())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::TaskSpec;
+use crate::identity::token::to_hex;
 
 /// SHA-256 digest without the prefix `sha256:`. Identifies an image, or a layer together with all layers below it (its
 /// *chain ID*).
@@ -49,8 +50,7 @@ impl TaskSpec {
 
 /// Formats a digest as the engine does: `sha256:` and 64 digits.
 pub fn format_digest(digest: &ImageDigest) -> String {
-    let digits: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("sha256:{digits}")
+    format!("sha256:{}", to_hex(digest))
 }
 
 /// Parses a digest with the prefix `sha256:`.

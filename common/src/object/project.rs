@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, Mount, MountKind};
 use super::words::words;
+use crate::identity::token::to_hex;
 
 /// Label of configs and mounts with the path in the project that they represent, such as `./nginx.conf`.
 pub const PROJECT_LABEL: &str = "swarm.project.path";
@@ -179,7 +180,7 @@ pub fn has_writable_files(spec: &ContainerSpec) -> bool {
 
 /// Returns the first hexadecimal digits of a SHA-256 digest.
 pub fn short_digest(bytes: &[u8], digits: usize) -> String {
-    digest(&SHA256, bytes).as_ref().iter().take(digits / 2).map(|byte| format!("{byte:02x}")).collect()
+    to_hex(&digest(&SHA256, bytes).as_ref()[..digits / 2])
 }
 
 #[cfg(test)]

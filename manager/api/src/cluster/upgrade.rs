@@ -7,6 +7,7 @@ use cluster_state::decide::upgrade::{raise, upgrade_status};
 use cluster_state::store::Tables;
 use cluster_state::store::format::write_tables;
 use common::engine_api::upgrade::StateDigest;
+use common::identity::token::to_hex;
 use common::object::FeatureLevel;
 use futures_util::future::join_all;
 
@@ -64,7 +65,7 @@ pub(crate) async fn digest(context: &ApiContext, _: ApiCall) -> ApiResult {
     let digest = context.compute(move || {
         let mut hasher = StateHasher(Context::new(&SHA256));
         write_tables(&tables, &mut hasher).expect("hashing cannot fail");
-        let digest = hasher.0.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = to_hex(hasher.0.finish().as_ref());
         StateDigest { applied_index: tables.version.0, digest }
     });
     response::json(&digest.await?)

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
+use common::identity::token::to_hex;
 use common::object::backup_target::S3Location;
 use common::time::{Clock, SystemClock, Timestamp};
 use http_body_util::Full;
@@ -139,7 +140,7 @@ pub fn signed(
             header::AUTHORIZATION,
             format!(
                 "AWS4-HMAC-SHA256 Credential={credential}, SignedHeaders={names}, Signature={}",
-                hex(&key)
+                to_hex(&key)
             ),
         );
     if let Some((first, last)) = range {
@@ -149,9 +150,5 @@ pub fn signed(
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    hex(digest::digest(&digest::SHA256, bytes).as_ref())
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    to_hex(digest::digest(&digest::SHA256, bytes).as_ref())
 }
