@@ -3,6 +3,7 @@
 //! - `object`: the objects that the cluster stores. `engine_api`: their JSON form in Docker's API.
 //! - `wire`: messages between nodes. `transport`: the connections between nodes. `identity`: keys and certificates.
 //! - `backup`: the format of an encrypted backup file. `program`: the version of this program.
+//! - `blob`: stores and requests the encrypted parts of large project files.
 //! - `metrics`: counters and histograms in Prometheus' text format. `traces`: marks the spans that are sent to a
 //!   collector.
 //! - `process_tasks`: interface between the API and the process tasks of a node.
@@ -12,6 +13,7 @@
 //! - `time`, `random`, `shutdown`, `error_chain`: clocks, random numbers, background tasks and the text of errors.
 
 pub mod backup;
+pub mod blob;
 pub mod chunk_reader;
 pub mod disk;
 pub mod engine_api;

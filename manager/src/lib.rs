@@ -11,9 +11,11 @@
 //! - `dispatch`: sessions with nodes. `secret_driver`: secrets from external providers. `ca`: certificates and join
 //!   tokens.
 //! - `images`: distributes images between nodes without a registry. `volumes`: moves and copies volumes.
+//! - `blobs`: stores large project files outside of the Raft log.
 //! - `https`: orders the certificates of domains.
 //! - `metrics`: Prometheus metrics of the manager.
 
+mod blobs;
 pub mod ca;
 pub mod contacts;
 pub mod control;

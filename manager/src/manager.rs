@@ -3,6 +3,7 @@
 //! Large futures are boxed. Otherwise, each program that awaits them would compile this crate's part of them again,
 //! including openraft.
 
+mod blobs;
 mod control;
 mod images;
 mod leases;
@@ -13,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use common::blob::BlobFolder;
 use common::engine_api::access::{AuditObject, AuditRecord, AuditWho};
 use common::engine_api::system as api_system;
 use common::error_chain::Report;
@@ -38,6 +40,7 @@ use tracing::debug;
 
 use crate::api::ClusterControl;
 use crate::audit::{Audit, redact};
+use crate::blobs::LocalBlobs;
 use crate::ca::admit::TokenCheck;
 use crate::ca::known::{is_not_manager, role_by_recorded_key};
 use crate::ca::serve::{CertificateRequestOutcome, serve_join, serve_renew};
@@ -65,6 +68,7 @@ pub struct ManagerSettings {
     /// Address at which other nodes reach this manager.
     pub address: SocketAddr,
     pub raft_folder: PathBuf,
+    pub blob_folder: BlobFolder,
     /// Folder with the sockets of the secret providers.
     pub secret_drivers_folder: PathBuf,
     pub raft_id: u64,
@@ -92,6 +96,7 @@ pub struct ManagerHandle {
     unlock_key_version: Arc<AtomicU64>,
     join_tokens: Arc<Mutex<TokenCheck>>,
     images: ImageDistributor,
+    blobs: Arc<LocalBlobs>,
     leases: Arc<Mutex<LeaseTable>>,
     /// Time since which this manager knows no leader. `None` while it knows one.
     no_leader_since: Arc<Mutex<Option<Timestamp>>>,
@@ -151,6 +156,7 @@ impl ManagerHandle {
                 unlock_key_version: Arc::default(),
                 join_tokens: Arc::default(),
                 images: ImageDistributor::default(),
+                blobs: LocalBlobs::new(settings.blob_folder),
                 leases: Arc::default(),
                 no_leader_since: Arc::default(),
             };
@@ -165,6 +171,7 @@ impl ManagerHandle {
             manager.tasks.spawn(control.run());
             manager.tasks.spawn_until_stopped(manager.clone().follow_cluster());
             manager.tasks.spawn_until_stopped(manager.clone().follow_leadership());
+            manager.tasks.spawn_until_stopped(manager.clone().follow_blobs());
             manager
                 .tasks
                 .spawn_until_stopped(volumes::run_jobs(Arc::new(manager.clone()), manager.tasks.clone()));
@@ -237,6 +244,7 @@ impl ManagerHandle {
                     attach::serve(&self.forward, from.node, &mut stream).await
                 }
                 (StreamKind::Lease, Some(from)) => self.serve_lease(from.node, &mut stream).await,
+                (StreamKind::Blob, Some(from)) => self.serve_blobs(&from, &mut stream).await,
                 (StreamKind::Manager, Some(_)) => self.forward.serve(stream).await,
                 (StreamKind::Raft | StreamKind::RaftAppend | StreamKind::RaftSnapshot, Some(from)) => {
                     self.forward.raft.serve(IncomingStream { from: Some(from), kind, stream, addr }).await;
@@ -287,6 +295,7 @@ impl ManagerHandle {
             | StreamKind::VolumeBackup
             | StreamKind::VolumeOrder
             | StreamKind::VolumeTransfer
+            | StreamKind::Blob
             | StreamKind::Api => false,
             StreamKind::Manager => is_not_manager(&self.forward.store.snapshot(), from.node),
             StreamKind::Raft | StreamKind::RaftAppend | StreamKind::RaftSnapshot => {

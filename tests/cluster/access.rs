@@ -638,6 +638,7 @@ async fn worker_certificate_opens_only_streams_for_workers() {
                 | StreamKind::Renew
                 | StreamKind::Attach
                 | StreamKind::Lease
+                | StreamKind::Blob
                 | StreamKind::ImageRequest
                 | StreamKind::ImageTransfer
                 | StreamKind::VolumeTransfer

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
+use common::blob::BlobFolder;
 use common::engine_api::mesh::MeshView;
 use common::engine_api::system::{DebugInfo, GossipMember};
 use common::error_chain::Report;
@@ -476,6 +477,10 @@ impl ApiHost for NodeHost {
                 | NodePhase::Broken(_) => Err(ApiError::already_member()),
             }
         })
+    }
+
+    fn blob_folder(&self) -> BlobFolder {
+        self.shared.setup.folder.blob_folder()
     }
 
     fn unlock(&self, key: UnlockKey) -> BoxFuture<'_, Result<(), ApiError>> {

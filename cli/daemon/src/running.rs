@@ -364,6 +364,7 @@ impl RunningNode {
             node: self.node,
             address: file.advertise,
             raft_folder: self.setup.folder.raft_folder(),
+            blob_folder: self.setup.folder.blob_folder(),
             secret_drivers_folder: self.setup.folder.secret_drivers_folder(),
             raft_id,
             data_keys,

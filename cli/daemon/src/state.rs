@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use common::blob::BlobFolder;
 use common::disk::{self, DiskError};
 use common::identity::{IdentityFile, file as identity_file};
 use common::object::{FeatureLevel, LivenessPreset, NodeId};
@@ -47,6 +48,11 @@ impl StateFolder {
 
     pub fn raft_folder(&self) -> PathBuf {
         self.0.join("raft")
+    }
+
+    /// Returns the large project files of a manager. They are not in the Raft folder, which a recovery replaces.
+    pub fn blob_folder(&self) -> BlobFolder {
+        BlobFolder::new(self.0.join("blobs"))
     }
 
     /// Returns the directory with the sockets of the secret providers. Users create this directory.

@@ -274,6 +274,7 @@ async fn apply_membership(
         (NodeRole::Worker, _) if present.is_some() => {
             info!("demoted to worker");
             running.end_manager().await?;
+            running.setup.folder.blob_folder().remove_all()?;
         }
         _ => {}
     }

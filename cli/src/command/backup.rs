@@ -24,9 +24,9 @@ use crate::prompt;
 
 /// Back up the cluster state
 ///
-/// The backup is an encrypted, consistent snapshot, and includes the root CA key, join tokens and secrets. The cluster
-/// remains available in the meantime. By default, a new key is generated for the backup and displayed once. Use
-/// `swarm restore` to create a cluster from the backup.
+/// The backup is an encrypted, consistent snapshot, and includes the root CA key, join tokens, secrets and the
+/// project files of stacks. The cluster remains available in the meantime. By default, a new key is generated for the
+/// backup and displayed once. Use `swarm restore` to create a cluster from the backup.
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -159,14 +159,14 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     );
     let sealing = BackupEncryption::from_flags(&args.key)?;
     if to_stdout {
-        download_backup(client, &sealing, &mut std::io::stdout().lock()).await?;
+        let incomplete = download_backup(client, &sealing, &mut std::io::stdout().lock()).await?;
         if sealing.is_new {
             note(sealing.key_message().trim_end());
         }
-        return Ok(());
+        return check_complete(&incomplete);
     }
     let unfinished = UnfinishedBackup::create(&file)?;
-    download_backup(client, &sealing, &mut &unfinished.file).await?;
+    let incomplete = download_backup(client, &sealing, &mut &unfinished.file).await?;
     let (meta, bytes) = unfinished.verify(&sealing.key)?;
     unfinished.finish(&file)?;
     print(&format!(
@@ -178,14 +178,24 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     if sealing.is_new {
         print(&format!("\n{}", sealing.key_message()))?;
     }
+    check_complete(&incomplete)
+}
+
+fn check_complete(configs: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        configs.is_empty(),
+        "the backup can be restored, but lacks large project files of these configs: {configs}. The manager has not \
+         received them from the other managers. Repeat the backup later, or deploy the stacks again if the files are lost"
+    );
     Ok(())
 }
 
+/// Returns the names of the configs whose large project files the backup lacks.
 async fn download_backup(
     client: &ApiClient,
     sealing: &BackupEncryption,
     out: &mut impl Write,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<String> {
     let key = sealing.key.to_base64();
     let (salt, rounds);
     let mut headers = vec![("Swarm-Backup-Key", key.reveal())];
@@ -198,7 +208,8 @@ async fn download_backup(
     while let Some(piece) = stream.chunk().await? {
         out.write_all(&piece).context("cannot write the backup")?;
     }
-    out.flush().context("cannot write the backup")
+    out.flush().context("cannot write the backup")?;
+    Ok(stream.header("Swarm-Backup-Incomplete").to_owned())
 }
 
 /// An incomplete backup, in a file with a temporary name. `finish` gives the file its final name. Dropping the value

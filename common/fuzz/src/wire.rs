@@ -9,6 +9,7 @@ use common::identity::ValueDecryptionKey;
 use common::limits::JOIN_FRAME_BYTES_MAX;
 use common::object::cluster::EncryptionAtRest;
 use common::object::ports::PortProtocol;
+use common::object::project_archive::ProjectArchive;
 use common::object::sensitive::SensitiveBytes;
 use common::object::{
     AccessRole, Cluster, ClusterId, LivenessPreset, NetworkId, Node, NodeAvailability, NodeDescription,
@@ -17,6 +18,7 @@ use common::object::{
 use common::random::SeededRandom;
 use common::time::Timestamp;
 use common::wire::assignment::{AssignedPayload, AssignedTask, AssignmentUpdate, TaskReport};
+use common::wire::blobs::{BlobRequest, BlobResponse};
 use common::wire::codec;
 use common::wire::frame::read_message;
 use common::wire::join::{
@@ -32,7 +34,7 @@ use common_fuzz::take_byte;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const READERS: [fn(&[u8]); 18] = [
+const READERS: [fn(&[u8]); 21] = [
     read::<NodeJoinRequest>,
     read::<NodeJoinResponse>,
     read::<RenewRequest>,
@@ -51,6 +53,9 @@ const READERS: [fn(&[u8]); 18] = [
     read::<VolumeOrder>,
     read::<VolumeReport>,
     read::<VolumeRecord>,
+    read::<BlobRequest>,
+    read::<BlobResponse>,
+    read_project_archive,
 ];
 
 pub fn run(mut data: &[u8]) {
@@ -77,6 +82,12 @@ fn read_manager_message(data: &[u8]) {
     read::<ManagerMessage>(data);
     if let Ok(ManagerMessage::Assignments(update)) = codec::decode(data) {
         update.payloads.iter().for_each(|payload| open_payload(payload.data.reveal()));
+    }
+}
+
+fn read_project_archive(data: &[u8]) {
+    if let Ok(ProjectArchive { blobs: Some(blobs), .. }) = ProjectArchive::decode(data) {
+        blobs.decrypt(0, data.to_vec());
     }
 }
 
@@ -194,6 +205,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seed(9, &MeshUpdate::default()),
         [&[10], &value[..]].concat(),
         seed(11, &mesh),
+        seed(18, &BlobRequest::Keep { digests: [[1; 32]].into() }),
         seed(12, &MeshResponse::Open),
         seed(12, &MeshResponse::Refused { reason: "no".into() }),
     ]

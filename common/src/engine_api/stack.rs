@@ -24,6 +24,13 @@ document! {
         pub prune: bool,
     }
 
+    /// Body and response of `POST /swarm/x/blobs/missing`.
+    pub struct BlobList {
+        always:
+        /// Digests of blobs, each with the prefix `sha256:`.
+        pub digests: Vec<String>,
+    }
+
     pub struct StackService {
         always:
         pub spec: ServiceSpec,

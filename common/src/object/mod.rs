@@ -27,6 +27,7 @@ pub mod policy;
 pub mod ports;
 pub mod project;
 pub mod project_archive;
+pub mod project_blobs;
 pub mod registry;
 pub mod resources;
 pub mod schedule;

@@ -3,14 +3,17 @@
 //! An archive contains no times and is sorted, so that the same files always have the same bytes. Operators can create
 //! archives, and nodes unpack them as root. The format therefore has no devices, hard links or extended attributes, and
 //! `decode` rejects every archive with a path that could leave its folder.
+//!
+//! Not here: the content of large paths (`project_blobs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::wire::codec;
+use super::project_blobs::{ProjectBlobs, sha256};
+use crate::wire::codec::{self, is_default};
 
-/// Maximum encoded size of an archive, which must fit into a config. Larger paths are rejected.
+/// Maximum encoded size of an archive, which must fit into a config. Paths with a larger archive are rejected.
 pub const ARCHIVE_BYTES_MAX: usize = 1_000_000;
 /// Maximum number of files, folders and links in an archive. Paths with more are rejected.
 pub const ARCHIVE_ENTRIES_MAX: usize = 5_000;
@@ -21,6 +24,8 @@ const PATH_BYTES_MAX: usize = 1024;
 pub struct ProjectArchive {
     /// Entries by their relative path. The mounted file or folder itself has the empty path. A folder precedes its content.
     pub entries: BTreeMap<String, ProjectEntry>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub blobs: Option<ProjectBlobs>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +42,25 @@ pub enum ProjectContent {
     File(#[serde(with = "serde_bytes")] Vec<u8>),
     /// A symbolic link with its target.
     Link(String),
+    /// A file whose content is in the blobs of the archive. `digest` is the SHA-256 digest of this content.
+    StoredFile {
+        bytes: u64,
+        digest: [u8; 32],
+    },
+}
+
+impl ProjectContent {
+    pub(super) fn inline_bytes(&self) -> Option<&[u8]> {
+        if let Self::File(bytes) = self { Some(bytes) } else { None }
+    }
+
+    /// Returns a `StoredFile` for a `File`, and any other content unchanged.
+    pub fn without_inline_bytes(&self) -> Self {
+        match self.inline_bytes() {
+            Some(bytes) => Self::StoredFile { bytes: bytes.len() as u64, digest: sha256(bytes) },
+            None => self.clone(),
+        }
+    }
 }
 
 impl ProjectArchive {
@@ -65,20 +89,26 @@ impl ProjectArchive {
                 return Err(format!("the path {:?} is invalid", path.chars().take(100).collect::<String>()));
             }
         }
-        Ok(())
+        self.check_blobs()
     }
 
     /// Describes the entries that differ in `next`, such as `conf.d/site.conf changed`.
     pub fn differences(&self, next: &Self) -> Vec<String> {
         let paths: BTreeSet<&String> = self.entries.keys().chain(next.entries.keys()).collect();
+        // A file is the same if only the size of other files has moved it into the blobs.
+        let comparable =
+            |entry: &ProjectEntry| ProjectEntry { content: entry.content.without_inline_bytes(), ..*entry };
         let describe = |path: &String| {
-            let change = match (self.entries.get(path), next.entries.get(path)) {
-                (before, after) if before == after => return None,
-                (None, _) => "added",
-                (_, None) => "removed",
-                (Some(before), Some(after)) if before.content == after.content => "has a new owner or mode",
-                (Some(_), Some(_)) => "changed",
-            };
+            let change =
+                match (self.entries.get(path).map(comparable), next.entries.get(path).map(comparable)) {
+                    (before, after) if before == after => return None,
+                    (None, _) => "added",
+                    (_, None) => "removed",
+                    (Some(before), Some(after)) if before.content == after.content => {
+                        "has a new owner or mode"
+                    }
+                    (Some(_), Some(_)) => "changed",
+                };
             Some(format!("{}{path} {change}", if path.is_empty() { "" } else { "/" }))
         };
         paths.into_iter().filter_map(describe).collect()
@@ -100,6 +130,7 @@ mod tests {
             |content: &ProjectContent| ProjectEntry { mode: 0, user: 0, group: 0, content: content.clone() };
         ProjectArchive {
             entries: entries.iter().map(|(path, content)| ((*path).into(), entry(content))).collect(),
+            blobs: None,
         }
     }
 

@@ -50,6 +50,8 @@ pub enum StreamKind {
     Lease = 24,
     /// Like `VolumeOrder`, for the orders about backups. Their streams also contain the backups themselves.
     VolumeBackup = 25,
+    /// Stream for one request about the blobs of large project files.
+    Blob = 30,
 }
 
 /// Selects one of the two connections to a peer. Bulk transfers have a separate connection, so that they never delay a
@@ -61,7 +63,7 @@ pub enum Lane {
 }
 
 impl StreamKind {
-    pub const ALL: [StreamKind; 19] = [
+    pub const ALL: [StreamKind; 20] = [
         StreamKind::Join,
         StreamKind::Raft,
         StreamKind::RaftAppend,
@@ -81,6 +83,7 @@ impl StreamKind {
         StreamKind::VolumeOrder,
         StreamKind::VolumeTransfer,
         StreamKind::VolumeBackup,
+        StreamKind::Blob,
     ];
 
     /// Returns the kind with this number, or `None` if the number is unknown.
@@ -98,6 +101,7 @@ impl StreamKind {
             | StreamKind::VolumeBackup
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
+            | StreamKind::Blob
             | StreamKind::Api => Lane::Bulk,
             StreamKind::Join
             | StreamKind::Raft
@@ -126,6 +130,7 @@ impl StreamKind {
             | StreamKind::ImageRequest
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
+            | StreamKind::Blob
             | StreamKind::Api => role.is_some(),
             StreamKind::Raft
             | StreamKind::RaftAppend
@@ -164,6 +169,7 @@ impl StreamKind {
             | StreamKind::Attach
             | StreamKind::Lease
             | StreamKind::ImageRequest
+            | StreamKind::Blob
             | StreamKind::Api => role == NodeRole::Manager,
         }
     }
@@ -196,6 +202,7 @@ impl StreamKind {
             | StreamKind::VolumeBackup
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
+            | StreamKind::Blob
             | StreamKind::Api => 0,
         }
     }

@@ -3,6 +3,7 @@
 pub mod assignment;
 pub mod attach;
 pub mod backups;
+pub mod blobs;
 pub mod codec;
 mod element_count;
 pub mod frame;

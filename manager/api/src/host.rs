@@ -3,15 +3,17 @@
 //! The daemon implements `ApiHost`, and a manager implements `ClusterControl`. Neither depends on HTTP, except for the
 //! error type.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use cluster_state::load::LoadQuery;
 use cluster_state::problems::{self, ProblemView};
 use cluster_state::store::RaftLeaderTerm;
 use cluster_state::store::{ClusterStore, ProposedChange, Rejection, Tables};
 use common::backup::BackupMeta;
+use common::blob::BlobFolder;
 use common::engine_api::access::AuditAnswer;
 use common::engine_api::mesh::MeshView;
 use common::engine_api::problem::Problem;
@@ -19,6 +21,7 @@ use common::engine_api::system::{DebugInfo, GossipMember, RaftStatus};
 use common::error_chain::Report;
 use common::identity::UnlockKey;
 use common::object::cluster::{Authority, ExternalAuthority};
+use common::object::project_blobs::BlobDigest;
 use common::object::sensitive::Sensitive;
 use common::object::{
     AccessRole, ClusterSpec, FeatureLevel, NodeAvailability, NodeId, NodeRole, TaskId, TaskState, Version,
@@ -56,6 +59,9 @@ pub trait ApiHost: Send + Sync + 'static {
 
     /// Creates a cluster from a backup, with this node as the only manager. Returns the ID of this node.
     fn restore(&self, restore: RestoreOptions) -> BoxFuture<'_, Result<NodeId, ApiError>>;
+
+    /// Returns the folder in which this node stores large project files if it is a manager.
+    fn blob_folder(&self) -> BlobFolder;
 
     /// Leaves the cluster and deletes its state from this node. The API has already checked that managers and locked
     /// nodes only leave with `force`. A node that could not be started also needs `force`, because it cannot notify the
@@ -202,6 +208,21 @@ pub trait ClusterControl: Send + Sync + 'static {
         Box::pin(std::future::ready(Err("volumes are not supported".into())))
     }
 
+    /// Syncs a blob to the disks of a majority of the managers. Otherwise, returns the reasons of the managers.
+    fn store_blob(&self, _: Bytes) -> BoxFuture<'_, Result<BlobDigest, String>> {
+        Box::pin(std::future::ready(Err("blobs are not supported".into())))
+    }
+
+    /// Queries which managers store these blobs. They then keep the blobs for an hour, even if no config refers to them.
+    fn keep_blobs<'a>(&'a self, _: &'a BTreeSet<BlobDigest>) -> BoxFuture<'a, BlobCopies> {
+        Box::pin(async { BlobCopies::default() })
+    }
+
+    /// Copies those of the blobs that this manager lacks from other managers, as far as possible.
+    fn fetch_blobs<'a>(&'a self, _: &'a BTreeSet<BlobDigest>) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
     /// Checks that one of the external CAs can issue a certificate for this node that the given root CA verifies.
     /// Otherwise, returns the reason. Each external CA must respond within a timeout.
     fn test_external_cas<'a>(
@@ -231,6 +252,14 @@ pub trait ClusterControl: Send + Sync + 'static {
 
     /// Generates a join token that contains the digest of the root CA certificate.
     fn new_join_token(&self, authority: &Authority) -> Result<Sensitive, ControlError>;
+}
+
+/// Which managers store which blobs of large project files.
+#[derive(Debug, Default)]
+pub struct BlobCopies {
+    /// All voters of the Raft group, including those that have not responded.
+    pub voters: BTreeSet<NodeId>,
+    pub stored: BTreeMap<NodeId, BTreeSet<BlobDigest>>,
 }
 
 /// Attachment to networks of the cluster for a container that does not exist yet. The Docker Engine must create the

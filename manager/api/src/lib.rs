@@ -10,6 +10,7 @@
 //! - `cluster_view`: containers, images and volumes of all nodes, on a second socket
 //! - `cluster`, `service`, `network`, `payload`, `image`, `stack`, `events`, `logs`, `overview`, `volume`: one folder
 //!   or file per resource, with handlers and pure rules; `port_forward`: forwards connections to ports of tasks
+//! - `blobs`: uploads of large project files
 //! - `container`: forwards requests to the Docker Engine that runs the container, and handles such requests of managers
 //! - `node_engines`: sends requests to the Docker Engines of all nodes
 //! - `worker_access`: forwards requests of a worker's users to a manager
@@ -23,6 +24,7 @@
 
 mod access;
 pub mod audit;
+mod blobs;
 mod certificates;
 mod cluster;
 mod cluster_view;
@@ -56,6 +58,7 @@ mod tests;
 mod volume;
 mod worker_access;
 
+pub use blobs::needed_blobs;
 pub use cluster::rules as cluster_rules;
 pub use container::serve::TaskContainerServer;
 pub use engine::describe::{EngineInfo, describe_engine, ping_engine};
@@ -64,8 +67,8 @@ pub use engine::image_content::image_content;
 pub use engine::proxy::EngineSettings;
 pub use engine::remote as node_engine;
 pub use host::{
-    ApiHost, ClusterControl, ContainerAttachment, ControlError, HostStatus, InitOptions, JoinOptions,
-    LabFault, LocalState, LogsError, NodeFailure, RestoreOptions,
+    ApiHost, BlobCopies, ClusterControl, ContainerAttachment, ControlError, HostStatus, InitOptions,
+    JoinOptions, LabFault, LocalState, LogsError, NodeFailure, RestoreOptions,
 };
 pub use http::client::HttpClient;
 pub use http::error::{self, ApiError};

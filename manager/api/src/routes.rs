@@ -23,7 +23,7 @@ use super::network::{containers, handlers as networks};
 use super::payload::handlers as payloads;
 use super::service::{explain, handlers as services, tasks};
 use super::stack::handlers as stacks;
-use super::{events, logs, overview, port_forward, volume};
+use super::{blobs, events, logs, overview, port_forward, volume};
 
 type Handler = for<'a> fn(&'a ApiContext, ApiCall) -> BoxFuture<'a, ApiResult>;
 
@@ -163,6 +163,8 @@ routes! {
     POST   "swarm/x/configs/*/rotate"      Operator Always   Request payloads::rotate;
     GET    "swarm/x/configs/*/history"     Viewer   Rejected Request payloads::history;
     POST   "swarm/x/networks/*/update"     Operator Always   Request networks::update;
+    POST   "swarm/x/blobs"                 Operator Always   Request blobs::upload;
+    POST   "swarm/x/blobs/missing"         Operator Always   Request blobs::missing;
     POST   "swarm/x/stacks/*"              Operator Always   Request stacks::deploy;
     DELETE "swarm/x/stacks/*"              Operator Always   Request stacks::remove;
     POST   "swarm/x/stacks/*/rollback"     Operator Always   Request stacks::roll_back;
@@ -372,6 +374,7 @@ mod tests {
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
                 POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \
                 POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
+                POST swarm/x/blobs, POST swarm/x/blobs/missing, \
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
                 POST swarm/x/registries, DELETE swarm/x/registries/r"),
             (Admin, "POST swarm/x/http, POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \

@@ -1,13 +1,16 @@
 //! Implements the operations of a manager that the API uses.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use common::engine_api::access::AuditAnswer;
 use common::engine_api::system as api_system;
 use common::error_chain::Report;
 use common::identity::NodeKey;
 use common::identity::token::JoinToken;
 use common::object::cluster::{Authority, ExternalAuthority};
+use common::object::project_blobs::BlobDigest;
 use common::object::sensitive::Sensitive;
 use common::object::{FeatureLevel, Node, NodeId, NodeState, Version};
 use common::random::SystemRandom;
@@ -19,7 +22,7 @@ use futures_util::future::BoxFuture;
 use gossip::GossipNode;
 
 use super::ManagerHandle;
-use crate::api::{ClusterControl, ControlError, LogsError};
+use crate::api::{BlobCopies, ClusterControl, ControlError, LogsError};
 use crate::audit::select::AuditFilter;
 use crate::ca::sign::{self, CertificateSubject};
 use crate::decide::liveness;
@@ -139,6 +142,19 @@ impl ClusterControl for ManagerHandle {
 
     fn open_volumes(&self, node: NodeId, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
         Box::pin(self.open_node(node, kind))
+    }
+
+    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, Result<BlobDigest, String>> {
+        Box::pin(self.store_on_majority(blob))
+    }
+
+    fn keep_blobs<'a>(&'a self, digests: &'a BTreeSet<BlobDigest>) -> BoxFuture<'a, BlobCopies> {
+        Box::pin(self.keep_on_all(digests))
+    }
+
+    fn fetch_blobs<'a>(&'a self, digests: &'a BTreeSet<BlobDigest>) -> BoxFuture<'a, ()> {
+        // `follow_blobs` logs the reasons of failures.
+        Box::pin(async { drop(self.fetch_missing(digests).await) })
     }
 
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {

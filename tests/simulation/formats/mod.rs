@@ -18,6 +18,7 @@ use common::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
 use common::object::trial::{TrialMessage, TrialRecord};
 use common::object::{Attachment, Cluster, Network, Node, Payload, Service, StackRevision, Task, VolumeCopy};
 use common::wire::attach::{AttachRequest, AttachResponse};
+use common::wire::blobs::{BlobRequest, BlobResponse};
 use common::wire::codec;
 use common::wire::http::HttpTable;
 use common::wire::images::{
@@ -77,7 +78,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         RaftRequest SnapshotOffer AppendReply StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
         TrialRecord TrialMessage LeaseRequest LeaseResponse
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord
-        ProjectArchive
+        ProjectArchive BlobRequest BlobResponse
         HttpTable
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));

@@ -10,6 +10,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use common::object::project::CHANGED_FILES_MAX;
 use common::object::project_archive::{ARCHIVE_ENTRIES_MAX, ProjectArchive, ProjectContent, child_path};
 
@@ -77,12 +78,12 @@ impl FolderComparison<'_> {
                 }
                 Ok(true)
             }
-            Some(ProjectContent::File(bytes)) if found.is_file() && found.len() == bytes.len() as u64 => {
+            Some(file) if found.is_file() && file_size(file) == Some(found.len()) => {
                 let stamp = (found.ino(), found.ctime(), found.ctime_nsec());
                 if self.verified.get(path) != Some(&stamp) {
-                    let mut content = Vec::new();
-                    File::open(entry.path())?.take(found.len() + 1).read_to_end(&mut content)?;
-                    if content != *bytes {
+                    if summarize(File::open(entry.path())?.take(found.len() + 1))?
+                        != file.without_inline_bytes()
+                    {
                         return Ok(false);
                     }
                     self.verified.insert(path.into(), stamp);
@@ -98,4 +99,23 @@ impl FolderComparison<'_> {
             None => Ok(!found.is_symlink()),
         }
     }
+}
+
+fn file_size(content: &ProjectContent) -> Option<u64> {
+    match content {
+        ProjectContent::File(bytes) => Some(bytes.len() as u64),
+        ProjectContent::StoredFile { bytes, .. } => Some(*bytes),
+        ProjectContent::Folder | ProjectContent::Link(_) => None,
+    }
+}
+
+/// Returns the size and the digest of a file, without keeping it in memory.
+fn summarize(mut file: impl Read) -> io::Result<ProjectContent> {
+    let (mut digest, mut bytes, mut buffer) = (Context::new(&SHA256), 0, vec![0; 64 << 10]);
+    while let length @ 1.. = file.read(&mut buffer)? {
+        digest.update(&buffer[..length]);
+        bytes += length as u64;
+    }
+    let digest = digest.finish().as_ref().try_into().expect("SHA-256 returns 32 bytes");
+    Ok(ProjectContent::StoredFile { bytes, digest })
 }

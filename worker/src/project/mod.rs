@@ -4,16 +4,19 @@
 //! <root>/<folder name>/content   the file or folder that containers mount
 //!                     /archive   what was unpacked
 //! <root>/tasks/<task>            the folders that the task uses
+//! <root>/downloads               blobs of large files, until they are unpacked
 //! ```
 //!
 //! The tasks of a service share a folder. It is deleted when its last task has ended, unless it has changed: it is then
 //! data, which only `swarm volume rm` deletes. Only the user of the daemon can enter the root.
 //!
 //! - `unpack`: writes an archive to the disk. `compare`: finds the files that differ from an archive.
+//! - `download`: fetches the content of large files from the managers.
 //!
-//! Not here: the mounts of containers (`runtime::docker::project`). All functions block.
+//! Not here: the mounts of containers (`runtime::docker::project`). All functions that are not `async` block.
 
 mod compare;
+mod download;
 #[cfg(test)]
 mod tests;
 mod unpack;
@@ -32,8 +35,9 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use self::compare::{VerifiedFiles, changed_files};
-pub use self::unpack::seed_volume;
+pub use self::download::BlobDownload;
 use self::unpack::unpack;
+pub use self::unpack::{needs_seed, seed_volume};
 use crate::volume::handle::{invalid, remove, unless_missing};
 
 const CLAIMS_KIND: &str = "project-claims";
@@ -55,6 +59,7 @@ pub struct ProjectFolders {
     root: PathBuf,
     /// Is held while folders are created, claimed or deleted.
     changing: Mutex<()>,
+    downloading: tokio::sync::Mutex<()>,
     verified: Mutex<BTreeMap<(TaskId, String), VerifiedFiles>>,
 }
 
@@ -62,7 +67,12 @@ impl ProjectFolders {
     /// Uses the folder `root`, which is created when the first task needs it.
     pub fn new(root: PathBuf) -> Arc<Self> {
         let root = std::path::absolute(&root).unwrap_or(root);
-        Arc::new(Self { root, changing: Mutex::default(), verified: Mutex::default() })
+        Arc::new(Self {
+            root,
+            changing: Mutex::default(),
+            downloading: Default::default(),
+            verified: Mutex::default(),
+        })
     }
 
     /// Returns the path that containers mount.
@@ -70,7 +80,8 @@ impl ProjectFolders {
         self.root.join(name).join("content")
     }
 
-    /// Claims folders for a task, and unpacks the archives of the folders that do not exist.
+    /// Claims folders for a task, and unpacks the archives of the folders that do not exist. Their blobs must have been
+    /// downloaded.
     pub fn provide(&self, task: TaskId, folders: &[(FolderClaim, &[u8])]) -> io::Result<()> {
         let _guard = self.changing.lock().expect("no holder panics");
         let claims: Vec<&FolderClaim> = folders.iter().map(|(claim, _)| claim).collect();
@@ -90,7 +101,8 @@ impl ProjectFolders {
             let incomplete = self.root.join(format!("{}.new", claim.name));
             remove(&incomplete)?;
             disk::save(&incomplete.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;
-            unpack(&archive, &incomplete.join("content"))?;
+            unpack(&archive, &self.downloads(), &incomplete.join("content"))
+                .inspect_err(|_| drop(remove(&incomplete)))?;
             disk::sync_dir(&incomplete).map_err(io::Error::other)?;
             fs::rename(incomplete, folder)?;
             disk::sync_dir(&self.root).map_err(io::Error::other)?;

@@ -4,6 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::Path;
 use std::sync::LazyLock;
 
+use common::blob::BlobFolder;
 use common::object::project_archive::{ProjectContent, ProjectEntry};
 
 use super::*;
@@ -18,7 +19,7 @@ fn archive() -> Vec<u8> {
     ];
     let entries =
         entries.map(|(path, mode, content)| (path.into(), ProjectEntry { mode, user: 7, group: 8, content }));
-    codec::encode(&ProjectArchive { entries: entries.into() })
+    codec::encode(&ProjectArchive { entries: entries.into(), blobs: None })
 }
 
 fn name() -> ProjectFolderName {
@@ -88,15 +89,41 @@ fn only_changed_folders_outlive_their_last_task() {
 fn volume_is_filled_once_and_only_if_it_is_empty() {
     for has_data in [false, true] {
         let volume = tempfile::tempdir().unwrap();
-        let data = volume.path().join("_data");
+        let (data, blobs) = (volume.path().join("_data"), BlobFolder::new(volume.path().join("blobs")));
         fs::create_dir(&data).unwrap();
         if has_data {
             fs::write(data.join("rows"), "1").unwrap();
         }
-        seed_volume(&data, &archive()).unwrap();
+        seed_volume(&data, &archive(), &blobs).unwrap();
         assert_eq!((data.join("rows").exists(), data.join("tool").exists()), (has_data, !has_data));
         fs::remove_dir_all(&data).and_then(|()| fs::create_dir(&data)).unwrap();
-        seed_volume(&data, &archive()).unwrap();
+        seed_volume(&data, &archive(), &blobs).unwrap();
         assert!(!data.join("tool").exists(), "a task has deleted the files on purpose");
     }
+}
+
+#[test]
+fn large_files_are_unpacked_from_their_blobs_and_compared_by_digest() {
+    let mut archive = ProjectArchive::decode(&archive()).unwrap();
+    let video = b"0123456".repeat(200_000);
+    archive.entries.get_mut("conf/site").unwrap().content = ProjectContent::File(video.clone());
+    let blobs = archive.move_content_to_blobs();
+    let archive = codec::encode(&archive);
+    let name = ProjectFolderName::new("web", "/app", false, &archive).to_string();
+    let claim = FolderClaim { name: name.clone(), is_writable: true, mount_points: [].into() };
+    let root = tempfile::tempdir().unwrap();
+    let folders = ProjectFolders::new(root.path().into());
+    let provide = || folders.provide(TaskId(1), &[(claim.clone(), &archive)]);
+    let (top, changes) =
+        (folders.content(&name), || folders.changes(TaskId(1), true).unwrap().unwrap().folders);
+
+    folders.downloads().write(&blobs[0]).unwrap();
+    assert_eq!((provide().unwrap_err().kind(), top.exists()), (io::ErrorKind::NotFound, false));
+    folders.downloads().write(&blobs[1]).unwrap();
+    provide().unwrap();
+    assert!(fs::read(top.join("conf/site")).unwrap() == video);
+    assert_eq!(fs::read(top.join("tool")).unwrap(), b"#!/bin/sh");
+    assert!(changes()[&name].is_empty());
+    fs::write(top.join("conf/site"), vec![0; video.len()]).unwrap();
+    assert_eq!(changes()[&name], ["conf/site"]);
 }

@@ -4,13 +4,15 @@
 //! folder of the archive, and each entry is newly created, so no link is ever followed.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{PermissionsExt, fchown, lchown, symlink};
 use std::path::Path;
 use std::sync::Mutex;
 
+use common::blob::BlobFolder;
 use common::object::project_archive::{ProjectArchive, ProjectContent};
 
+use super::download::BlobContentReader;
 use crate::volume::handle::{invalid, remove};
 
 /// Files never get the setuid or setgid bit: an operator could otherwise place a program on the node that runs as root.
@@ -18,16 +20,27 @@ const FILE_MODE_MASK: u32 = 0o777;
 /// Folders keep the sticky bit, and the setgid bit, which only selects the group of new files.
 const FOLDER_MODE_MASK: u32 = 0o3777;
 
+/// Marks a volume that was filled. Containers cannot see the files next to the data, and the engine removes them together
+/// with the volume.
+const SEEDED_MARKER: &str = "swarm-seeded";
+
 /// Is held while a volume is filled, because several tasks can mount the same new volume.
 static SEEDING: Mutex<()> = Mutex::new(());
 
 /// Creates the file or folder `top`, which must not exist, and syncs it. Only a daemon that runs as root sets owners.
-pub fn unpack(archive: &ProjectArchive, top: &Path) -> io::Result<()> {
+pub fn unpack(archive: &ProjectArchive, blobs: &BlobFolder, top: &Path) -> io::Result<()> {
     let locate = |path: &str| if path.is_empty() { top.to_owned() } else { top.join(path) };
+    let mut stored = BlobContentReader::new(archive.blobs.as_ref(), blobs);
     for (path, entry) in &archive.entries {
         match &entry.content {
             ProjectContent::Folder => fs::create_dir(locate(path))?,
             ProjectContent::File(bytes) => File::create_new(locate(path))?.write_all(bytes)?,
+            ProjectContent::StoredFile { bytes, .. } => {
+                if io::copy(&mut stored.by_ref().take(*bytes), &mut File::create_new(locate(path))?)? < *bytes
+                {
+                    return Err(invalid("the content of a large file is incomplete"));
+                }
+            }
             ProjectContent::Link(target) => symlink(target, locate(path))?,
         }
     }
@@ -39,7 +52,7 @@ pub fn unpack(archive: &ProjectArchive, top: &Path) -> io::Result<()> {
             ProjectContent::Folder if is_root => entry.mode & FOLDER_MODE_MASK,
             // Otherwise, the daemon could not delete the content.
             ProjectContent::Folder => (entry.mode & FOLDER_MODE_MASK) | 0o700,
-            ProjectContent::File(_) => entry.mode & FILE_MODE_MASK,
+            ProjectContent::File(_) | ProjectContent::StoredFile { .. } => entry.mode & FILE_MODE_MASK,
             ProjectContent::Link(_) => {
                 lchown(locate(path), user, group)?;
                 continue;
@@ -53,18 +66,22 @@ pub fn unpack(archive: &ProjectArchive, top: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns `true` if `seed_volume` would unpack its archive.
+pub fn needs_seed(data: &Path) -> io::Result<bool> {
+    Ok(!data.with_file_name(SEEDED_MARKER).try_exists()? && fs::read_dir(data)?.next().is_none())
+}
+
 /// Fills the folder of a volume with the content of an archive, unless the volume has data or was filled before.
-pub fn seed_volume(data: &Path, archive: &[u8]) -> io::Result<()> {
+pub fn seed_volume(data: &Path, archive: &[u8], blobs: &BlobFolder) -> io::Result<()> {
     let _guard = SEEDING.lock().expect("no holder panics");
-    // Containers cannot see the files next to the data, and the engine removes them together with the volume.
-    let (marker, incomplete) = (data.with_file_name("swarm-seeded"), data.with_file_name("swarm-seed"));
+    let (marker, incomplete) = (data.with_file_name(SEEDED_MARKER), data.with_file_name("swarm-seed"));
     if marker.try_exists()? {
         return Ok(());
     }
-    if fs::read_dir(data)?.next().is_none() {
+    if needs_seed(data)? {
         let archive = ProjectArchive::decode(archive).map_err(|reason| invalid(&reason))?;
         remove(&incomplete)?;
-        unpack(&archive, &incomplete)?;
+        unpack(&archive, blobs, &incomplete).inspect_err(|_| drop(remove(&incomplete)))?;
         // The kernel only replaces an empty folder, and only with another folder.
         fs::rename(&incomplete, data)?;
     }

@@ -101,6 +101,7 @@ impl NodeHost {
         }
         worker::traffic::process::end(folder.path());
         remove_folder(folder.raft_folder())?;
+        folder.blob_folder().remove_all()?;
         remove_folder(folder.tasks_folder())?;
         remove_folder(folder.processes_folder())?;
         self.shared.setup.files.close();

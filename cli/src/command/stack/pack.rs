@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use common::object::project_archive::{
     ARCHIVE_BYTES_MAX, ARCHIVE_ENTRIES_MAX, ProjectArchive, ProjectContent, ProjectEntry, child_path,
 };
+use common::object::project_blobs::CONTENT_BYTES_MAX;
 use common::wire::codec;
 
 use crate::stack::LocalContent;
@@ -19,14 +20,23 @@ use crate::stack::LocalContent;
 /// Why a path cannot travel with the stack. The texts continue a sentence that starts with the path.
 #[derive(Debug, thiserror::Error)]
 pub enum PackError {
-    #[error("is too large to travel with the stack: at most {ARCHIVE_BYTES_MAX} bytes are possible")]
+    #[error("is too large to travel with the stack: at most {} MB are possible", CONTENT_BYTES_MAX / 1_000_000)]
     TooLarge,
+    #[error("cannot travel with the stack: the list of its files is larger than {ARCHIVE_BYTES_MAX} bytes")]
+    ListTooLarge,
     #[error("has too many files to travel with the stack: at most {ARCHIVE_ENTRIES_MAX} are possible")]
     TooManyFiles,
     #[error("cannot be read: {0}: {1}")]
     Unreadable(String, io::Error),
     #[error("cannot travel with the stack: {0}")]
     Invalid(String),
+}
+
+/// A file or folder of the project, ready to be sent.
+pub struct PackedPath {
+    pub archive: Vec<u8>,
+    /// Encrypted content of the files. Empty if they are small enough for the archive.
+    pub blobs: Vec<Vec<u8>>,
 }
 
 /// Returns what this machine has at a path. A path that cannot be read counts as a folder with content, so that `pack`
@@ -43,14 +53,17 @@ pub fn local_content(path: &Path) -> LocalContent {
     }
 }
 
-/// Returns the encoded archive of `top`. Folders in `hollow` are packed without their content.
-pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<Vec<u8>, PackError> {
+/// Reads `top`. Folders in `hollow` are packed without their content.
+pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<PackedPath, PackError> {
     let (mut archive, mut bytes) = (ProjectArchive::default(), 0);
     let mut left = vec![(String::new(), top.to_owned())];
     while let Some((name, path)) = left.pop() {
         let unreadable = |error| PackError::Unreadable(path.display().to_string(), error);
         let found = if name.is_empty() { fs::metadata(&path) } else { fs::symlink_metadata(&path) };
         let found = found.map_err(unreadable)?;
+        if found.is_file() && found.len() > (CONTENT_BYTES_MAX - bytes) as u64 {
+            return Err(PackError::TooLarge);
+        }
         let Some(content) = content(&path, &found).map_err(unreadable)? else { continue };
         if let ProjectContent::File(data) = &content {
             bytes += data.len();
@@ -64,7 +77,7 @@ pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<Vec<u8>, PackError
         }
         let (mode, user, group) = (found.mode() & 0o7777, found.uid(), found.gid());
         archive.entries.insert(name, ProjectEntry { mode, user, group, content });
-        if bytes > ARCHIVE_BYTES_MAX {
+        if bytes > CONTENT_BYTES_MAX {
             return Err(PackError::TooLarge);
         } else if archive.entries.len() + left.len() > ARCHIVE_ENTRIES_MAX {
             return Err(PackError::TooManyFiles);
@@ -74,10 +87,12 @@ pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<Vec<u8>, PackError
         .iter()
         .filter_map(|path| path.strip_prefix(top).ok())
         .for_each(|path| add_folders(&mut archive, path));
+    let blobs = archive.move_content_to_blobs();
     archive.check().map_err(PackError::Invalid)?;
-    Some(codec::encode(&archive))
-        .filter(|encoded| encoded.len() <= ARCHIVE_BYTES_MAX)
-        .ok_or(PackError::TooLarge)
+    let archive = codec::encode(&archive);
+    (archive.len() <= ARCHIVE_BYTES_MAX)
+        .then_some(PackedPath { archive, blobs })
+        .ok_or(PackError::ListTooLarge)
 }
 
 /// Adds the missing folders of a path. The engine cannot create a mount point inside a read-only mount.
@@ -96,7 +111,7 @@ fn add_folders(archive: &mut ProjectArchive, path: &Path) {
 fn content(path: &Path, found: &Metadata) -> io::Result<Option<ProjectContent>> {
     if found.is_file() {
         let mut data = Vec::new();
-        File::open(path)?.take(ARCHIVE_BYTES_MAX as u64 + 1).read_to_end(&mut data)?;
+        File::open(path)?.take(CONTENT_BYTES_MAX as u64 + 1).read_to_end(&mut data)?;
         Ok(Some(ProjectContent::File(data)))
     } else if found.is_symlink() {
         let target = fs::read_link(path)?.into_os_string().into_string().map_err(|_| not_text())?;
@@ -128,14 +143,14 @@ mod tests {
         symlink("/etc", at("link")).unwrap();
         let _socket = UnixListener::bind(at("socket")).unwrap();
         let packed = || pack(folder.path(), &["data", "new/data", "link/data"].map(at).into());
-        let first = packed().unwrap();
+        let first = packed().unwrap().archive;
         let entries = ProjectArchive::decode(&first).unwrap().entries;
         assert_eq!(
             Vec::from_iter(entries.keys()),
             ["", "conf", "conf/site", "data", "link", "new", "new/data"]
         );
         File::open(at("conf/site")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
-        assert_eq!(packed().unwrap(), first);
+        assert_eq!(packed().unwrap().archive, first);
         File::create(at("video")).unwrap().set_len(1 << 30).unwrap();
         assert!(matches!(packed(), Err(PackError::TooLarge)));
     }

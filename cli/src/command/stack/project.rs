@@ -3,17 +3,21 @@
 //! Not here: the rules of the choice (`crate::stack::Project`), and reading the files (`pack`).
 
 use std::collections::BTreeSet;
+use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
+use anyhow::Context;
 use common::engine_api::service::Service;
-use common::engine_api::stack::{StackDeployRequest, StackService};
+use common::engine_api::stack::{BlobList, StackDeployRequest, StackService};
 use common::engine_api::volume::VolumeCopySummary;
+use common::object::image::format_digest;
 use common::object::project::MountChoice;
+use common::object::project_blobs::sha256;
 use common::object::sensitive::Sensitive;
 use serde_json::Value;
 
 use super::member_filter;
-use super::pack::{local_content, pack};
+use super::pack::{PackedPath, local_content, pack};
 use crate::client::{ApiClient, escape};
 use crate::exit::ExitReason;
 use crate::output::note;
@@ -23,13 +27,14 @@ use crate::stack::{DeployedStack, LocalContent, Project, ProjectPath};
 /// Maximum size of all archives of a stack. In base64, they must fit into one request, together with the specs.
 const PROJECT_BYTES_MAX: usize = 2_500_000;
 
-/// Converts the bind mounts of the request. With `may_pull`, the manager pulls the images on which a choice depends.
+/// Converts the bind mounts of the request. With `may_write`, uploads large files, and the manager pulls the images on
+/// which a choice depends.
 pub async fn add_files(
     client: &ApiClient,
     stack: &str,
     mut project: Project,
     request: &mut StackDeployRequest,
-    may_pull: bool,
+    may_write: bool,
 ) -> anyhow::Result<()> {
     let paths = project.paths(request);
     project.result()?;
@@ -42,7 +47,7 @@ pub async fn add_files(
         let content = local_content(Path::new(&path.source));
         let choice = match path.choice(&deployed, content) {
             Some(choice) => choice,
-            None => choice_of_images(client, &request.services, &path, may_pull).await,
+            None => choice_of_images(client, &request.services, &path, may_write).await,
         };
         chosen.push((path, content, choice));
     }
@@ -52,21 +57,45 @@ pub async fn add_files(
     let hollow: BTreeSet<PathBuf> = others.map(|(path, ..)| path.source.clone().into()).collect();
     let mut bytes = 0;
     for (path, content, choice) in &chosen {
+        let mut large = Vec::new();
         let archive = || {
-            let archive = pack(Path::new(&path.source), &hollow).map_err(|error| error.to_string())?;
+            let PackedPath { archive, blobs } =
+                pack(Path::new(&path.source), &hollow).map_err(|error| error.to_string())?;
             if bytes + archive.len() > PROJECT_BYTES_MAX {
                 return Err(format!(
-                    "does not fit: all project files can have at most {PROJECT_BYTES_MAX} bytes"
+                    "does not fit: the small paths and the lists of files of a stack can have at most {PROJECT_BYTES_MAX} bytes"
                 ));
             }
             bytes += archive.len();
+            large = blobs;
             Ok(archive)
         };
         if let Err(reason) = convert(&project, request, &deployed, (path, *content, *choice), archive) {
             project.error(path, &reason);
         }
+        if may_write && !large.is_empty() && project.result().is_ok() {
+            upload(client, &path.shown, large)
+                .await
+                .with_context(|| format!("cannot upload {}", path.shown))?;
+        }
     }
     Ok(project.result()?)
+}
+
+/// Uploads the blobs of a path that a majority of the managers does not store yet.
+async fn upload(client: &ApiClient, shown: &str, blobs: Vec<Vec<u8>>) -> anyhow::Result<()> {
+    let all = BlobList { digests: blobs.iter().map(|blob| format_digest(&sha256(blob))).collect() };
+    let missing: BlobList = client.post_for("/swarm/x/blobs/missing", &all).await?;
+    let blobs = blobs.into_iter().zip(all.digests).filter(|(_, digest)| missing.digests.contains(digest));
+    let blobs: Vec<Vec<u8>> = blobs.map(|(blob, _)| blob).collect();
+    if !blobs.is_empty() {
+        let megabytes = blobs.iter().map(Vec::len).sum::<usize>() as f64 / 1e6;
+        note(&format!("{shown}: uploading {megabytes:.1} MB to the managers"));
+    }
+    for blob in blobs {
+        client.upload::<String>("/swarm/x/blobs", &[], Box::new(Cursor::new(blob))).await?;
+    }
+    Ok(())
 }
 
 /// Converts the mounts of one path, and displays the choice. The error continues a sentence that starts with the path.

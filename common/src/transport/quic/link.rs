@@ -445,6 +445,7 @@ fn is_open_to_key_only(kind: StreamKind) -> bool {
         | StreamKind::VolumeBackup
         | StreamKind::VolumeOrder
         | StreamKind::VolumeTransfer
+        | StreamKind::Blob
         | StreamKind::Api => false,
     }
 }

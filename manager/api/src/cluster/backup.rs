@@ -11,21 +11,24 @@ use std::num::NonZeroU32;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use cluster_state::store::format::{FormatError, read_tables, write_tables};
+use cluster_state::store::format::{FormatError, read_leading_tables, write_tables};
 use cluster_state::store::{Tables, format};
 use common::backup::{
     BackupCounts, BackupError, BackupHeader, BackupKey, BackupMeta, BackupWriter, EncryptedBackup, KeySource,
 };
+use common::blob::BlobFolder;
 use common::engine_api::swarm::InitRequest;
 use common::error_chain::Report;
 use common::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
 use common::object::{NodeId, PayloadKind};
 use common::random::SystemRandom;
 use http_body_util::BodyExt;
+use hyper::header::HeaderValue;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tracing::{info, warn};
 
-use crate::cluster::requests;
+use crate::blobs::needed_blobs;
+use crate::cluster::{backup_blobs, requests};
 use crate::context::{ApiCall, ApiContext};
 use crate::host::{LocalState, RestoreOptions};
 use crate::http::body::{BoxError, HttpBody};
@@ -44,6 +47,9 @@ const SALT: &str = "swarm-backup-salt";
 /// Request header with the number of PBKDF2 rounds, if the key was derived from a passphrase.
 const ROUNDS: &str = "swarm-backup-rounds";
 
+/// Response header with the names of the configs whose large project files are missing from the backup.
+const INCOMPLETE: &str = "swarm-backup-incomplete";
+
 /// Size of one chunk of the response with the backup.
 const OUT_BYTES: usize = 64 << 10;
 
@@ -54,7 +60,15 @@ pub(crate) async fn take(context: &ApiContext, call: ApiCall) -> ApiResult {
     let tables = control.read().await?;
     let meta = describe(&tables, control.raft_status().term, context.host.status().node, control.now());
     info!(version = %meta.version, "backup started");
-    let (sender, response) = response::streaming("application/octet-stream");
+    let folder = context.host.blob_folder();
+    let (blobs, incomplete) = backup_blobs::collect(&*control, &tables, &folder).await;
+    let (sender, mut response) = response::streaming("application/octet-stream");
+    if !incomplete.is_empty() {
+        let configs = incomplete.join(", ");
+        warn!(%configs, "backup lacks large project files");
+        let value = HeaderValue::try_from(configs).map_err(|error| ApiError::internal(error.to_string()))?;
+        response.headers_mut().insert(INCOMPLETE, value);
+    }
     context.tasks.spawn(async move {
         let pieces = sender.clone();
         let header = BackupHeader::new(source, &mut SystemRandom);
@@ -62,6 +76,7 @@ pub(crate) async fn take(context: &ApiContext, call: ApiCall) -> ApiResult {
             let out = BackupBodyWriter { sender: pieces, pending: Vec::with_capacity(OUT_BYTES) };
             let mut writer = BackupWriter::new(out, header, &key, &meta)?;
             write_tables(&tables, &mut writer)?;
+            backup_blobs::write(&folder, &blobs, &mut writer)?;
             writer.finish().map(drop)
         });
         let outcome = written.await.unwrap_or_else(|error| Err(io::Error::other(error)));
@@ -94,7 +109,7 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
         }
     }
     let body = call.take_body();
-    let (meta, tables) = receive(body, key).await?;
+    let (meta, tables) = receive(body, key, context.host.blob_folder()).await?;
     let restore = RestoreOptions {
         listen_addr: place.listen_addr,
         advertise_addr: place.advertise_addr,
@@ -203,11 +218,19 @@ impl Write for BackupBodyWriter {
     }
 }
 
-/// Reads and decrypts a backup from a request body. Does not change this node.
-async fn receive(mut body: HttpBody, key: BackupKey) -> Result<(BackupMeta, Tables), ApiError> {
+/// Reads and decrypts a backup from a request body. Only writes its blobs, which a manager deletes if it does not need
+/// them.
+async fn receive(
+    mut body: HttpBody,
+    key: BackupKey,
+    blobs: BlobFolder,
+) -> Result<(BackupMeta, Tables), ApiError> {
     let (sender, pieces) = mpsc::channel::<Result<Bytes, BoxError>>(4);
-    let reading =
-        tokio::task::spawn_blocking(move || open(BackupBodyReader { pieces, current: Bytes::new() }, &key));
+    let reading = tokio::task::spawn_blocking(move || {
+        open(BackupBodyReader { pieces, current: Bytes::new() }, &key, &mut |blob| {
+            blobs.write(blob).map(drop)
+        })
+    });
     let arriving = async {
         loop {
             let piece = match tokio::time::timeout(BACKUP_PIECE_TIME_MAX, body.frame()).await {
@@ -244,21 +267,30 @@ pub(crate) enum RestoreError {
     Backup(#[from] BackupError),
     #[error("this version of swarm cannot read the cluster state in the backup")]
     Tables(#[source] format::FormatError),
+    #[error("cannot restore the large project files of the backup")]
+    Blobs(#[source] io::Error),
     #[error("the backup contains no cluster")]
     NoCluster,
 }
 
 /// Reads and decrypts a complete backup. Returns an error and never panics if the input is invalid. A fuzz target
 /// verifies this.
-pub(crate) fn open(input: impl Read, key: &BackupKey) -> Result<(BackupMeta, Tables), RestoreError> {
+pub(crate) fn open(
+    input: impl Read,
+    key: &BackupKey,
+    store_blob: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> Result<(BackupMeta, Tables), RestoreError> {
     let mut reader = EncryptedBackup::read(input)?.open(key)?;
-    let tables = read_tables(&mut reader, common::program::level_max()).map_err(|error| match error {
-        FormatError::Io(error) => match error.downcast::<BackupError>() {
-            Ok(error) => RestoreError::Backup(error),
-            Err(error) => RestoreError::Tables(FormatError::Io(error)),
-        },
-        other => RestoreError::Tables(other),
-    })?;
+    let tables =
+        read_leading_tables(&mut reader, common::program::level_max()).map_err(|error| match error {
+            FormatError::Io(error) => match error.downcast::<BackupError>() {
+                Ok(error) => RestoreError::Backup(error),
+                Err(error) => RestoreError::Tables(FormatError::Io(error)),
+            },
+            other => RestoreError::Tables(other),
+        })?;
+    backup_blobs::read(&mut reader, needed_blobs(&tables), store_blob)
+        .map_err(|error| error.downcast().map_or_else(RestoreError::Blobs, RestoreError::Backup))?;
     match tables.cluster() {
         Some(_) => Ok((reader.meta().clone(), tables)),
         None => Err(RestoreError::NoCluster),
@@ -312,7 +344,7 @@ pub(crate) mod fuzzing {
                 writer.finish().expect("writing to a vector succeeds")
             }
         };
-        let _ = open(&file[..], &key());
+        let _ = open(&file[..], &key(), &mut |_| Ok(()));
     }
 
     /// Returns the initial inputs for the fuzz target: one valid input for each kind of data that `run` accepts.

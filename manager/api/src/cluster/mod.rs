@@ -1,6 +1,7 @@
 //! Endpoints of the cluster itself: membership, settings, nodes, backups, client certificates, load and status.
 
 pub(crate) mod backup;
+mod backup_blobs;
 pub(crate) mod client_certs;
 pub(crate) mod domains;
 pub(crate) mod load;

@@ -6,9 +6,10 @@ use cluster_state::store::Tables;
 use common::engine_api::convert::{node_spec_from_api, node_to_api};
 use common::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
 use common::object::labels::{ACCESS_LABEL, check_node_labels};
-use common::object::{AccessRole, Node, NodeId};
+use common::object::{AccessRole, Node, NodeId, NodeRole};
 use hyper::StatusCode;
 
+use crate::blobs;
 use crate::cluster::rules;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::host::ClusterControl;
@@ -44,6 +45,14 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let spec = node_spec_from_api(spec)?;
     let control = context.control()?;
     let role = call.role();
+    let tables = control.local_tables();
+    if let Ok(node) = lookup::node(&tables, name)
+        && (node.spec.role, spec.role, role) == (NodeRole::Manager, NodeRole::Worker, AccessRole::Admin)
+        // `update_node` has a better error for the last manager.
+        && tables.nodes.iter().any(|other| other.id != node.id && other.spec.role == NodeRole::Manager)
+    {
+        blobs::check_demotion(&*control, &control.read().await?, &node).await?;
+    }
     change(&*control, |tables| {
         let node = lookup::node(tables, name)?;
         if spec.role != node.spec.role && role < AccessRole::Admin {

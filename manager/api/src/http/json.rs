@@ -17,7 +17,7 @@ use common::engine_api::payload::{PayloadSpec, RotateRequest};
 use common::engine_api::registry::RegistryLoginRequest;
 use common::engine_api::secret_provider::SecretAnswer;
 use common::engine_api::service::ServiceSpec;
-use common::engine_api::stack::{StackDeployRequest, StackRollbackRequest};
+use common::engine_api::stack::{BlobList, StackDeployRequest, StackRollbackRequest};
 use common::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey};
 use common::engine_api::volume::{BackupTargetSpec, VolumeRequest};
 use serde::Deserializer;
@@ -43,6 +43,7 @@ macro_rules! request_bodies {
 
 request_bodies!(
     BackupTargetSpec,
+    BlobList,
     ClientCertRequest,
     CreateRequest,
     ExecCreateRequest,

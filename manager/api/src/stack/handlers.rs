@@ -5,6 +5,7 @@ use common::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRe
 use common::limits::IMAGE_LOOK_UPS_MAX;
 use common::object::ServiceSpec;
 use common::object::image::ImageContent;
+use common::object::project_blobs::referenced_blobs;
 use common::random::SystemRandom;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -16,6 +17,7 @@ use super::find_paths::find_paths;
 use super::plan::{self, DeployOptions};
 use super::{history, remove};
 use crate::access::privileges::is_limited;
+use crate::blobs;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::response::{self, ApiResult};
 use crate::image::find_content;
@@ -43,6 +45,13 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     content.place_at_host_paths(&tables, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;
+    }
+    if !dry_run {
+        let payloads = content.payloads.iter();
+        let configs: Vec<_> = payloads
+            .map(|payload| (payload.spec.name.as_str(), referenced_blobs(payload.data.reveal())))
+            .collect();
+        blobs::check_stored(&*control, &configs).await?;
     }
     write(context, call, StackAction::Deploy(content, options)).await
 }

@@ -322,6 +322,10 @@ impl FakeHost {
 }
 
 impl ApiHost for FakeHost {
+    fn blob_folder(&self) -> common::blob::BlobFolder {
+        common::blob::BlobFolder::new("/dev/null/blobs".into())
+    }
+
     fn status(&self) -> HostStatus {
         self.status.lock().unwrap().clone()
     }

@@ -65,14 +65,20 @@ pub fn write_tables(tables: &Tables, stream: &mut dyn Write) -> io::Result<()> {
 /// Reads the output of `write_tables` up to the end of the stream. Returns an error for any other input, or if the
 /// state has a higher level than `level_max`. Never panics.
 pub fn read_tables(stream: &mut dyn Read, level_max: FeatureLevel) -> Result<Tables, FormatError> {
+    let tables = read_leading_tables(stream, level_max)?;
+    if stream.read(&mut [0])? > 0 {
+        return Err(FormatError::Trailing);
+    }
+    Ok(tables)
+}
+
+/// Like `read_tables`, but leaves the data after the last table in the stream.
+pub fn read_leading_tables(stream: &mut dyn Read, level_max: FeatureLevel) -> Result<Tables, FormatError> {
     read_record::<FeatureLevel>(stream)?.check_supported(level_max)?;
     let TablesHeader { version, newest, counts } = read_record(stream)?;
     let mut tables = Tables { version, newest, ..Tables::default() };
     for (kind, count) in counts {
         kinds::read_objects(&mut tables, kind, count, stream)?;
-    }
-    if stream.read(&mut [0])? > 0 {
-        return Err(FormatError::Trailing);
     }
     Ok(tables)
 }

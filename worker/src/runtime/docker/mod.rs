@@ -250,8 +250,10 @@ impl TaskRuntime for DockerRuntime {
             let auth = setup.spec.registry_auth.as_ref().filter(|auth| !auth.reveal().is_empty());
             let found = self.images.ensure(&image, auth, progress).await?;
             let image = self.exchange.local_image(&setup.spec.container.image, found).await?;
-            let volumes = self.named_volumes();
-            self.steps.run(setup.task, async move { project::provide(&volumes, &original).await }).await?;
+            let (volumes, exchange) = (self.named_volumes(), self.exchange.clone());
+            let provide =
+                async move { project::provide(&volumes, exchange.cluster_nodes(), &original).await };
+            self.steps.run(setup.task, provide).await?;
             self.create(setup, mounts, image).await
         })
     }

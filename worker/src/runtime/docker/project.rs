@@ -10,10 +10,12 @@ use common::error_chain::Report;
 use common::object::PayloadKind;
 use common::object::container::{Mount, MountKind};
 use common::object::project::{ProjectFolderName, project_path};
+use common::object::project_blobs::referenced_blobs;
 use common::object::sensitive::SensitiveBytes;
 
+use super::ImageNodes;
 use super::named_volumes::NamedVolumes;
-use crate::project::{FolderClaim, ProjectFolders, seed_volume};
+use crate::project::{BlobDownload, FolderClaim, ProjectFolders, needs_seed, seed_volume};
 use crate::runtime::{RunError, TaskFile, TaskSetup, blocking};
 
 /// Returns the setup from which the container is created: it has bind mounts instead of project mounts, and no archives.
@@ -34,7 +36,11 @@ pub fn with_local_paths(folders: &ProjectFolders, setup: &TaskSetup) -> Result<T
 }
 
 /// Unpacks the project files of a task, fills its new data volumes, and creates its missing host paths.
-pub async fn provide(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
+pub async fn provide(
+    volumes: &NamedVolumes,
+    nodes: Option<&ImageNodes>,
+    setup: &TaskSetup,
+) -> Result<(), RunError> {
     for mount in setup.spec.container.mounts.iter().filter(|mount| mount.kind == MountKind::Bind) {
         let path = PathBuf::from(&mount.source);
         if path.is_absolute() && mount.bind.as_ref().is_some_and(|bind| bind.create_mountpoint) {
@@ -42,6 +48,7 @@ pub async fn provide(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), Ru
             let _ = on_disk("create a host path", move || std::fs::create_dir_all(path)).await;
         }
     }
+    let mut downloader = Downloader { projects: &volumes.projects, nodes, download: None };
     let mut folders: Vec<(FolderClaim, SensitiveBytes)> = Vec::new();
     for mount in setup.spec.container.mounts.iter().filter(|mount| has_archive(mount)) {
         let archive =
@@ -49,9 +56,11 @@ pub async fn provide(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), Ru
         if mount.kind == MountKind::Project {
             let name = folder_name(setup, mount)?;
             let archive = archive.ok_or_else(|| refused(mount, "its config is missing"))?;
+            let content = volumes.projects.content(&name.to_string());
+            downloader.fetch(mount, &archive, || Ok(!content.try_exists()?)).await?;
             folders.push((claim(setup, mount, &name), archive));
         } else if let Some(archive) = archive {
-            seed(volumes, mount, archive).await?;
+            seed(volumes, &mut downloader, mount, archive).await?;
         }
     }
     if folders.is_empty() {
@@ -83,14 +92,59 @@ pub async fn on_disk<T: Send + 'static>(
     blocking(move || work().map_err(failed)).await
 }
 
-async fn seed(volumes: &NamedVolumes, mount: &Mount, archive: SensitiveBytes) -> Result<(), RunError> {
+async fn seed(
+    volumes: &NamedVolumes,
+    downloader: &mut Downloader<'_>,
+    mount: &Mount,
+    archive: SensitiveBytes,
+) -> Result<(), RunError> {
     // The engine returns the existing volume if it has one with this name.
     let labels = mount.volume.as_ref().map(|options| options.labels.clone()).unwrap_or_default();
     let volume = volumes.create(&mount.source, labels).await?;
     if !volume.is_plain {
         return Err(refused(mount, "its volume has a driver or options"));
     }
-    on_disk("fill the new data folder", move || seed_volume(&volume.folder, archive.reveal())).await
+    downloader.fetch(mount, &archive, || needs_seed(&volume.folder)).await?;
+    let blobs = volumes.projects.downloads();
+    on_disk("fill the new data folder", move || seed_volume(&volume.folder, archive.reveal(), &blobs)).await
+}
+
+/// Downloads the large files of one task, and keeps their blobs until it is dropped.
+struct Downloader<'a> {
+    projects: &'a ProjectFolders,
+    nodes: Option<&'a ImageNodes>,
+    download: Option<BlobDownload<'a>>,
+}
+
+impl Downloader<'_> {
+    /// Downloads the blobs of an archive if `is_needed` returns `true`.
+    async fn fetch(
+        &mut self,
+        mount: &Mount,
+        archive: &SensitiveBytes,
+        is_needed: impl Fn() -> io::Result<bool>,
+    ) -> Result<(), RunError> {
+        let failed = |reason: String| {
+            RunError::Temporary(
+                format!("cannot download the project files for {}: {reason}", mount.target).into(),
+            )
+        };
+        let is_needed = move || is_needed().map_err(|error| failed(error.to_string()));
+        let digests = referenced_blobs(archive.reveal());
+        if digests.is_empty() || !is_needed()? {
+            return Ok(());
+        }
+        let download = match &mut self.download {
+            Some(download) => download,
+            none => none.insert(self.projects.start_download().await),
+        };
+        // Another task may have unpacked the archive in the meantime.
+        if !is_needed()? {
+            return Ok(());
+        }
+        let nodes = self.nodes.ok_or_else(|| failed("the node is starting".into()))?;
+        download.fetch(&digests, (nodes.managers)(), &nodes.open).await.map_err(failed)
+    }
 }
 
 fn claim(setup: &TaskSetup, mount: &Mount, name: &ProjectFolderName) -> FolderClaim {

@@ -13,6 +13,7 @@ async fn only_managers_can_accept_the_streams_that_a_node_obeys() {
         StreamKind::Renew,
         StreamKind::Attach,
         StreamKind::Lease,
+        StreamKind::Blob,
         StreamKind::Manager,
         StreamKind::Raft,
         StreamKind::RaftAppend,

@@ -136,6 +136,11 @@ impl ImageExchange {
         }
     }
 
+    /// Returns `None` until this node can open streams to other nodes.
+    pub(super) fn cluster_nodes(&self) -> Option<&ImageNodes> {
+        self.nodes.get()
+    }
+
     /// Selects the name with which a container of the image `found` is created. `written` is the image in the spec of the
     /// task. `docker ps` then shows this name and not an ID.
     pub(super) async fn local_image(

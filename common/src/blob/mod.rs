@@ -1,0 +1,11 @@
+//! Blobs: encrypted parts of large project files, named by their digest.
+//!
+//! - `folder`: the blobs on the disk of a node. `client`: requests to managers.
+//!
+//! Not here: the content and the key of blobs (`object::project_blobs`).
+
+mod client;
+mod folder;
+
+pub use client::{fetch_blob, request_blobs};
+pub use folder::BlobFolder;

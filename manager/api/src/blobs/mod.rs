@@ -1,0 +1,88 @@
+//! Endpoints below `/swarm/x/blobs`, with which a client uploads large project files before it deploys a stack, and the
+//! checks that these files are never accepted or left without enough copies.
+//!
+//! Not here: the format of blobs (`common::object::project_blobs`), and their replication (`manager/src/blobs`).
+
+mod copies;
+
+use std::collections::BTreeSet;
+
+use cluster_state::store::Tables;
+use common::engine_api::stack::BlobList;
+use common::object::image::{format_digest, parse_digest};
+use common::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config};
+use common::object::{Node, NodeRole};
+use common::wire::blobs::BLOB_DIGESTS_MAX;
+
+use crate::context::{ApiCall, ApiContext};
+use crate::host::ClusterControl;
+use crate::http::body::read_whole_body;
+use crate::http::error::ApiError;
+use crate::http::response::{self, ApiResult};
+
+/// Stores the request body on a majority of the managers, and returns its digest.
+pub(crate) async fn upload(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let blob = std::mem::take(&mut *read_whole_body(call.take_body(), &context.large_bodies).await?);
+    if blob.is_empty() || blob.len() > BLOB_BYTES_MAX {
+        return Err(ApiError::invalid(format!("a blob must have between 1 and {BLOB_BYTES_MAX} bytes")));
+    }
+    let digest = context.control()?.store_blob(blob.into()).await.map_err(|reasons| {
+        ApiError::unavailable(format!(
+            "cannot store large project files on a majority of the managers: {reasons}. Check the managers with \
+             `swarm doctor`, and deploy again"
+        ))
+    })?;
+    response::json(&format_digest(&digest))
+}
+
+/// Returns the blobs of the request that the client must upload.
+pub(crate) async fn missing(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let BlobList { digests } = call.json(context).await?;
+    let digests: Option<BTreeSet<BlobDigest>> = digests.iter().map(|text| parse_digest(text)).collect();
+    let digests = digests.filter(|digests| digests.len() <= BLOB_DIGESTS_MAX).ok_or_else(|| {
+        ApiError::invalid(format!("Digests must contain at most {BLOB_DIGESTS_MAX} SHA-256 digests"))
+    })?;
+    let copies = context.control()?.keep_blobs(&digests).await;
+    let missing = digests.iter().filter(|digest| !copies.has_majority(digest));
+    response::json(&BlobList { digests: missing.map(format_digest).collect() })
+}
+
+/// Returns an error unless a majority of the managers stores the blobs of each config. They then keep the blobs long
+/// enough for the deployment to be committed.
+pub(crate) async fn check_stored(
+    control: &dyn ClusterControl,
+    configs: &[(&str, Vec<BlobDigest>)],
+) -> Result<(), ApiError> {
+    let all: BTreeSet<BlobDigest> = configs.iter().flat_map(|(_, blobs)| blobs).copied().collect();
+    let copies = control.keep_blobs(&all).await;
+    match configs.iter().find(|(_, blobs)| !blobs.iter().all(|digest| copies.has_majority(digest))) {
+        None => Ok(()),
+        Some((name, _)) => Err(ApiError::unavailable(format!(
+            "the large project files of config {name} are not stored on a majority of the managers. Check the \
+             managers with `swarm doctor`, and deploy again"
+        ))),
+    }
+}
+
+/// Returns an error if a manager has blobs that the remaining managers lack, because a demotion deletes its blobs.
+pub(crate) async fn check_demotion(
+    control: &dyn ClusterControl,
+    tables: &Tables,
+    node: &Node,
+) -> Result<(), ApiError> {
+    let copies = control.keep_blobs(&needed_blobs(tables)).await;
+    let remains = |id| tables.nodes.get(id).is_some_and(|other| other.spec.role == NodeRole::Manager);
+    if copies.has_last_copy(node.id, remains) {
+        return Err(ApiError::unavailable(format!(
+            "cannot demote node {}: no other manager has received all of its large project files yet. Try again in a \
+             minute. If this fails again, check the logs of the other managers",
+            node.id
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the blobs to which the configs of the cluster refer.
+pub fn needed_blobs(tables: &Tables) -> BTreeSet<BlobDigest> {
+    tables.payloads.iter().flat_map(|payload| blobs_of_config(payload)).collect()
+}
