@@ -2,13 +2,14 @@
 //! back and removed.
 //!
 //! `atomic`: deployments during which the leader is killed, and unchanged stacks. `socket`: tasks that use the API.
-//! `import`: projects of Docker Compose. `project`: bind mounts.
+//! `import`: projects of Docker Compose. `project`: bind mounts. `large_files`: project files outside of the Raft log.
 //!
 //! Not here: which Compose files load (`cli/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
 mod atomic;
 mod corpus;
 mod import;
+mod large_files;
 mod machines;
 mod project;
 mod socket;
