@@ -40,6 +40,7 @@ pub mod task_error;
 pub mod task_socket;
 pub mod task_state;
 pub mod template;
+pub mod time_zone;
 pub mod trial;
 pub mod version;
 pub mod volume;
