@@ -20,6 +20,7 @@ pub fn state(state: ServiceState, update: Option<UpdateState>, version: Option<&
         ServiceState::Works => (Shape::Circle, Tone::Plain, "Works"),
         ServiceState::Finished => (Shape::Check, Tone::Plain, "Finished"),
         ServiceState::Stopped => (Shape::Bars, Tone::Plain, "Stopped"),
+        ServiceState::Scheduled => (Shape::Check, Tone::Plain, "Scheduled"),
     };
     let version = version.filter(|_| state == ServiceState::Updating);
     (Mark::new(shape, tone), version.map_or(text.into(), |version| format!("{text} to {version}")))

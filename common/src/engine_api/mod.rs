@@ -13,6 +13,7 @@ pub mod event;
 pub mod exec;
 pub mod http;
 pub mod image;
+pub mod job;
 pub mod live_container;
 pub mod load;
 pub mod mesh;

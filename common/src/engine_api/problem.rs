@@ -50,6 +50,8 @@ document! {
         pub needs_action: bool,
         /// Time in milliseconds until the running tasks count as stable.
         pub stable_in_ms: u64,
+        /// Next time at which a scheduled job runs, in RFC 3339 format.
+        pub next_run: String,
     }
 
     pub struct ProblemObject {
@@ -98,10 +100,13 @@ pub enum ServiceState {
     Finished,
     /// The service is scaled to 0 tasks.
     Stopped,
+    /// The job runs on a schedule. A failed or late run is a cause, but does not change the state, because deployments
+    /// do not wait for runs.
+    Scheduled,
 }
 
 impl ServiceState {
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Unknown,
         Self::Failing,
         Self::Degraded,
@@ -111,11 +116,14 @@ impl ServiceState {
         Self::Works,
         Self::Finished,
         Self::Stopped,
+        Self::Scheduled,
     ];
 
-    /// Returns `true` if the service is in the state that its spec requests. A job must have completed.
+    /// Returns `true` if the service is in the state that its spec requests. A job without a schedule must have
+    /// completed.
     pub fn has_converged(self, is_job: bool) -> bool {
-        self == Self::Finished || !is_job && matches!(self, Self::Works | Self::Stopped)
+        matches!(self, Self::Finished | Self::Scheduled)
+            || !is_job && matches!(self, Self::Works | Self::Stopped)
     }
 }
 
@@ -131,6 +139,7 @@ impl fmt::Display for ServiceState {
             Self::Works => "works",
             Self::Finished => "finished",
             Self::Stopped => "stopped",
+            Self::Scheduled => "scheduled",
         })
     }
 }

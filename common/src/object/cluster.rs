@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::backup_target::BackupTarget;
 use super::client::Clients;
 use super::http::HttpState;
+use super::job_labels::JobLabelSettings;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
@@ -46,6 +47,8 @@ pub struct Cluster {
     /// Settings and certificates for routing by domain.
     #[serde(default, skip_serializing_if = "is_default")]
     pub http: HttpState,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub job_labels: JobLabelSettings,
 }
 
 impl Cluster {
@@ -69,6 +72,7 @@ impl Cluster {
             registry_logins: BTreeMap::new(),
             backup_targets: BTreeMap::new(),
             http: HttpState::default(),
+            job_labels: JobLabelSettings::default(),
         }
     }
 }

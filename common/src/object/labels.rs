@@ -12,6 +12,9 @@ use super::backup_policy::{
 };
 use super::dependency::{AFTER_LABEL, ServiceDependency};
 use super::http_labels::{HTTP_LABELS, HTTP_PREFIX};
+use super::job_policy::{
+    MISSED_LABEL, MissedPolicy, OVERLAP_LABEL, OverlapPolicy, SCHEDULE_LABEL, SCHEDULE_OFF, TIME_ZONE_LABEL,
+};
 use super::lease::WRITERS_LABEL;
 use super::ports::{
     ACCEPT_PROXY_LABEL, AFFINITY_LABEL, Affinity, BALANCE_LABEL, Balance, HOST_IP_LABEL,
@@ -21,6 +24,7 @@ use super::project::{MOUNTS_LABEL, parse_mount_choices};
 use super::schedule::CronSchedule;
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
 use super::task_socket::DOCKER_SOCKET_LABEL;
+use super::time_zone::TimeZone;
 use super::volume::{LOST_LABEL, LostDataPolicy, is_volume_name};
 use super::volume_job::{COPY_LABEL, parse_copy_interval};
 use super::{AccessRole, closest_word};
@@ -69,7 +73,7 @@ pub struct ConfigLabel {
     pub(super) is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 19] = [
+pub const SERVICE_LABELS: [ConfigLabel; 23] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -182,6 +186,35 @@ pub const SERVICE_LABELS: [ConfigLabel; 19] = [
         values: "v1 or v2",
         help: "sends the address of the client to tasks with the PROXY protocol",
         is_valid: parses::<ProxyProtocol>,
+    },
+    ConfigLabel {
+        name: MISSED_LABEL,
+        has_port_suffix: false,
+        values: "run, skip or the longest delay, such as 2h",
+        help: "determines whether a job still runs if its time has passed without a leader",
+        is_valid: parses::<MissedPolicy>,
+    },
+    ConfigLabel {
+        name: OVERLAP_LABEL,
+        has_port_suffix: false,
+        values: "forbid, allow or replace",
+        help: "determines what happens if a job is due while its previous run has not ended",
+        is_valid: parses::<OverlapPolicy>,
+    },
+    ConfigLabel {
+        name: TIME_ZONE_LABEL,
+        has_port_suffix: false,
+        values: "the name of a time zone, such as Europe/Berlin",
+        help: "selects the time zone of the schedule",
+        is_valid: parses::<TimeZone>,
+    },
+    // This label follows the labels that start with its name, which would otherwise count as its suffixes.
+    ConfigLabel {
+        name: SCHEDULE_LABEL,
+        has_port_suffix: false,
+        values: "a cron schedule, such as 0 3 * * * or @daily, or off",
+        help: "runs a job on this schedule, instead of after each update",
+        is_valid: |value| value == SCHEDULE_OFF || parses::<CronSchedule>(value),
     },
     ConfigLabel {
         name: WRITERS_LABEL,

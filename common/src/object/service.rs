@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::container::{ContainerSpec, DriverConfig};
 use super::dependency::AFTER_LABEL;
 use super::image::ImageContent;
+use super::job_run::ScheduleStatus;
 use super::placement::Placement;
 use super::policy::{RestartPolicy, UpdateConfig};
 use super::ports::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
@@ -38,6 +39,9 @@ pub struct Service {
     /// Status of the update in progress, or of the last update.
     pub update: Option<UpdateStatus>,
     pub job: Option<JobStatus>,
+    /// State of a job that runs on a schedule. `job` then refers to the newest run that has started.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub schedule: Option<Box<ScheduleStatus>>,
     /// Published ports of the service. In the mode `ingress`, a port whose number is 0 in the spec has its assigned
     /// number here. In the mode `host`, the number stays 0, because each node selects one.
     pub ports: Vec<PortConfig>,
@@ -71,6 +75,7 @@ impl Service {
             previous: None,
             update: None,
             job: is_job.then_some(JobStatus { iteration: 0, last_execution: at }),
+            schedule: None,
             ports: Vec::new(),
             virtual_ips: Vec::new(),
             waiting: has_dependencies.then(Box::default),
@@ -486,7 +491,8 @@ impl UpdateState {
     }
 }
 
-/// Status of a job. An update of its service runs the job again, unless it only rotates a secret or config.
+/// Status of a job. An update of its service runs the job again, unless it only rotates a secret or config, or the job
+/// has a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobStatus {
     pub iteration: u64,

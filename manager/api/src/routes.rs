@@ -21,7 +21,7 @@ use super::http::response::ApiResult;
 use super::image as images;
 use super::network::{containers, handlers as networks};
 use super::payload::handlers as payloads;
-use super::service::{explain, handlers as services, tasks};
+use super::service::{explain, handlers as services, jobs, tasks};
 use super::stack::handlers as stacks;
 use super::{blobs, events, logs, overview, port_forward, volume};
 
@@ -157,6 +157,10 @@ routes! {
     POST   "swarm/x/services/*/pause"      Operator Always   Request services::pause;
     POST   "swarm/x/services/*/resume"     Operator Always   Request services::resume;
     POST   "swarm/x/services/*/connect"    Operator Always   Stream  port_forward::to_service;
+    GET    "swarm/x/jobs"                  Viewer   Rejected Request jobs::list;
+    POST   "swarm/x/jobs"                  Admin    Always   Request jobs::update_settings;
+    GET    "swarm/x/jobs/*"                Viewer   Rejected Request jobs::inspect;
+    POST   "swarm/x/jobs/*/run"            Operator Always   Request jobs::run;
     POST   "swarm/x/tasks/*/connect"       Operator Always   Stream  port_forward::to_task;
     POST   "swarm/x/secrets/*/rotate"      Operator Always   Request payloads::rotate;
     GET    "swarm/x/secrets/*/history"     Viewer   Rejected Request payloads::history;
@@ -362,7 +366,7 @@ mod tests {
                 GET secrets, GET secrets/s, GET configs, GET configs/c, GET networks, GET networks/n, \
                 GET swarm/x/events, GET swarm/x/raft, GET swarm/x/problems, GET swarm/x/gossip, GET swarm/x/mesh, GET swarm/x/metrics, \
                 GET swarm/x/overview, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
-                GET swarm/x/services/s/history, GET swarm/x/services/s/explain, \
+                GET swarm/x/services/s/history, GET swarm/x/services/s/explain, GET swarm/x/jobs, GET swarm/x/jobs/j, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
                 GET swarm/x/http, GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
             (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
@@ -370,7 +374,7 @@ mod tests {
                 POST configs/create, POST configs/c/update, DELETE configs/c, \
                 POST networks/create, DELETE networks/n, GET distribution/i/json, \
                 POST swarm/x/services/s/rebalance, POST swarm/x/services/s/pause, POST swarm/x/services/s/resume, \
-                POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, \
+                POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, POST swarm/x/jobs/j/run, \
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
                 POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \
                 POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
@@ -379,7 +383,7 @@ mod tests {
                 POST swarm/x/registries, DELETE swarm/x/registries/r"),
             (Admin, "POST swarm/x/http, POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
                 POST swarm/unlock, DELETE nodes/n, POST networks/n/connect, GET containers/c/attach/ws, GET swarm/x/debug, \
-                POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
+                POST swarm/x/jobs, POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
                 POST swarm/x/rotate-data-keys, GET swarm/x/client-certs, POST swarm/x/client-certs, \
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \

@@ -142,7 +142,7 @@ fn row(service: &ServiceOverview, now: Timestamp) -> Row<'_> {
         name: Name::new(name::without_stack(&service.name, &service.stack)),
         link: link::service(&service.name),
         hue: name::hue(&service.name, service.mode.starts_with("global")),
-        job_state: (service.state == ServiceState::Finished)
+        job_state: matches!(service.state, ServiceState::Finished | ServiceState::Scheduled)
             .then(|| verdict::state(service.state, None, None)),
         is_degraded: matches!(service.state, ServiceState::Degraded | ServiceState::Failing),
         pips: pips(service, is_updating),

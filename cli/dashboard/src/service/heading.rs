@@ -1,5 +1,6 @@
 //! Top of the page: the state of the service, its settings, and buttons for commands.
 
+use common::engine_api::problem::ServiceState;
 use common::engine_api::service::Port;
 use common::limits::LOAD_POINT_TIME;
 use common::object::AccessRole;
@@ -139,7 +140,9 @@ fn actions(data: &ServiceData) -> Vec<Action> {
         effect: "Changes the number of tasks.".into(),
         number: Some(replicas),
     });
-    let restart = Action {
+    // An update does not run a scheduled job.
+    let is_scheduled = data.explanation.verdict.state == ServiceState::Scheduled;
+    let restart = (!is_scheduled).then(|| Action {
         key: 'r',
         title: if data.kind().is_job() { "Run again" } else { "Restart" }.into(),
         line: format!("swarm service update --force {name}"),
@@ -148,7 +151,7 @@ fn actions(data: &ServiceData) -> Vec<Action> {
             false => format!("Replaces {}, {}.", tasks(status.desired_tasks), pace(data)),
         },
         number: None,
-    };
+    });
     let previous = data.history.iter().find(|version| version.previous);
     let rollback = previous.map(|previous| Action {
         key: 'b',
@@ -163,7 +166,7 @@ fn actions(data: &ServiceData) -> Vec<Action> {
         },
         number: None,
     });
-    pause_or_resume(data).into_iter().chain(scale).chain([restart]).chain(rollback).collect()
+    pause_or_resume(data).into_iter().chain(scale).chain(restart).chain(rollback).collect()
 }
 
 /// Returns the button that pauses an update or rollback in progress, or resumes a paused one. Returns `None` if there

@@ -11,6 +11,7 @@ use std::fmt::{self, Display};
 use common::engine_api::access::ClientCertRequest;
 use common::engine_api::exec::{ExecCreateRequest, ExecStartRequest};
 use common::engine_api::http::HttpSettingsRequest;
+use common::engine_api::job::JobSettingsRequest;
 use common::engine_api::network::{CreateRequest, UpdateRequest};
 use common::engine_api::node::NodeSpec;
 use common::engine_api::payload::{PayloadSpec, RotateRequest};
@@ -50,6 +51,7 @@ request_bodies!(
     ExecStartRequest,
     HttpSettingsRequest,
     InitRequest,
+    JobSettingsRequest,
     JoinRequest,
     NodeSpec,
     PayloadSpec,

@@ -104,6 +104,7 @@ fn matches(service: &Service, ServiceQuery { filter, stack, .. }: &ServiceQuery)
 fn status(service: &Service, counter: TaskCounter) -> ServiceStatus {
     let status = counter.status(service);
     let desired_tasks = match service.spec().mode {
+        _ if service.schedule.is_some() => status.desired_tasks,
         ServiceMode::ReplicatedJob { concurrent_max, completions } => {
             concurrent_max.min(completions.saturating_sub(status.completed_tasks))
         }

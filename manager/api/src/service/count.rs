@@ -39,6 +39,7 @@ impl TaskCounter {
 
     pub fn status(self, service: &Service) -> ServiceStatus {
         let desired_tasks = match service.spec().mode {
+            _ if service.schedule.is_some() => self.wanted,
             ServiceMode::Replicated { replicas } => replicas,
             ServiceMode::ReplicatedJob { concurrent_max, .. } => concurrent_max,
             ServiceMode::Global | ServiceMode::GlobalJob => self.wanted,

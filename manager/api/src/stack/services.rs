@@ -105,6 +105,9 @@ impl StackDraft<'_> {
     /// Returns `true` if the update replaces running tasks, or runs a job again.
     fn replaces_tasks(&self, current: &Service, next: &ProposedChange) -> bool {
         let ProposedChange::Service(ObjectWrite::Update { value: next, .. }) = next else { return false };
+        if next.schedule.is_some() {
+            return false;
+        }
         let mut tasks = self.before.tasks_of_service(current.id).filter(|task| task.should_run());
         current.job.is_some()
             || tasks.any(|task| {

@@ -12,6 +12,7 @@ mod events;
 mod explain;
 mod fake;
 mod images;
+mod jobs;
 mod load;
 mod logs;
 mod networks;

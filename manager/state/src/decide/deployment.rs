@@ -107,6 +107,10 @@ fn is_version(version: &ServiceSpecVersion, deployed: &DeployedSpec) -> bool {
 
 /// Returns `true` if the current spec may have migrated data, which the old program could then destroy.
 fn is_irreversible(tables: &Tables, service: &Service) -> bool {
+    if let Some(status) = &service.schedule {
+        let mut started = status.runs.iter().filter(|run| run.state.has_started());
+        return started.any(|run| run.ended_at.is_none_or(|end| end >= service.current.at));
+    }
     if service.job.is_some() {
         return true; // a job starts without a further decision
     }

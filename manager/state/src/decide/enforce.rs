@@ -73,7 +73,7 @@ fn move_away(pass: &PlanningPass, task: &Task, concerned: &mut AffectedByNode) {
 
 fn can_move(pass: &PlanningPass, task: &Task) -> bool {
     let service = pass.tables().services.get(task.service);
-    service.is_some_and(|service| mode::rules(service.spec().mode).moves_tasks())
+    service.is_some_and(|service| mode::rules(service).moves_tasks())
 }
 
 /// Marks the tasks of a node as orphaned if the node has been down for `NODE_ORPHANED_AFTER`. From then on, nothing

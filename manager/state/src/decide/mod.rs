@@ -15,6 +15,7 @@
 //! - `start_order`: which services wait for others before their first start.
 //! - `mode`: which slots and tasks a service should have, with one file per service mode. `slot`: the next steps for
 //!   one slot of a service.
+//! - `schedule`: when a scheduled job runs.
 //! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
@@ -51,6 +52,7 @@ mod restart;
 pub mod roles;
 mod roll;
 pub mod rotate_root;
+pub mod schedule;
 mod slot;
 mod slot_order;
 mod start_order;

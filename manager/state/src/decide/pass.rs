@@ -207,6 +207,17 @@ impl<'a> PlanningPass<'a> {
     }
 
     pub fn create(&mut self, context: &ServiceContext, slot: TaskSlot, beginning: NewTask) {
+        self.create_in_run(context, slot, beginning, context.service.job.map(|job| job.iteration));
+    }
+
+    /// Creates a task that belongs to this run of a job.
+    pub fn create_in_run(
+        &mut self,
+        context: &ServiceContext,
+        slot: TaskSlot,
+        beginning: NewTask,
+        run: Option<u64>,
+    ) {
         let goal = context.mode().desired_state();
         let (desired, start_at) = match beginning.start {
             // In a service with an order, `slot::release` starts each task when it is its turn.
@@ -236,7 +247,7 @@ impl<'a> PlanningPass<'a> {
         task.status.applied_at = self.now;
         task.start_at = start_at;
         task.restarts = beginning.restarts;
-        task.job_iteration = context.service.job.map(|job| job.iteration);
+        task.job_iteration = run;
         if let Some(at) = start_at {
             self.wake(at.max(self.now), WakeTarget::Slot(context.service.id, slot));
         }

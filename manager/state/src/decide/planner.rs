@@ -11,7 +11,7 @@ use std::sync::Arc;
 use common::object::task_error::TaskError;
 use common::object::volume::local_data;
 use common::object::{
-    Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
+    Cluster, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
 };
 use common::time::Timestamp;
 use common::wire::assignment::TaskReport;
@@ -59,7 +59,8 @@ pub struct Planner {
     rebalance_soon: BTreeSet<ServiceId>,
     /// Global services and global jobs. Each changed node can affect all of them.
     globals: BTreeSet<ServiceId>,
-    /// Services with the label `swarm.order=slots`. Each changed task can affect all slots of its service.
+    /// Services with the label `swarm.order=slots`, and scheduled jobs. Each changed task can affect all slots of its
+    /// service.
     ordered: BTreeSet<ServiceId>,
     /// Services that wait for a free port, or for another service (the value, if it exists).
     waiting: BTreeMap<ServiceId, Option<ServiceId>>,
@@ -109,8 +110,12 @@ impl Planner {
     /// Records a change in the store, whoever made it, and marks the affected objects for the next pass.
     pub fn record_change(&mut self, change: &AppliedChange) {
         match change {
-            AppliedChange::Cluster { .. }
-            | AppliedChange::Payload { .. }
+            AppliedChange::Cluster { before, after } => {
+                let labels =
+                    |cluster: &Option<Arc<Cluster>>| cluster.as_ref().map(|cluster| cluster.job_labels);
+                self.dirty.all |= labels(before).unwrap_or_default() != labels(after).unwrap_or_default();
+            }
+            AppliedChange::Payload { .. }
             | AppliedChange::StackRevision { .. }
             | AppliedChange::TrialRecord { .. } => {}
             AppliedChange::Network { before, after } => {
@@ -331,6 +336,9 @@ impl Planner {
             return;
         };
         let mut context = ServiceContext::new(service);
+        if !context.service.removed {
+            mode::follow_policy(pass, &mut context);
+        }
         match context.mode().has_slot_per_node() && !context.service.removed {
             true => self.globals.insert(id),
             false => self.globals.remove(&id),
@@ -339,7 +347,9 @@ impl Planner {
             return remove(pass, &mut context);
         }
         super::deployment::follow_rollback(pass, &mut context);
-        self.ordered.extend(context.slot_order().map(|_| id));
+        if context.slot_order().is_some() || context.service.schedule.is_some() {
+            self.ordered.insert(id);
+        }
         if let Some(unmet) = start_order::check(pass, &mut context) {
             self.waiting.insert(id, unmet.service);
         }
@@ -512,7 +522,8 @@ impl Planner {
         let id = service.id;
         let inputs = |service: &Service| {
             let update = service.update.as_ref().map(|update| update.state);
-            (service.current.number, service.removed, service.rebalance_requests, service.job, update)
+            let job = (service.job, service.schedule.is_some());
+            (service.current.number, service.removed, service.rebalance_requests, job, update)
         };
         let is_same = before
             .zip(after)

@@ -78,7 +78,7 @@ pub(super) fn counts(pass: &PlanningPass, context: &mut ServiceContext, tasks: &
 }
 
 /// Marks tasks as ended if their node was removed from the cluster, because no worker will report their end.
-fn end_tasks_on_removed_nodes(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
+pub(super) fn end_tasks_on_removed_nodes(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
     let now = pass.now;
     for task in pass.tasks_of_slot(context.service.id, slot) {
         if pass.node_state(&task) == TaskNodeState::Removed && !task.status.state.is_final() {

@@ -80,6 +80,7 @@ fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
         other.is_some_and(|job| {
             dependency.condition == DependencyCondition::Completed
                 && job.job.is_some()
+                && job.schedule.is_none()
                 && job.current.at == service.current.at
                 && !has_completed(job, tables.tasks_of_service(job.id))
         })
@@ -118,10 +119,12 @@ fn first_unmet(tables: &Tables, spec: &ServiceSpec) -> Option<UnmetDependency> {
             DependencyCondition::Completed => (has_completed(service, tasks()), "complete"),
         };
         // Do not wait for a service that is scaled to 0 tasks: it is disabled, and its dependents would wait forever.
-        let is_disabled = matches!(
-            service.spec().mode,
-            ServiceMode::Replicated { replicas: 0 } | ServiceMode::ReplicatedJob { completions: 0, .. }
-        );
+        // The next run of a scheduled job can be months away.
+        let is_disabled = service.schedule.is_some()
+            || matches!(
+                service.spec().mode,
+                ServiceMode::Replicated { replicas: 0 } | ServiceMode::ReplicatedJob { completions: 0, .. }
+            );
         let reason = || format!("{WAITING_FOR} {name} to {goal}");
         (!is_met && !is_disabled).then(|| UnmetDependency { service: Some(service.id), reason: reason() })
     })

@@ -57,7 +57,7 @@ impl ServiceContext {
     }
 
     pub fn mode(&self) -> &'static dyn ModeRules {
-        mode::rules(self.service.spec().mode)
+        mode::rules(&self.service)
     }
 
     pub fn slot_order(&self) -> Option<SlotOrder> {

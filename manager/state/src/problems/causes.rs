@@ -17,7 +17,7 @@ use common::time::Timestamp;
 use super::advice::{explain, next_command, other_port};
 use super::faults::{SlotFault, TaskFault, fault_of};
 use super::slots::{ServiceSlot, has_failed};
-use super::{PortWarnings, advice, data, updates, words};
+use super::{PortWarnings, advice, data, jobs, updates, words};
 use crate::decide::may_run_global_task;
 use crate::decide::place::{self, FreeResources};
 use crate::store::Tables;
@@ -104,6 +104,7 @@ impl<'a> CauseFinder<'a> {
         let mut causes: Vec<ServiceCause> =
             update.into_iter().chain(data).chain(faults).chain(port).collect();
         causes.extend(self.no_node(service, &slots));
+        causes.extend(jobs::causes(self.tables, service, self.now));
         causes.sort_by_key(|cause| (!cause.needs_action, !cause.is_lasting));
         ServiceFindings { slots, causes, faulty }
     }
@@ -183,7 +184,7 @@ impl<'a> CauseFinder<'a> {
     fn no_node(&self, service: &Service, slots: &[ServiceSlot<'_>]) -> Option<ServiceCause> {
         let is_global = matches!(service.spec().mode, ServiceMode::Global | ServiceMode::GlobalJob);
         let waited = self.now.since(service.current.at);
-        (is_global && slots.is_empty()).then(|| ServiceCause {
+        (is_global && slots.is_empty() && service.schedule.is_none()).then(|| ServiceCause {
             problem: Problem {
                 summary: "No node can run tasks of this service".into(),
                 command: explain(service),
@@ -284,8 +285,11 @@ pub(super) fn with_task(tables: &Tables, task: Option<&Task>, problem: Problem) 
 }
 
 /// Returns `false` if the slot has no task because the node of a global service is drained, down or unsuitable. The
-/// failure of its last task is then no longer a problem.
+/// failure of its last task is then no longer a problem. `jobs` reports the ended tasks of a scheduled job.
 fn is_in_use(tables: &Tables, service: &Service, slot: &ServiceSlot<'_>) -> bool {
+    if service.schedule.is_some() {
+        return slot.wanted.is_some();
+    }
     let TaskSlot::Node(node) = slot.slot else { return true };
     let node = tables.nodes.get(node);
     slot.wanted.is_some() || node.is_some_and(|node| may_run_global_task(node, service.spec()))

@@ -6,6 +6,7 @@
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
 //! - `backups`: late and failed backups of volumes, and failed restores.
+//! - `jobs`: failed and late runs of scheduled jobs.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
@@ -16,6 +17,7 @@ mod causes;
 mod cluster;
 mod data;
 mod faults;
+mod jobs;
 mod nodes;
 mod ports;
 mod services;

@@ -10,7 +10,7 @@ use common::object::{ServiceId, TaskState};
 
 use super::causes::CauseFinder;
 use super::slots::has_failed;
-use super::{ProblemView, data, updates};
+use super::{ProblemView, data, jobs, updates};
 use crate::store::Tables;
 
 pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
@@ -21,6 +21,8 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     for service in tables.services.iter().filter(|service| !service.removed) {
         let is_unusual = unusual.contains(&service.id)
             || service.waiting.is_some()
+            || service.schedule.is_some()
+            || jobs::unusable_labels(tables, service).is_some()
             || updates::may_have_stopped(service)
             || finder.ports.problems(service).next().is_some();
         if is_unusual {

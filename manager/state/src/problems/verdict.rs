@@ -57,6 +57,7 @@ fn verdict(
     let causes = found.causes.iter().map(|cause| cause.problem.clone()).collect();
     let all_serve = found.slots.iter().all(|slot| slot.wanted.is_some_and(Task::is_serving));
     let is_verifying = state == ServiceState::Starting && all_serve && !found.slots.is_empty();
+    let next_run = service.schedule.as_ref().and_then(|status| status.next_at());
     ServiceVerdict {
         state,
         since: since(service, found, state).to_rfc3339(),
@@ -70,6 +71,7 @@ fn verdict(
             }
         },
         stable_in_ms: if is_verifying { unstable.as_millis() as u64 } else { 0 },
+        next_run: next_run.map(Timestamp::to_rfc3339).unwrap_or_default(),
     }
 }
 
@@ -122,6 +124,7 @@ fn state(service: &Service, found: &ServiceFindings<'_>, unstable: Duration) -> 
     let is_in_doubt = found.causes.iter().any(|cause| !cause.is_past);
     match update {
         _ if service.waiting.is_some() => ServiceState::Starting,
+        _ if service.schedule.is_some() => ServiceState::Scheduled,
         Some(UpdateState::Paused | UpdateState::RollbackPaused) => ServiceState::Paused,
         _ if is_finished => ServiceState::Finished,
         _ if wanted == 0 && matches!(service.spec().mode, ServiceMode::Replicated { .. }) => {
@@ -167,7 +170,7 @@ fn since(service: &Service, found: &ServiceFindings<'_>, state: ServiceState) ->
             let ended = found.slots.iter().map(|slot| slot.newest.state_since());
             ended.chain([started]).max().unwrap_or(started)
         }
-        ServiceState::Stopped | ServiceState::Unknown => started,
+        ServiceState::Stopped | ServiceState::Scheduled | ServiceState::Unknown => started,
     }
 }
 

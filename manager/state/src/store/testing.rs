@@ -159,6 +159,7 @@ prop_compose! {
             clients: Default::default(),
             backup_targets: Default::default(),
             http: Default::default(),
+            job_labels: Default::default(),
             registry_logins: logins.into_iter().map(|(host, (username, auth, at))| {
                 let login = RegistryLogin { username, auth: Sensitive::new(auth), updated_at: Timestamp(at) };
                 (host, login)

@@ -24,7 +24,7 @@ mod table_test;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::has_same_tasks;
+use cluster_state::decide::{has_same_tasks, schedule};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
 use common::object::service::{UpdateState, UpdateStatus};
@@ -51,7 +51,10 @@ pub fn create(
     references::resolve(tables, &mut spec.task, None)?;
     ports::check_free(tables, &spec, None)?;
     start_order::check(tables, &spec)?;
-    Ok(ProposedChange::Service(ObjectWrite::create(Service::new(id, spec, now))))
+    let policy = schedule::policy(tables, &spec);
+    let mut service = Service::new(id, spec, now);
+    schedule::apply_policy(&mut service, policy.as_ref(), now);
+    Ok(ProposedChange::Service(ObjectWrite::create(service)))
 }
 
 /// What a client requests with `POST /services/{id}/update`: a new spec or a rollback.
@@ -107,7 +110,9 @@ pub fn update(
         }
     }
     start_order::check(tables, value.spec())?;
-    if let Some(job) = &mut value.job {
+    let policy = schedule::policy(tables, value.spec());
+    schedule::apply_policy(&mut value, policy.as_ref(), now);
+    if let Some(job) = value.job.as_mut().filter(|_| policy.is_none()) {
         job.iteration = job.iteration.saturating_add(1);
         job.last_execution = now;
     }

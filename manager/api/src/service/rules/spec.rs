@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use common::limits::SERVICE_SPEC_BYTES_MAX;
 use common::object::backup_policy::{BACKUP_LABEL, check_backup_labels};
 use common::object::container::{ContainerSpec, Mount, MountKind};
+use common::object::job_policy::check_schedule_labels;
 use common::object::labels::check_labels;
 use common::object::lease::{WRITERS_LABEL, leased_data};
 use common::object::placement::{Constraint, LabelKey};
@@ -36,6 +37,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     ports::check(spec.endpoint.as_ref())?;
     check_labels(&spec.labels).map_err(ApiError::invalid)?;
     check_backup_labels(spec).map_err(ApiError::invalid)?;
+    check_schedule_labels(spec).map_err(ApiError::invalid)?;
     references::check(&spec.task)?;
     let bytes = encoded_bytes(spec);
     if bytes > SERVICE_SPEC_BYTES_MAX {

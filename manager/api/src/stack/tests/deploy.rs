@@ -143,6 +143,24 @@ fn settings_that_the_stack_does_not_contain_are_kept() {
 }
 
 #[test]
+fn deployments_neither_run_a_scheduled_job_nor_wait_for_it() {
+    let mut job = service("shop_dump", "dump:1");
+    job["Spec"]["Mode"] = json!({"ReplicatedJob": {}});
+    job["Spec"]["Labels"]["swarm.schedule"] = "@daily".into();
+    let mut stack = StackFixture::new();
+    stack.deploy(request("YQ==", std::slice::from_ref(&job))).expect("valid request");
+    let created = stack.service("shop_dump");
+    let again = stack.deploy(request("YQ==", std::slice::from_ref(&job))).expect("valid request");
+    assert!(again.changes.is_empty() && again.unsettled_services.is_empty(), "{again:?}");
+    job["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"] = "dump:2".into();
+    let result = stack.deploy(request("YQ==", &[job])).expect("valid request");
+    assert!(!result.changes[0].replaces_tasks);
+    stack.roll_back(None).expect("valid request");
+    let restored = stack.service("shop_dump");
+    assert_eq!((restored.job, restored.schedule), (created.job, created.schedule));
+}
+
+#[test]
 fn new_credentials_do_not_run_a_job_again() {
     let mut job = service("shop_migrate", "migrate:1");
     job["Spec"]["Mode"] = json!({"ReplicatedJob": {}});

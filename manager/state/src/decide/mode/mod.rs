@@ -8,13 +8,15 @@ mod global;
 mod global_job;
 mod replicated;
 mod replicated_job;
+mod scheduled_job;
 
 pub use global::may_run_global_task;
 pub(super) use global::{NodeEligibility, node_eligibility};
+pub(super) use scheduled_job::follow_policy;
 
 use std::collections::BTreeSet;
 
-use common::object::{ServiceMode, TaskSlot, TaskState};
+use common::object::{Service, ServiceMode, TaskSlot, TaskState};
 
 use super::pass::PlanningPass;
 use super::slot;
@@ -72,8 +74,9 @@ pub(super) trait ModeProgress: Send + Sync {
     fn advance(&mut self, pass: &mut PlanningPass, context: &ServiceContext);
 }
 
-pub(super) fn rules(mode: ServiceMode) -> &'static dyn ModeRules {
-    match mode {
+pub(super) fn rules(service: &Service) -> &'static dyn ModeRules {
+    match service.spec().mode {
+        _ if service.schedule.is_some() => &scheduled_job::ScheduledJob,
         ServiceMode::Replicated { .. } => &replicated::Replicated,
         ServiceMode::Global => &global::Global,
         ServiceMode::ReplicatedJob { .. } => &replicated_job::ReplicatedJob,

@@ -106,7 +106,7 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
 /// Checks that the slot can start on another node with all of its data.
 fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<(), String> {
     let (service, name) = (&user.spec.name, user.name());
-    if !matches!(user.spec.mode, ServiceMode::Replicated { .. }) {
+    if user.service.job.is_some() || !matches!(user.spec.mode, ServiceMode::Replicated { .. }) {
         let mut tasks = tables.tasks_of_service(user.service.id);
         if tasks.any(|task| task.is_on_node() && task.node == Some(source.id)) {
             return Err(format!(

@@ -48,7 +48,10 @@ pub(in crate::decide) fn stop_tasks(
 fn replace(pass: &mut PlanningPass, task: &Task) {
     let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
     // Tasks of other modes make the move fail (`rules`).
-    if service.removed || !matches!(service.spec().mode, ServiceMode::Replicated { .. }) {
+    if service.removed
+        || service.job.is_some()
+        || !matches!(service.spec().mode, ServiceMode::Replicated { .. })
+    {
         return;
     }
     pass.because(task.service, Some(task.id), "task stops because its volume is copied");
