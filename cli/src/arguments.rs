@@ -8,9 +8,9 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, events, exec, gossip,
-    help, http, image, info, init, join, join_token, leave, load, mesh, network, node, payload, port_forward,
-    raft, registry, restore, rollout, run, service, stack, task, unlock, unlock_key, update, upgrade,
-    version, volume,
+    help, http, image, info, init, job, join, join_token, leave, load, mesh, network, node, payload,
+    port_forward, raft, registry, restore, rollout, run, service, stack, task, unlock, unlock_key, update,
+    upgrade, version, volume,
 };
 use crate::context::DaemonSelection;
 use crate::context::endpoint::{DaemonAddress, TlsFiles};
@@ -177,6 +177,8 @@ pub enum Command {
         #[command(subcommand)]
         command: task::Command,
     },
+
+    Job(job::Args),
 
     Exec(exec::Args),
 

@@ -126,7 +126,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 /// Returns `true` if a command prints the state of objects in the cluster and ends. Without a leader, such a command
 /// prints the last known state.
 fn only_displays_state(command: &Command) -> bool {
-    use command::{network, node, payload, service, stack, task};
+    use command::{job, network, node, payload, service, stack, task};
     match command {
         Command::Node { command } => {
             matches!(command, node::Command::Ls(_) | node::Command::Inspect(_) | node::Command::Ps(_))
@@ -139,6 +139,7 @@ fn only_displays_state(command: &Command) -> bool {
             use stack::Command::{History, Ls, Ps, Services};
             matches!(command, History(_) | Ls(_) | Ps(_) | Services(_))
         }
+        Command::Job(args) => matches!(args.command, Some(job::Command::Ls(_) | job::Command::History(_))),
         Command::Task { command } => matches!(command, task::Command::Ls(_) | task::Command::Inspect(_)),
         Command::Network { command } => {
             matches!(**command, network::Command::Ls(_) | network::Command::Inspect(_))
@@ -178,6 +179,7 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
         Command::Rollout { command } => command::rollout::run(command, client).await?,
         Command::Stack { command } => command::stack::run(command, client).await?,
         Command::Task { command } => command::task::run(command, client).await?,
+        Command::Job(args) => return command::job::run(args, client).await,
         Command::Exec(args) => return command::exec::run(args, client).await,
         Command::Top(args) => command::load::top::run(args, client).await?,
         Command::Run(args) => return command::run::run(*args, client).await,

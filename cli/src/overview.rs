@@ -21,7 +21,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
 ];
 
 /// Commands that `swarm --help` mentions without a description, because users rarely need them.
-const OTHER_COMMANDS: [&str; 19] = [
+const OTHER_COMMANDS: [&str; 20] = [
     "ca",
     "completion",
     "context",
@@ -31,6 +31,7 @@ const OTHER_COMMANDS: [&str; 19] = [
     "gossip",
     "help",
     "http",
+    "job",
     "man",
     "mesh",
     "port-forward",

@@ -23,10 +23,11 @@ const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Time limit for all commands of a page, on a busy machine.
 const PAGE_DEADLINE: Duration = Duration::from_secs(180);
 /// Pages with a test in this file.
-const PAGES: [&str; 12] = [
+const PAGES: [&str; 13] = [
     "quick-start",
     "stacks",
     "services",
+    "jobs",
     "networking",
     "https",
     "secrets",
@@ -148,6 +149,11 @@ async fn stacks_commands_succeed() {
 #[tokio::test]
 async fn services_commands_succeed() {
     run_page("services").await;
+}
+
+#[tokio::test]
+async fn jobs_commands_succeed() {
+    run_page("jobs").await;
 }
 
 #[tokio::test]

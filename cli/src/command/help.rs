@@ -36,6 +36,8 @@ pub enum Subject {
     Stacks,
     /// Run, update and scale services
     Services,
+    /// Run jobs on a schedule
+    Jobs,
     /// Publish ports and connect services
     Networking,
     /// Give services domains with HTTPS
@@ -64,6 +66,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::QuickStart) => page(include_str!("../../guide/quick-start.md")),
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
+        Some(Subject::Jobs) => page(include_str!("../../guide/jobs.md")),
         Some(Subject::Networking) => page(include_str!("../../guide/networking.md")),
         Some(Subject::Https) => page(include_str!("../../guide/https.md")),
         Some(Subject::Secrets) => page(include_str!("../../guide/secrets.md")),

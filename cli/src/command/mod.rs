@@ -22,6 +22,7 @@ pub mod image;
 pub mod info;
 pub mod init;
 pub mod inspected;
+pub mod job;
 pub mod join;
 pub mod join_token;
 pub mod leave;

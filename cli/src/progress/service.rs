@@ -16,6 +16,9 @@ const WAITING_FOR_SERVICE: &str = "waiting-for-service";
 /// Returns the lines that display the progress of a service: the number of running tasks, and one line for each slot
 /// unless there are too many.
 pub fn lines(seen: &Explanation) -> Vec<ProgressLine> {
+    if seen.verdict.state == ServiceState::Scheduled {
+        return Vec::new();
+    }
     let mut lines = overall(seen);
     if seen.slots.max(wanted(seen)) > ROWS_MAX {
         return lines;
@@ -122,6 +125,9 @@ fn overall(seen: &Explanation) -> Vec<ProgressLine> {
 pub fn result_lines(seen: &Explanation) -> Vec<ProgressLine> {
     let verdict = &seen.verdict;
     let name = &seen.name;
+    if verdict.state == ServiceState::Scheduled {
+        return vec![ProgressLine::new("", format!("job {}", one_line(seen)))];
+    }
     if seen.has_converged() {
         if seen.completions > 0 {
             return vec![ProgressLine::new("", "job complete")];
@@ -163,6 +169,10 @@ pub fn one_line(seen: &Explanation) -> String {
     let tasks = if is_rollback { format!("rolling back, {tasks}") } else { tasks };
     match seen.verdict.state {
         ServiceState::Finished => "complete".into(),
+        ServiceState::Scheduled if seen.verdict.next_run.is_empty() => {
+            "scheduled, runs only on request".into()
+        }
+        ServiceState::Scheduled => format!("scheduled, next run at {}", seen.verdict.next_run),
         _ if seen.has_converged() => format!("converged, {tasks}"),
         _ if seen.verdict.stable_in_ms > 0 => format!("{tasks}, checking that the tasks are stable"),
         _ => match wait_reason(seen).or_else(|| current_step(seen)) {

@@ -145,23 +145,29 @@ impl ConvergenceFailure {
         ];
         let cause =
             self.cause.as_ref().filter(|cause| KINDS.contains(&&*cause.kind) && !cause.task_id.is_empty());
-        let Some(task) = cause.map(|cause| &cause.task_id) else { return };
-        let container = service.spec.task_template.container_spec.as_ref();
-        let tty = container.is_some_and(|container| container.tty == Some(true));
-        let path = format!(
-            "/tasks/{}/logs?details=0&stdout=1&stderr=1&tail={FAILED_TASK_LOG_LINES_MAX}&timestamps=0",
-            escape(task)
-        );
-        let read = super::log_reader::read_all(client, &path, tty);
-        let Ok(Ok(written)) = tokio::time::timeout(FAILED_TASK_LOG_WAIT, read).await else { return };
-        let text = String::from_utf8_lossy(&written);
-        if text.trim().is_empty() {
-            return;
+        if let Some(cause) = cause {
+            print_last_lines(client, service, &cause.task_id).await;
         }
-        note(&format!("Last lines of task {task}:"));
-        for line in text.lines() {
-            note(&format!("    {line}"));
-        }
+    }
+}
+
+/// Prints the last log lines of a task to standard error, if they are available.
+pub async fn print_last_lines(client: &ApiClient, service: &Service, task: &str) {
+    let container = service.spec.task_template.container_spec.as_ref();
+    let tty = container.is_some_and(|container| container.tty == Some(true));
+    let path = format!(
+        "/tasks/{}/logs?details=0&stdout=1&stderr=1&tail={FAILED_TASK_LOG_LINES_MAX}&timestamps=0",
+        escape(task)
+    );
+    let read = super::log_reader::read_all(client, &path, tty);
+    let Ok(Ok(written)) = tokio::time::timeout(FAILED_TASK_LOG_WAIT, read).await else { return };
+    let text = String::from_utf8_lossy(&written);
+    if text.trim().is_empty() {
+        return;
+    }
+    note(&format!("Last lines of task {task}:"));
+    for line in text.lines() {
+        note(&format!("    {line}"));
     }
 }
 

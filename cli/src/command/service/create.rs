@@ -1,5 +1,6 @@
 //! `swarm service create`: creates a service and waits until it converges.
 
+use clap::builder::ArgPredicate;
 use common::engine_api::service::{ServiceCreated, ServiceSpec};
 
 use super::flags::container::CredentialSpecArg;
@@ -42,8 +43,9 @@ pub struct Args {
     #[arg(long)]
     pub name: Option<String>,
 
-    /// Service mode [default: replicated]
+    /// Service mode [default: replicated, or replicated-job with --schedule]
     #[arg(long, value_enum, default_value = "replicated", hide_default_value = true)]
+    #[arg(default_value_if("schedule", ArgPredicate::IsPresent, "replicated-job"))]
     pub mode: ServiceModeArg,
 
     #[command(flatten)]

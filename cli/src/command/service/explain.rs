@@ -115,6 +115,9 @@ fn summary(explanation: &Explanation, now: Timestamp) -> String {
     if status.completed_tasks > 0 {
         text.push_str(&format!(", {} are complete", status.completed_tasks));
     }
+    if !verdict.next_run.is_empty() {
+        text.push_str(&format!(", next run at {}", verdict.next_run));
+    }
     text.push('\n');
     if let Some(update) = &explanation.update_status {
         text.push_str(&format!("{}\n", problem::printable(&update.message)));

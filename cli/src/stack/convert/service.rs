@@ -5,6 +5,7 @@ use common::engine_api::node::Platform;
 use common::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
 use common::engine_api::stack::StackService;
 use common::engine_api::task::{Placement, Preference, Spread, TaskSpec};
+use common::object::job_policy::SCHEDULE_LABEL;
 use common::object::stack::STACK_IMAGE_LABEL;
 
 use super::value::StackValue;
@@ -37,7 +38,14 @@ fn spec(stack: &StackContext<'_>, key: &str, service: StackValue<'_>, is_awaited
     // a job, because a replicated service would start the container again, and never converge. A service that must
     // always restart, or that has an explicit mode, does not become a job.
     let restarts = restart_policy.as_ref().is_some_and(|policy| policy.condition == "any");
-    let runs_once = is_awaited && !restarts && deploy.get("mode").is_none();
+    let is_scheduled = labels.contains_key(SCHEDULE_LABEL);
+    let runs_once = (is_scheduled || is_awaited && !restarts) && deploy.get("mode").is_none();
+    if service.pairs("labels").keys().any(|label| label.starts_with(SCHEDULE_LABEL)) {
+        service.error(
+            "labels",
+            "a schedule has no effect as a label of the containers. Move it to `deploy.labels`",
+        );
+    }
     let mode_name = if runs_once { "replicated-job".to_owned() } else { deploy.text("mode") };
     let update = |key: &str| policy::update_config(deploy.section(key)).filter(|_| !runs_once);
     let logging = service.section("logging");

@@ -36,6 +36,7 @@ fn a_service_that_others_await_runs_once() {
         (DEPENDENCY,              "deploy: {update_config: {order: start-first}}",   &job),
         // Docker Compose does not restart a container without `condition`.
         (DEPENDENCY,              "deploy: {restart_policy: {delay: 5s}}",          &job),
+        ("",                      "deploy: {labels: {swarm.schedule: '@daily'}}",    &job),
         (DEPENDENCY,              "restart: always",                                 &replicated),
         (DEPENDENCY,              "deploy: {mode: replicated}",                      &replicated),
         ("depends_on: [migrate]", "",                                                &replicated),

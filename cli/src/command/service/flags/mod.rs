@@ -16,6 +16,7 @@ pub mod policy;
 pub mod removals;
 pub mod resources;
 pub mod scale;
+pub mod schedule;
 pub mod wait;
 
 use common::engine_api::service::ServiceSpec;
@@ -27,6 +28,8 @@ use crate::service_spec::{mode, setting_error};
 pub struct SpecFlags {
     #[command(flatten)]
     pub scale: scale::ScaleFlags,
+    #[command(flatten)]
+    pub schedule: schedule::ScheduleFlags,
     #[command(flatten)]
     pub container: container::ContainerFlags,
     #[command(flatten)]
@@ -48,6 +51,7 @@ pub struct SpecFlags {
 impl SpecFlags {
     pub fn apply(&self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         self.scale.apply(spec)?;
+        self.schedule.apply(spec);
         self.container.apply(spec);
         self.resources.apply(spec);
         self.health.apply(spec)?;
