@@ -26,6 +26,7 @@ mod etcd;
 mod guide;
 mod https;
 mod images;
+mod jobs;
 mod lab;
 mod live;
 mod locked;

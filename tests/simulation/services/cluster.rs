@@ -197,8 +197,11 @@ impl ServiceWorld {
                 continue;
             };
             let Some(service) = tables.services.get(task.service) else { continue };
-            let wanted: Vec<_> =
-                tables.tasks_of_slot(service.id, task.slot).filter(|task| should_still_run(task)).collect();
+            // Runs of a scheduled job can overlap.
+            let is_rival =
+                |other: &Task| service.schedule.is_none() || other.job_iteration == task.job_iteration;
+            let in_slot = tables.tasks_of_slot(service.id, task.slot);
+            let wanted: Vec<_> = in_slot.filter(|task| should_still_run(task) && is_rival(task)).collect();
             let config = [&service.spec().update, &service.spec().rollback];
             let starts_first = config
                 .iter()

@@ -1,0 +1,48 @@
+//! Scheduled jobs with real daemons and process tasks.
+
+use harness::cluster::{SOON, TestCluster};
+use harness::commands::run_swarm;
+use harness::wait::wait_until;
+use harness::{run, sample};
+
+#[tokio::test]
+async fn job_runs_on_its_schedule_and_on_request_and_its_failure_is_reported() {
+    if sample::is_left_out("job_runs_on_its_schedule_and_on_request_and_its_failure_is_reported") {
+        return;
+    }
+    let cluster = TestCluster::new(1, 1).await.unwrap();
+    let swarm = async |arguments: &[&str]| {
+        let output = run_swarm(&cluster.nodes[0], arguments, "").await.unwrap();
+        let text = output.stdout + &output.stderr;
+        eprintln!("$ swarm {}\n{text}", arguments.join(" "));
+        (output.code.unwrap_or(-1), text)
+    };
+    let expect = async |line: &str, code: i32, part: &str| {
+        let output = swarm(&line.split(' ').collect::<Vec<_>>()).await;
+        assert!(output.0 == code && output.1.contains(part), "{line}: {output:?}");
+    };
+    let marker = run::folder().join("repaired");
+    let script = format!("echo checked; test -e {} || exit 7", marker.display());
+    let create =
+        ["service", "create", "--name=check", "--runtime=process", "--schedule=off", "sh", "-c", &script];
+    assert_eq!(swarm(&create).await.0, 0);
+    expect("job run check", 7, "Run 1 of check failed").await;
+    expect("doctor", 1, "Run 1 has failed: non-zero exit (7)").await;
+    // A failed run does not make an update fail.
+    expect("service update --schedule=@yearly --schedule-timezone=Asia/Tokyo check", 0, "-12-31T15:00:00Z")
+        .await;
+    expect("job ls", 0, "Asia/Tokyo").await;
+
+    std::fs::write(&marker, "").unwrap();
+    assert_eq!(swarm(&["service", "update", "--schedule=@every 1s", "check"]).await.0, 0);
+    let has_run_twice = async || {
+        let (_, states) = swarm(&["job", "history", "--format={{.State}}", "check"]).await;
+        if states.matches("complete").count() >= 2 { Ok(()) } else { Err(states) }
+    };
+    wait_until("two scheduled runs", SOON, has_run_twice).await.unwrap();
+    expect("service update --schedule=off --schedule-overlap=replace check", 0, "only on request").await;
+    expect("job run check", 0, "    checked").await;
+    expect("job history check", 0, "non-zero exit (7)").await;
+    let (_, verdict) = swarm(&["service", "explain", "check"]).await;
+    assert!(verdict.starts_with("check: scheduled") && !verdict.contains("failed"), "{verdict}");
+}
