@@ -13,6 +13,7 @@
 //! - `images`: distributes images between nodes without a registry. `volumes`: moves and copies volumes.
 //! - `blobs`: stores large project files outside of the Raft log.
 //! - `https`: orders the certificates of domains.
+//! - `scaling`: scales services automatically. `prometheus`: sends PromQL queries.
 //! - `metrics`: Prometheus metrics of the manager.
 
 mod blobs;
@@ -26,7 +27,9 @@ mod https;
 pub mod images;
 pub mod manager;
 pub mod metrics;
+mod prometheus;
 pub mod raft;
+mod scaling;
 pub mod secret_driver;
 mod volumes;
 

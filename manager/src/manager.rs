@@ -177,6 +177,13 @@ impl ManagerHandle {
                 .spawn_until_stopped(volumes::run_jobs(Arc::new(manager.clone()), manager.tasks.clone()));
             let domains = crate::https::manage_domains(Arc::new(manager.clone()), manager.tasks.clone());
             manager.tasks.spawn_until_stopped(domains);
+            let scaling = crate::scaling::ScalingLoop {
+                control: Arc::new(manager.clone()),
+                clock: manager.forward.clock.clone(),
+                load: manager.forward.load.clone(),
+                wakes: manager.sessions.wakes.clone(),
+            };
+            manager.tasks.spawn_until_stopped(scaling.run());
             Ok(manager)
         })
     }

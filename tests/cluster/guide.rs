@@ -23,11 +23,12 @@ const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Time limit for all commands of a page, on a busy machine.
 const PAGE_DEADLINE: Duration = Duration::from_secs(180);
 /// Pages with a test in this file.
-const PAGES: [&str; 13] = [
+const PAGES: &[&str] = &[
     "quick-start",
     "stacks",
     "services",
     "jobs",
+    "scaling",
     "networking",
     "https",
     "secrets",
@@ -157,6 +158,11 @@ async fn jobs_commands_succeed() {
 }
 
 #[tokio::test]
+async fn scaling_commands_succeed() {
+    run_page("scaling").await;
+}
+
+#[tokio::test]
 async fn networking_commands_succeed() {
     run_page("networking").await;
 }
@@ -207,5 +213,5 @@ fn every_page_has_a_test() {
         .unwrap()
         .flatten()
         .filter_map(|page| Some(page.path().file_stem()?.to_str()?.to_owned()));
-    assert_eq!(pages.collect::<BTreeSet<_>>(), PAGES.map(str::to_owned).into());
+    assert_eq!(pages.collect::<BTreeSet<_>>(), PAGES.iter().map(|page| (*page).to_owned()).collect());
 }

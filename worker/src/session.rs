@@ -17,6 +17,7 @@ use common::limits::{
     FRAME_BYTES_MAX, REPORTS_PER_MESSAGE_MAX, RESYNC_PAUSE, SESSION_CONNECT_WAIT, SESSION_RETRY_MAX,
     SESSION_RETRY_MIN,
 };
+use common::object::ServiceId;
 use common::object::sensitive::SensitiveBytes;
 use common::object::{NodeDescription, NodeId};
 use common::random::Random;
@@ -29,7 +30,7 @@ use common::wire::session::{
     ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage, read_known_message, send_trial_message,
 };
 use futures_util::future::BoxFuture;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
@@ -95,6 +96,8 @@ pub struct LeaderSession {
     /// The latest load of this node and its tasks. The session sends it to the leader after a change, and skips values
     /// that are already outdated.
     pub load: watch::Receiver<Option<LoadReport>>,
+    /// Services for whose first task a connection waits.
+    pub wakes: broadcast::Receiver<ServiceId>,
     pub random: Box<dyn Random>,
 }
 
@@ -270,6 +273,7 @@ impl LeaderSession {
                         NodeMessage::Resync
                     }
                     leader = wait_for_other_leader(&mut self.leader, target) => return SessionEnd::Redirected(Some(leader)),
+                    Some(service) = next_wake(&mut self.wakes) => NodeMessage::Wake(service),
                     Ok(()) = self.load.changed() => match self.load.borrow_and_update().clone() {
                         Some(load) => NodeMessage::Load(load),
                         None => continue,
@@ -288,6 +292,16 @@ impl LeaderSession {
         tokio::select! {
             end = reading => end,
             end = writing => end,
+        }
+    }
+}
+
+/// Waits for the next request to wake a service. Skips dropped requests, because nodes repeat them.
+async fn next_wake(wakes: &mut broadcast::Receiver<ServiceId>) -> Option<ServiceId> {
+    loop {
+        match wakes.recv().await {
+            Err(broadcast::error::RecvError::Lagged(_)) => {}
+            received => return received.ok(),
         }
     }
 }

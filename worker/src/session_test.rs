@@ -50,6 +50,7 @@ impl SimulatedManager {
             goodbye: goodbye_reader,
             agent: world.agent.clone(),
             load: load_reader,
+            wakes: broadcast::channel(1).1,
             random: Box::new(SeededRandom::new(1, "session")),
         };
         let tasks = BackgroundTasks::new();

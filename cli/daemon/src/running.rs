@@ -247,6 +247,7 @@ impl RunningNode {
             goodbye: goodbye_reader,
             agent,
             load: load_reader,
+            wakes: running.mesh.wakes(),
             random: Box::new(SystemRandom),
         };
         tasks.spawn_until_stopped(session.run());

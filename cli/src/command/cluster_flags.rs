@@ -1,5 +1,6 @@
 //! Cluster settings as command-line options, shared by `swarm init` and `swarm update`.
 
+use common::object::scaling::PROMETHEUS_LABEL;
 use serde_json::{Value, json};
 
 use crate::parse::duration::Nanoseconds;
@@ -29,6 +30,10 @@ pub struct ClusterFlags {
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false")]
     pub privileged_operators: Option<bool>,
 
+    /// URL of the server for PromQL queries of services, such as http://10.0.0.5:9090. An empty value removes it
+    #[arg(long, value_name = "URL", value_parser = parse_server)]
+    pub prometheus: Option<String>,
+
     /// Number of additional Raft snapshots to retain [default: 0]
     #[arg(long, value_name = "N")]
     pub max_snapshots: Option<u64>,
@@ -56,6 +61,7 @@ impl ClusterFlags {
             || !self.external_cas.is_empty()
             || self.liveness.is_some()
             || self.privileged_operators.is_some()
+            || self.prometheus.is_some()
             || self.max_snapshots.is_some()
             || self.snapshot_interval.is_some()
             || self.task_history_limit.is_some()
@@ -79,6 +85,9 @@ impl ClusterFlags {
         if let Some(allowed) = self.privileged_operators {
             *member(spec, &["PrivilegedOperators"]) = allowed.into();
         }
+        if let Some(url) = &self.prometheus {
+            *member(spec, &["Labels", PROMETHEUS_LABEL]) = url.as_str().into();
+        }
         if let Some(count) = self.max_snapshots {
             *member(spec, &["Raft", "KeepOldSnapshots"]) = count.into();
         }
@@ -99,6 +108,15 @@ impl Liveness {
             Self::Wan => "wan",
         }
     }
+}
+
+/// Rejects passwords, because all users of the cluster can read the URL.
+fn parse_server(text: &str) -> Result<String, &'static str> {
+    let is_url = (text.starts_with("http://") || text.starts_with("https://")) && !text.contains('@');
+    let is_valid = text.is_empty() || is_url && text.parse::<hyper::Uri>().is_ok();
+    is_valid
+        .then(|| text.into())
+        .ok_or("use a URL without a user and a password, such as http://10.0.0.5:9090")
 }
 
 #[cfg(test)]

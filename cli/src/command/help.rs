@@ -38,6 +38,8 @@ pub enum Subject {
     Services,
     /// Run jobs on a schedule
     Jobs,
+    /// Scale services by their load, and stop idle ones
+    Scaling,
     /// Publish ports and connect services
     Networking,
     /// Give services domains with HTTPS
@@ -67,6 +69,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
         Some(Subject::Jobs) => page(include_str!("../../guide/jobs.md")),
+        Some(Subject::Scaling) => page(include_str!("../../guide/scaling.md")),
         Some(Subject::Networking) => page(include_str!("../../guide/networking.md")),
         Some(Subject::Https) => page(include_str!("../../guide/https.md")),
         Some(Subject::Secrets) => page(include_str!("../../guide/secrets.md")),

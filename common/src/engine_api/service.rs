@@ -221,6 +221,8 @@ document! {
         pub completions: u64,
         /// Number of slots, including those that `tasks` omits. Only set if the request contains the parameter `limit`.
         pub slots: u64,
+        /// The range and the last decision of automatic scaling, as sentences.
+        pub scaling: Vec<String>,
     }
 
     /// Progress of the update or rollback in `update_status`.

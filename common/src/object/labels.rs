@@ -21,6 +21,7 @@ use super::ports::{
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
 };
 use super::project::{MOUNTS_LABEL, parse_mount_choices};
+use super::scaling::{SCALE_LABEL, SCALE_LABELS};
 use super::schedule::CronSchedule;
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
 use super::task_socket::DOCKER_SOCKET_LABEL;
@@ -291,7 +292,10 @@ pub(super) fn parses<T: FromStr>(value: &str) -> bool {
 
 /// Checks all `swarm.*` labels of a service. The error is a message for users about the first invalid label.
 pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
-    let (http, others) = labels.clone().into_iter().partition(|(label, _)| label.starts_with(HTTP_PREFIX));
+    let (scale, labels): (_, BTreeMap<_, _>) =
+        labels.clone().into_iter().partition(|(label, _)| label.starts_with(SCALE_LABEL));
+    check_own_labels(&SCALE_LABELS, &scale)?;
+    let (http, others) = labels.into_iter().partition(|(label, _)| label.starts_with(HTTP_PREFIX));
     check_own_labels(&SERVICE_LABELS, &others).and_then(|()| check_own_labels(HTTP_LABELS, &http))
 }
 

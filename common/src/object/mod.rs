@@ -33,6 +33,7 @@ pub mod project_archive;
 pub mod project_blobs;
 pub mod registry;
 pub mod resources;
+pub mod scaling;
 pub mod schedule;
 pub mod sensitive;
 pub mod service;

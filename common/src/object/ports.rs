@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::scaling::{SCALE_LABEL, WAKE_LABEL};
 use super::words::words;
 
 /// How clients can reach a service.
@@ -136,9 +137,10 @@ pub fn label_value<T: FromStr>(labels: &BTreeMap<String, String>, name: &str, po
 /// Returns `true` if all nodes need this label to forward connections to the service. `PROXY_PROTOCOL_LABEL` is only
 /// needed by the nodes that run its tasks.
 pub fn is_connection_label(label: &str) -> bool {
-    [BALANCE_LABEL, AFFINITY_LABEL, ACCEPT_PROXY_LABEL, HOST_IP_LABEL]
-        .iter()
-        .any(|name| port_suffix(label, name).is_some())
+    [SCALE_LABEL, WAKE_LABEL].contains(&label)
+        || [BALANCE_LABEL, AFFINITY_LABEL, ACCEPT_PROXY_LABEL, HOST_IP_LABEL]
+            .iter()
+            .any(|name| port_suffix(label, name).is_some())
 }
 
 /// Returns the suffix of a label for one port, such as `80` for `swarm.balance.80`. Returns `Some(None)` if the label

@@ -15,6 +15,7 @@ use super::placement::Placement;
 use super::policy::{RestartPolicy, UpdateConfig};
 use super::ports::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 use super::resources::Requirements;
+use super::scaling::{self, ReplicaRange, ScalingStatus};
 use super::sensitive::Sensitive;
 use super::task_error::TaskError;
 use super::words::words;
@@ -60,6 +61,9 @@ pub struct Service {
     /// because the program can still be the operator's.
     pub controlled_by_operators: bool,
     pub removed: bool,
+    /// `None` until the service was scaled automatically.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub scaling: Option<Box<ScalingStatus>>,
 }
 
 impl Service {
@@ -83,6 +87,7 @@ impl Service {
             rebalance_completed: 0,
             controlled_by_operators: false,
             removed: false,
+            scaling: None,
         }
     }
 
@@ -117,6 +122,9 @@ impl Service {
     pub fn restore_spec(&mut self, number: u64, at: Timestamp) -> bool {
         let Some(mut next) = self.earlier.remove(&number) else { return false };
         (next.at, next.author) = (at, String::new());
+        if ReplicaRange::of(&next.spec).is_some() {
+            scaling::set_scaled_replicas(Arc::make_mut(&mut next.spec), scaling::replicas(self.spec()));
+        }
         let before = std::mem::replace(&mut self.current, next);
         self.previous = Some(before.number);
         self.earlier.insert(before.number, before);

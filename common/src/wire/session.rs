@@ -17,7 +17,7 @@ use crate::identity::ValueEncryptionKey;
 use crate::limits::FRAME_BYTES_MAX;
 use crate::object::sensitive::SensitiveBytes;
 use crate::object::trial::TrialMessage;
-use crate::object::{AccessRole, FeatureLevel, LivenessPreset, NodeDescription, NodeRole};
+use crate::object::{AccessRole, FeatureLevel, LivenessPreset, NodeDescription, NodeRole, ServiceId};
 use crate::program;
 
 /// Message from a node to the leader.
@@ -43,6 +43,8 @@ pub enum NodeMessage {
     Resync,
     /// The load of the node and its tasks. A lost report is not sent again.
     Load(LoadReport),
+    /// A connection waits for the first task of a service that can be scaled to zero. Repeated while it waits.
+    Wake(ServiceId),
 }
 
 /// Why a node ends its session on purpose.

@@ -41,6 +41,7 @@ use crate::decide::health::ClockComparison;
 use crate::decide::liveness::SessionActivity;
 use crate::load::LeaderLoad;
 use crate::metrics;
+use crate::scaling::WakeRequests;
 use crate::secret_driver::{SecretDriverResult, SecretDrivers};
 use crate::store::{ClusterStore, Tables};
 
@@ -112,6 +113,7 @@ pub struct Sessions {
     events: mpsc::Sender<SessionEvent>,
     next_number: Arc<AtomicU64>,
     load: LeaderLoad,
+    pub(crate) wakes: WakeRequests,
     routes: RouteCache,
     store: ClusterStore,
     drivers: SecretDrivers,
@@ -160,8 +162,11 @@ impl Sessions {
     ) -> (Self, mpsc::Receiver<SessionEvent>) {
         let (events, receiver) = mpsc::channel(SESSION_EVENTS_MAX);
         let lead = watch::Sender::new(SessionLeadership::Follower(None));
-        let (open, addresses, next_number, load, routes) = Default::default();
-        (Self { open, addresses, lead, events, next_number, load, routes, store, drivers, clock }, receiver)
+        let (open, addresses, next_number, load, wakes, routes) = Default::default();
+        (
+            Self { open, addresses, lead, events, next_number, load, wakes, routes, store, drivers, clock },
+            receiver,
+        )
     }
 
     /// Returns the load that nodes have reported since this manager became the leader.
@@ -369,6 +374,11 @@ impl Sessions {
                         && let Some(open) = self.open.lock().expect("no holder panics").get_mut(&node)
                     {
                         open.clock.add(sent_at, now);
+                    }
+                }
+                NodeMessage::Wake(service) => {
+                    if self.store.snapshot().services.get(service).is_some() {
+                        self.wakes.add(service);
                     }
                 }
                 NodeMessage::Goodbye(parting) => {

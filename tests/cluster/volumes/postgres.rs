@@ -1,5 +1,5 @@
 //! Moves PostgreSQL under load, and compares the interruption with that of a stop, `tar` and a start. Also restores
-//! PostgreSQL from a backup.
+//! PostgreSQL from a backup, and scales it to zero and back.
 //!
 //! `SWARM_VOLUME_MEGABYTES` sets the size of the table.
 
@@ -10,9 +10,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use common::time::{Clock, Monotonic, SystemClock};
+use harness::cluster::{TestCluster, options};
 use harness::run;
 use harness::sample::is_left_out;
-use harness::services::TestSpec;
+use harness::services::{TestRuntime, TestSpec, TestTask};
 use harness::skip::skipped;
 use harness::wait::wait_until;
 use serde_json::json;
@@ -126,6 +127,53 @@ async fn postgres_is_restored_from_its_dump() {
     assert_eq!(summary().await, saved);
 }
 
+#[tokio::test]
+async fn idle_postgres_stops_and_starts_for_the_next_client() {
+    const TEST: &str = "idle_postgres_stops_and_starts_for_the_next_client";
+    if is_left_out(TEST) {
+        return;
+    }
+    if !Path::new("/usr/lib/postgresql").exists() {
+        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
+    }
+    if !TestRuntime::Docker.is_available(TEST) {
+        return;
+    }
+    // The mesh cannot reach the containers of separate engines, so this test uses the engine of the machine.
+    let cluster = TestCluster::with_slow_failure_detection(1, options(1, 1)).await.unwrap();
+    let test = VolumeCluster::of(cluster, Vec::new(), 1);
+    let mut service = postgres(&test);
+    let mounts = service.0["TaskTemplate"]["ContainerSpec"]["Mounts"].as_array_mut().unwrap();
+    *mounts.iter_mut().find(|mount| mount["Target"] == "/data").unwrap() =
+        json!({ "Type": "bind", "Source": run::folder(), "Target": "/data" });
+    let ready = "$(ls -d /usr/lib/postgresql/*/bin | tail -1)/pg_isready -h 127.0.0.1 -U postgres";
+    let service = service
+        .with("Labels", json!({ "swarm.scale": "0..1", "swarm.scale.idle": "6s" }))
+        .with("EndpointSpec", json!({ "Ports": [{ "TargetPort": 5432, "PublishedPort": 25_432 }] }))
+        .with(
+            "TaskTemplate.ContainerSpec.Healthcheck",
+            json!({ "Test": ["CMD-SHELL", ready], "Interval": 200_000_000, "Retries": 1000 }),
+        );
+    test.cluster.client(0).create_service(&service).await.unwrap();
+    test.cluster.wait_for_ready("db", 1, LATER).await.unwrap();
+    let remote_sql = async |query: &str| {
+        let (start, host) = (SystemClock.monotonic(), test.cluster.nodes[0].addr().ip().to_string());
+        let mut client = Command::new("psql");
+        let output =
+            client.args(["-XAtq", "-U", "postgres", "-p", "25432", "-h", &host, "-c", query]).output();
+        let output = output.await.unwrap();
+        assert!(output.status.success(), "{output:?}");
+        println!("{query}: {:.2?}", SystemClock.monotonic().since(start));
+        String::from_utf8(output.stdout).unwrap()
+    };
+    remote_sql("create table rows as select 42").await;
+    for _ in 0..2 {
+        let is_stopped = |tasks: &[TestTask]| !tasks.iter().any(TestTask::is_alive);
+        test.cluster.tasks_until("the database stops", "db", LATER, is_stopped).await.unwrap();
+        assert_eq!([remote_sql("table rows").await, remote_sql("table rows").await], ["42\n"; 2]);
+    }
+}
+
 fn postgres(test: &VolumeCluster) -> TestSpec {
     // The container runs the programs of this machine.
     let folders = ["/usr", "/lib", "/lib64"].into_iter().filter(|path| Path::new(path).exists());
@@ -134,7 +182,8 @@ fn postgres(test: &VolumeCluster) -> TestSpec {
     let script = "echo db:x:70:70::/:/bin/sh >/etc/passwd; chown 70 /data; cd $(ls -d /usr/lib/postgresql/*/bin | tail -1)
         user='/usr/bin/setpriv --reuid 70 --regid 70 --clear-groups'
         [ -e /data/db ] || $user ./initdb -D /data/db -U postgres -A trust --locale=C
-        exec $user ./postgres -D /data/db -c listen_addresses= -k /shared";
+        echo host all all all trust >>/data/db/pg_hba.conf
+        exec $user ./postgres -D /data/db -c listen_addresses=* -k /shared";
     test.service(script, mounts.collect())
 }
 

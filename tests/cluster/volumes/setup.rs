@@ -36,11 +36,15 @@ impl VolumeCluster {
                 options.clone().with_argument(&format!("--engine=unix://{}", engine.socket().display()));
         }
         let cluster = TestCluster::with_slow_failure_detection(managers, options).await.unwrap();
+        Some(Self::of(cluster, engines, managers))
+    }
+
+    pub fn of(cluster: TestCluster, engines: Vec<TestEngine>, managers: usize) -> Self {
         // With this suffix, the folder does not bind tasks to their node.
         let shared = run::folder().join("shared.sock");
         fs::create_dir(&shared).unwrap();
         fs::set_permissions(&shared, fs::Permissions::from_mode(0o777)).unwrap();
-        Some(Self { cluster, engines, managers, shared })
+        Self { cluster, engines, managers, shared }
     }
 
     /// Returns a service `db` that runs on a worker, with the volume `data` and further mounts.

@@ -44,12 +44,12 @@ use std::sync::Arc;
 use common::engine_api::mesh::MeshView;
 use common::identity::TrafficIdentity;
 use common::metrics::MetricsPage;
-use common::object::{NodeId, TaskId};
+use common::object::{NodeId, ServiceId, TaskId};
 use common::shutdown::BackgroundTasks;
 use common::transport::{Peer, TransportStream};
 use serde::{Deserialize, Serialize};
 use tokio::process::Child;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 
 pub use self::attach::{Bridge, LocalTasks, remove_process_rules};
 use self::dns::TaskDirectory;
@@ -62,6 +62,9 @@ use crate::session::StreamOpener;
 use crate::traffic::http::stats::{ResponsesByVersion, write_metrics};
 use crate::traffic::orders::{NodeAddress, TaskLocation, TrafficRequest};
 use crate::traffic::stats::StatsByService;
+
+/// Maximum number of requests to wake a service that wait for the session. The oldest ones are dropped.
+const WAKES_MAX: usize = 256;
 
 /// Returns the address of another node, and `true` if gossip considers the node alive. Returns `None` for an unknown
 /// node.
@@ -123,6 +126,7 @@ struct MeshState {
     locations: watch::Sender<BTreeMap<TaskId, TaskLocation>>,
     listeners: Listeners,
     problems: ProblemTracker,
+    wakes: broadcast::Sender<ServiceId>,
 }
 
 /// What the traffic process needs for its connections with other nodes.
@@ -154,6 +158,7 @@ impl Mesh {
             locations: watch::Sender::default(),
             listeners: Listeners::default(),
             problems: ProblemTracker::default(),
+            wakes: broadcast::Sender::new(WAKES_MAX),
         });
         inner.agent.shared.traffic().set(Some(Vec::new()));
         let mesh = Self(inner.clone());
@@ -180,6 +185,11 @@ impl Mesh {
     /// Replaces the identity of the traffic process, after the node has received a certificate or new roots.
     pub fn set_identity(&self, identity: TrafficIdentity) {
         self.0.nodes.send_modify(|nodes| nodes.identity = Some(identity));
+    }
+
+    /// Returns the services that have no task while a connection waits for one.
+    pub fn wakes(&self) -> broadcast::Receiver<ServiceId> {
+        self.0.wakes.subscribe()
     }
 
     /// Replaces the other nodes. Each of them comes with `true` if gossip considers it alive.

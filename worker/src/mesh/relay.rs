@@ -86,6 +86,10 @@ pub(super) async fn answer(inner: Arc<MeshState>, mut stream: TransportStream) {
         DaemonRequest::Destination { from, at } => {
             respond(stream, &conntrack::query_original_destination(from, at).ok()).await;
         }
+        DaemonRequest::Wake(service) => {
+            let _ = inner.wakes.send(service); // without a session, the traffic process repeats the request
+            respond(stream, &()).await;
+        }
     }
 }
 

@@ -134,7 +134,8 @@ impl TrafficState {
         share: &SocketShare,
         mut first: Option<RoutedEndpoint>,
     ) -> Option<TaskConnection> {
-        let deadline = Instant::now() + MESH_ENDPOINT_WAIT;
+        let started = Instant::now();
+        let mut deadline = started + MESH_ENDPOINT_WAIT;
         let mut table = self.table.subscribe();
         let mut pause = MESH_ROUND_PAUSE_MIN;
         loop {
@@ -170,6 +171,9 @@ impl TrafficState {
             }
             if !self.table.borrow().has_target(way) {
                 return None;
+            }
+            if let Some(wake_time) = self.wake(way.service).await {
+                deadline = started + wake_time;
             }
             let next_round = (Instant::now() + pause).min(deadline);
             pause = (pause * 2).min(MESH_ROUND_PAUSE_MAX);

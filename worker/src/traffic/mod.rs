@@ -41,6 +41,7 @@ mod shares;
 mod splice;
 pub(crate) mod stats;
 mod udp;
+mod wake;
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -107,6 +108,7 @@ struct TrafficState {
     open_connections: Mutex<BTreeMap<TaskId, usize>>,
     /// Nodes that recently did not respond. Until the given time, tasks on other nodes are preferred.
     unresponsive_nodes: Mutex<BTreeMap<NodeId, Instant>>,
+    wakes: wake::RecentWakes,
     gates: TaskGates,
     shares: SocketBudget,
     stats: MeshStats,
@@ -151,6 +153,7 @@ pub(crate) async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: Ba
         links: NodeLinks::new(settings.threads),
         open_connections: Mutex::default(),
         unresponsive_nodes: Mutex::default(),
+        wakes: wake::RecentWakes::default(),
         gates: TaskGates::default(),
         shares: SocketBudget::new(settings.sockets_max),
         stats: MeshStats::default(),

@@ -151,6 +151,8 @@ pub enum DaemonRequest {
     CheckPort { task: TaskId, protocol: PortProtocol, address: SocketAddr },
     /// Returns the original destination of redirected datagrams, as `Option<SocketAddrV4>`.
     Destination { from: SocketAddrV4, at: SocketAddrV4 },
+    /// Requests the first task of a service from the leader. Returns `()`.
+    Wake(ServiceId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

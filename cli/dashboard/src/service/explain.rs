@@ -41,7 +41,8 @@ fn sentences(data: &ServiceData, now: Timestamp) -> Vec<Sentence> {
         mark,
         text: if age.is_empty() { format!("{state}.") } else { format!("{state} for {age}.") },
     };
-    [state].into_iter().chain(update(data, now)).chain(waiting(data)).collect()
+    let scaling = data.explanation.scaling.iter().map(|text| sentence(Shape::DashedRing, Tone::Busy, text));
+    [state].into_iter().chain(update(data, now)).chain(scaling).chain(waiting(data)).collect()
 }
 
 fn update(data: &ServiceData, now: Timestamp) -> Option<Sentence> {

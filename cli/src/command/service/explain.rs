@@ -122,6 +122,7 @@ fn summary(explanation: &Explanation, now: Timestamp) -> String {
     if let Some(update) = &explanation.update_status {
         text.push_str(&format!("{}\n", problem::printable(&update.message)));
     }
+    text.extend(explanation.scaling.iter().map(|sentence| format!("{}\n", problem::printable(sentence))));
     text
 }
 

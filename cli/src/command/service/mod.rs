@@ -1,5 +1,6 @@
 //! `swarm service`: manages services.
 
+mod autoscale;
 mod convergence;
 pub mod convergence_check;
 mod create;
@@ -37,7 +38,7 @@ use crate::client::ApiClient;
 pub enum Command {
     Create(Box<create::Args>),
     Update(Box<update::Args>),
-    Scale(scale::Args),
+    Scale(Box<scale::Args>),
     Rollback(rollback::Args),
     History(history::Args),
     Explain(explain::Args),
@@ -57,7 +58,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
     match command {
         Command::Create(args) => create::run(*args, client).await,
         Command::Update(args) => update::run(*args, client).await,
-        Command::Scale(args) => scale::run(args, client).await,
+        Command::Scale(args) => scale::run(*args, client).await,
         Command::Rollback(args) => rollback::run(args, client).await,
         Command::History(args) => history::run(args, client).await,
         Command::Explain(args) => explain::run(args, client).await,

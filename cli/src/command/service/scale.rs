@@ -1,7 +1,9 @@
 //! `swarm service scale`: changes the number of tasks of services.
 
+use common::object::scaling::{ReplicaRange, SCALE_LABEL};
 use serde_json::Value;
 
+use super::autoscale::{AutoRange, AutoscaleFlags};
 use super::convergence;
 use super::flags::wait::WaitFlags;
 use crate::client::ApiClient;
@@ -13,18 +15,25 @@ use crate::progress::WaitPurpose;
 use crate::service_spec::{self, mode, setting_error};
 
 /// Scale one or multiple replicated services
+///
+/// With --auto, the managers scale the services by their load. See `swarm help scaling`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   swarm service scale web=5
-  swarm service scale web=5 api=2 --detach")]
+  swarm service scale web=5 api=2 --detach
+  swarm service scale --auto 2..10 --cpu 70% web
+  swarm service scale --auto 0..1 --idle 10m wiki")]
 pub struct Args {
-    /// Services with their new number of tasks
-    #[arg(required = true, value_name = "SERVICE=REPLICAS", value_parser = Specifier::parse)]
-    pub services: Vec<Specifier>,
+    /// Services with their new number of tasks. With --auto, only their names
+    #[arg(required = true, value_name = "SERVICE=REPLICAS")]
+    pub services: Vec<String>,
 
     #[command(flatten)]
     pub wait: WaitFlags,
+
+    #[command(flatten)]
+    pub automatic: AutoscaleFlags,
 }
 
 /// Argument of the form `SERVICE=REPLICAS`.
@@ -50,8 +59,17 @@ impl Specifier {
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let mut errors = Vec::new();
     let mut scaled = Vec::new();
-    for Specifier { service, count } in &args.services {
-        match scale_service(client, service, count).await {
+    let parse = |text: &String| match args.automatic.auto {
+        Some(_) => Ok(Specifier { service: text.clone(), count: String::new() }),
+        None => Specifier::parse(text).map_err(|error| CommandFailure::new(ExitReason::Usage, error)),
+    };
+    let specifiers: Vec<Specifier> = args.services.iter().map(parse).collect::<Result<_, _>>()?;
+    for Specifier { service, count } in &specifiers {
+        let result = match args.automatic.auto {
+            Some(AutoRange(range)) => set_range(client, service, range, &args.automatic).await,
+            None => scale_service(client, service, count).await,
+        };
+        match result {
             Ok(id) => scaled.push((service, id)),
             Err(error) => errors.push(with_service_name(service, &error)),
         }
@@ -71,9 +89,18 @@ async fn scale_service(client: &ApiClient, service: &str, count: &str) -> anyhow
         CommandFailure::new(ExitReason::Failed, text)
     })?;
     let change = |document: &mut Value| {
-        service_spec::edit(document, |spec| match mode::set_replicas(&mut spec.mode, replicas) {
-            true => Ok(()),
-            false => Err(setting_error("scale can only be used with replicated or replicated-job mode")),
+        service_spec::edit(document, |spec| {
+            let range = spec.labels.get(SCALE_LABEL).and_then(|range| range.parse::<ReplicaRange>().ok());
+            if let Some(range) = range.filter(|range| !range.contains(replicas)) {
+                anyhow::bail!(
+                    "the service is scaled automatically, with {range} replicas. Change this with --auto MIN..MAX, or \
+                     --auto off"
+                );
+            }
+            match mode::set_replicas(&mut spec.mode, replicas) {
+                true => Ok(()),
+                false => Err(setting_error("scale can only be used with replicated or replicated-job mode")),
+            }
         })
     };
     let (id, warnings) = edit::service(client, service, ServiceWrite::default(), change).await?;
@@ -81,6 +108,28 @@ async fn scale_service(client: &ApiClient, service: &str, count: &str) -> anyhow
         note(&warning);
     }
     print_line(&format!("{service} scaled to {replicas}"))?;
+    Ok(id)
+}
+
+/// Turns automatic scaling of one service on or off. Returns the service's ID.
+async fn set_range(
+    client: &ApiClient,
+    service: &str,
+    range: Option<ReplicaRange>,
+    flags: &AutoscaleFlags,
+) -> anyhow::Result<String> {
+    let change = |document: &mut Value| {
+        service_spec::edit(document, |spec| {
+            flags.apply(range, &mut spec.labels);
+            Ok(())
+        })
+    };
+    let (id, warnings) = edit::service(client, service, ServiceWrite::default(), change).await?;
+    warnings.iter().for_each(|warning| note(warning));
+    print_line(&match range {
+        Some(range) => format!("{service} is scaled automatically, with {range} replicas"),
+        None => format!("{service} keeps its current replicas"),
+    })?;
     Ok(id)
 }
 

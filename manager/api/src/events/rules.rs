@@ -74,7 +74,11 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
             update.as_ref().map(|update| update.state.to_string()).unwrap_or_default()
         };
         let (old, new) = (state(&was.update), state(&is.update));
+        let decision =
+            |service: &Service| service.scaling.as_ref().map(|status| (status.at, status.decision.clone()));
+        let scaled = decision(is).filter(|(_, text)| !text.is_empty() && decision(is) != decision(was));
         let same = was.current.number == is.current.number
+            && scaled.is_none()
             && was.current.at == is.current.at
             && old == new
             && was.ports == is.ports
@@ -87,6 +91,9 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
             (was.spec().mode, is.spec().mode)
         {
             attributes.set_change("replicas", &was, &is);
+        }
+        if let Some((_, text)) = scaled {
+            attributes.set("scaling", text);
         }
         if !new.is_empty() && old != new {
             if !old.is_empty() {

@@ -12,6 +12,7 @@ use common::engine_api::convert::service_to_api;
 use common::engine_api::service::{Explanation, NodeVerdict, UpdateProgress, WaitingTask};
 use common::object::placement::Constraint;
 use common::object::ports::{PortConfig, PortProtocol, PublishMode};
+use common::object::scaling::ReplicaRange;
 use common::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
 use common::time::Timestamp;
 
@@ -112,8 +113,20 @@ fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanatio
         time: now.to_rfc3339(),
         waiting_tasks: waiting.len() as u64,
         waiting,
+        scaling: scaling(service),
         ..Explanation::default()
     }
+}
+
+fn scaling(service: &Service) -> Vec<String> {
+    let Some(range) = ReplicaRange::of(service.spec()) else { return Vec::new() };
+    let status = service.scaling.as_deref().cloned().unwrap_or_default();
+    let mut sentences = vec![format!("The service is scaled automatically, with {range} replicas.")];
+    sentences.extend(
+        (!status.decision.is_empty()).then(|| format!("At {}, it was {}.", status.at, status.decision)),
+    );
+    sentences.extend(status.query_failure.map(|(_, reason)| format!("Its query fails: {reason}.")));
+    sentences
 }
 
 /// Checks for each node whether it could run another task of the service.

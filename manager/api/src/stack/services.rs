@@ -8,6 +8,7 @@ use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::stack::{StackChange, UnsettledService};
 use common::object::ports::PortConfig;
 use common::object::registry::registry_of;
+use common::object::scaling::{replicas, set_scaled_replicas};
 use common::object::stack::STACK_IMAGE_LABEL;
 use common::object::{Service, ServiceId, ServiceSpec, TaskSpec};
 
@@ -163,6 +164,7 @@ impl StackDraft<'_> {
 /// Copies settings from the current spec that the request does not contain, such as registry credentials.
 fn keep_settings(spec: &mut ServiceSpec, current: &ServiceSpec) {
     spec.task.force_update = current.task.force_update;
+    set_scaled_replicas(spec, replicas(current));
     // Keep the registry credentials only if the new image is in the same registry. Another registry must not receive
     // them.
     let registry = |spec: &ServiceSpec| registry_of(&spec.task.container.image).to_owned();

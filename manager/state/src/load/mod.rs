@@ -5,7 +5,7 @@
 //! - `values`, `history`: sums and means of measured values.
 //! - `view`, `overview`: present the data for the API and for metrics.
 //!
-//! A report only influences what users see about its sender: tasks that are not assigned to this node are ignored.
+//! Tasks that are not assigned to the sender of a report are ignored.
 
 mod history;
 mod overview;
@@ -14,18 +14,20 @@ mod values;
 mod view;
 mod windows;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::engine_api::load::ServiceLoad;
+use common::limits::LOAD_PERIOD;
 use common::object::{NodeId, ServiceId, TaskId};
-use common::time::{Clock, Monotonic};
+use common::time::{Clock, Monotonic, Timestamp};
 use common::wire::load::LoadReport;
 use serde::{Deserialize, Serialize};
 
 pub use self::overview::OverviewLoad;
 use self::view::LoadView;
 use self::windows::LoadWindows;
+use crate::scaling::{ServiceUsage, TaskUsage, scaled_services};
 use crate::store::Tables;
 
 /// The objects whose load a client requests.
@@ -85,6 +87,31 @@ impl LeaderLoad {
     /// Returns the current load of all services, ordered by ID.
     pub fn services(&self, tables: &Tables, clock: &dyn Clock) -> Vec<ServiceLoad> {
         self.view(tables, clock, |view| view.services())
+    }
+
+    /// Returns the current load of the services that are scaled automatically.
+    pub fn usage(
+        &self,
+        tables: &Tables,
+        now: Monotonic,
+        wall: Timestamp,
+    ) -> BTreeMap<ServiceId, ServiceUsage> {
+        let windows = self.lock();
+        let mut usages = BTreeMap::new();
+        for service in scaled_services(tables) {
+            let serving = tables.tasks_of_service(service.id).filter(|task| task.is_serving());
+            let tasks = serving.filter_map(|task| {
+                let load = windows.task(task.node?, task.id, now)?.to_api();
+                Some(TaskUsage { load, serving_for: wall.since(task.status.applied_at) })
+            });
+            usages.insert(service.id, ServiceUsage { tasks: tasks.collect(), ..ServiceUsage::default() });
+        }
+        for sample in windows.requests(now) {
+            if let Some(usage) = usages.get_mut(&sample.service) {
+                usage.requests_per_second += sample.requests as f64 / LOAD_PERIOD.as_secs_f64();
+            }
+        }
+        usages
     }
 
     /// Calls `read` with the load data, which is locked until `read` returns.

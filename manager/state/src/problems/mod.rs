@@ -7,12 +7,14 @@
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
 //! - `backups`: late and failed backups of volumes, and failed restores.
 //! - `jobs`: failed and late runs of scheduled jobs.
+//! - `capacity`: missing spare capacity, and failed queries of automatic scaling.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
 
 mod advice;
 pub(crate) mod backups;
+mod capacity;
 mod causes;
 mod cluster;
 mod data;
@@ -61,6 +63,8 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         services::problems,
         data::failed_standby_copies,
         backups::problems,
+        capacity::spare_capacity,
+        capacity::failed_queries,
     ];
     let mut problems = parts.map(|part| part(view)).concat();
     for Problem { object, summary, effect, .. } in &mut problems {

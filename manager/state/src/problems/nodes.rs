@@ -48,7 +48,7 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     problems
 }
 
-fn problem(tables: &Tables, node: &Node, kind: &str, since: Timestamp) -> Problem {
+pub(super) fn problem(tables: &Tables, node: &Node, kind: &str, since: Timestamp) -> Problem {
     let object = ProblemObject { kind: "node".into(), id: node.id.to_string(), name: node.hostname_or_id() };
     Problem {
         kind: kind.into(),

@@ -170,7 +170,8 @@ fn since(service: &Service, found: &ServiceFindings<'_>, state: ServiceState) ->
             let ended = found.slots.iter().map(|slot| slot.newest.state_since());
             ended.chain([started]).max().unwrap_or(started)
         }
-        ServiceState::Stopped | ServiceState::Scheduled | ServiceState::Unknown => started,
+        ServiceState::Stopped => service.scaling.as_ref().map_or(started, |status| status.at.max(started)),
+        ServiceState::Scheduled | ServiceState::Unknown => started,
     }
 }
 

@@ -27,6 +27,7 @@ use std::sync::Arc;
 use cluster_state::decide::{has_same_tasks, schedule};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
+use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Service, ServiceId, ServiceSpec, Version};
 use common::time::Timestamp;
@@ -48,6 +49,7 @@ pub fn create(
     now: Timestamp,
 ) -> Result<ProposedChange, ApiError> {
     check(&spec)?;
+    keep_replicas_in_range(&mut spec, None);
     references::resolve(tables, &mut spec.task, None)?;
     ports::check_free(tables, &spec, None)?;
     start_order::check(tables, &spec)?;
@@ -84,6 +86,7 @@ pub fn update(
             check_replacement(tables, service, &spec)?;
             references::resolve(tables, &mut Arc::make_mut(&mut spec).task, Some(&service.spec().task))?;
             check_version(service, read_at)?;
+            keep_replicas_in_range(Arc::make_mut(&mut spec), Some(service.spec()));
             let stays_paused = is_paused_by_user(service) && has_same_tasks(service.spec(), &spec);
             value.replace_spec(spec, now);
             if stays_paused {
@@ -118,6 +121,16 @@ pub fn update(
     }
     remove_unused_specs(tables, &mut value)?;
     Ok(ProposedChange::Service(ObjectWrite::update(value)))
+}
+
+/// Replaces a number of replicas that is outside of the range of automatic scaling. This is no error, because Docker's
+/// client sends one replica for a Compose file that has no number.
+fn keep_replicas_in_range(spec: &mut ServiceSpec, current: Option<&ServiceSpec>) {
+    if let Some((range, requested)) = ReplicaRange::of(spec).zip(replicas(spec))
+        && !range.contains(requested)
+    {
+        set_scaled_replicas(spec, current.and_then(replicas).or(Some(requested)));
+    }
 }
 
 fn is_paused_by_user(service: &Service) -> bool {

@@ -28,6 +28,7 @@ mod nodes;
 mod rank;
 mod reserved;
 mod shortage;
+mod spare;
 mod spread;
 pub mod state;
 mod turn;
@@ -45,6 +46,7 @@ pub use fits::{fits, unsuitable_tasks};
 pub use forecast::could_run;
 pub use reserved::ReservationSums;
 pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
+pub use spare::{StrandedTasks, worst_failure};
 pub use state::PlacementState;
 
 use crate::store::Tables;

@@ -1,0 +1,120 @@
+//! Automatic scaling: how many replicas each service with the label `swarm.scale` needs. This folder is pure.
+//!
+//! The leader keeps the measurements in memory. A new leader only needs the stored replicas: it can add replicas after its
+//! first measurement, and only removes some after it has measured for the whole cooldown.
+//!
+//! - `rule`: the decision for one service. `signals`: converts measurements to a number of replicas.
+//!
+//! Not here: the labels (`object::scaling` of `common`), and the tasks of the replicas (`decide`).
+
+mod rule;
+mod signals;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use common::object::scaling::{SCALE_LABEL, ScalePolicy, replicas};
+use common::object::{Service, ServiceId, ServiceMode};
+use common::time::{Monotonic, Timestamp};
+
+use self::rule::ServiceScaler;
+pub use self::signals::{ServiceUsage, TaskUsage};
+use crate::store::{ObjectWrite, ProposedChange, Tables};
+
+/// The result of the PromQL query of a service, or why there is none.
+pub type QueryResult = Result<f64, String>;
+
+/// The state of automatic scaling during one term of a leader.
+#[derive(Default)]
+pub struct Autoscaler {
+    /// Each service with the number of the spec from which its policy was read.
+    services: BTreeMap<ServiceId, (u64, ServiceScaler)>,
+}
+
+/// Returns the services that are scaled automatically.
+pub fn scaled_services(tables: &Tables) -> impl Iterator<Item = &Arc<Service>> {
+    tables
+        .services
+        .iter()
+        .filter(|service| !service.removed && service.spec().labels.contains_key(SCALE_LABEL))
+}
+
+impl Autoscaler {
+    /// Records the current load of all scaled services. Must be called once in each `LOAD_PERIOD`.
+    pub fn observe(&mut self, tables: &Tables, mut usage: BTreeMap<ServiceId, ServiceUsage>, now: Monotonic) {
+        let mut known = std::mem::take(&mut self.services);
+        for service in scaled_services(tables) {
+            let Some(mut scaler) = scaler_of(service, known.remove(&service.id), now) else { continue };
+            let usage = usage.remove(&service.id).unwrap_or_default();
+            scaler.observe(usage, replicas(service.spec()).unwrap_or_default(), now);
+            self.services.insert(service.id, (service.current.number, scaler));
+        }
+    }
+
+    /// Records that a connection waits for the first task of a service.
+    pub fn wake(&mut self, service: &Service, now: Monotonic) {
+        if let Some(mut scaler) = scaler_of(service, self.services.remove(&service.id), now) {
+            scaler.wake(now);
+            self.services.insert(service.id, (service.current.number, scaler));
+        }
+    }
+
+    /// Returns one change for each service whose replicas or status must change. The changes are independent. If one is
+    /// not written, the next call returns it again.
+    pub fn decide(&mut self, tables: &Tables, now: Monotonic, wall: Timestamp) -> Vec<ProposedChange> {
+        let changed = self.services.iter_mut().filter_map(|(id, (number, scaler))| {
+            let service = tables.services.get(*id).filter(|service| !service.removed)?;
+            (service.current.number == *number).then(|| decide_service(service, scaler, now, wall))?
+        });
+        changed.map(|service| ProposedChange::Service(ObjectWrite::update(service))).collect()
+    }
+}
+
+/// Returns the scaler for the current spec. The measurements are kept unless the policy has changed.
+fn scaler_of(
+    service: &Service,
+    known: Option<(u64, ServiceScaler)>,
+    now: Monotonic,
+) -> Option<ServiceScaler> {
+    match known {
+        Some((number, scaler)) if number == service.current.number => Some(scaler),
+        known => {
+            let policy = ScalePolicy::of(service.spec())?;
+            let same = known.map(|(_, scaler)| scaler).filter(|scaler| scaler.policy == policy);
+            Some(same.unwrap_or_else(|| ServiceScaler::new(policy, now)))
+        }
+    }
+}
+
+fn decide_service(
+    service: &Service,
+    scaler: &mut ServiceScaler,
+    now: Monotonic,
+    wall: Timestamp,
+) -> Option<Service> {
+    let before = service.scaling.as_deref().cloned().unwrap_or_default();
+    let (mut status, current) = (before.clone(), replicas(service.spec())?);
+    let is_updating = service.waiting.is_some()
+        || service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
+    let situation =
+        rule::ScaleSituation { replicas: current, is_updating, unchanged_for: wall.since(before.at) };
+    let decision = scaler.decide(situation, now, wall);
+    if let Some((replicas, reason)) = &decision {
+        (status.at, status.decision) = (wall, format!("scaled from {current} to {replicas}: {reason}"));
+    }
+    // Only the first error is stored, because a text that changes would cause a write in each period.
+    match &scaler.query {
+        Some(Err(error)) => drop(status.query_failure.get_or_insert_with(|| (wall, error.clone()))),
+        None if scaler.policy.query.is_some() => {}
+        Some(Ok(_)) | None => status.query_failure = None,
+    }
+    (status != before).then(|| {
+        let mut next = Service { scaling: Some(Box::new(status)), ..service.clone() };
+        if let Some((replicas, _)) = decision {
+            Arc::make_mut(&mut next.current.spec).mode = ServiceMode::Replicated { replicas };
+        }
+        next
+    })
+}

@@ -1,0 +1,83 @@
+//! Automatic scaling with real load: to zero and back, by requests, and by a query to Prometheus.
+//!
+//! Not here: the rules (`manager/state/src/scaling`), and a database (`volumes::postgres`).
+
+use std::process::{Command, Stdio};
+
+use common::time::{Clock, SystemClock};
+use harness::cluster::{SOON, TestCluster, options};
+use harness::commands::run_swarm;
+use harness::run;
+use harness::sample::is_left_out;
+use harness::services::TestTask;
+use harness::skip::skipped;
+
+use super::load::{MeshLoad, PEER};
+use super::{LATER, get, published_address, published_addresses, web_service};
+
+const PORT: u16 = 28_095;
+
+/// Runs `swarm` with these words, and returns all of its output.
+async fn swarm(cluster: &TestCluster, line: &str, code: i32) -> String {
+    let output = run_swarm(&cluster.nodes[0], &line.split(' ').collect::<Vec<_>>(), "").await.unwrap();
+    assert_eq!(output.code, Some(code), "{line}: {output:?}");
+    output.stdout + &output.stderr
+}
+
+#[tokio::test]
+async fn service_scales_to_zero_and_back_and_follows_its_requests() {
+    if is_left_out("service_scales_to_zero_and_back_and_follows_its_requests") {
+        return;
+    }
+    let cluster = TestCluster::with_slow_failure_detection(1, options(1, 1)).await.unwrap();
+    cluster.client(0).create_service(&web_service(1, PORT)).await.unwrap();
+    swarm(&cluster, "service scale --auto 0..3 --requests 2 --idle 6s --cooldown 6s web", 0).await;
+    assert!(swarm(&cluster, "service scale web=4", 1).await.contains("with 0..3 replicas"));
+    let stopped = async || {
+        let is_stopped = |tasks: &[TestTask]| !tasks.iter().any(TestTask::is_alive);
+        cluster.tasks_until("the service stops", "web", LATER, is_stopped).await.unwrap();
+    };
+    for node in [0, 1] {
+        stopped().await;
+        let mut times = Vec::new();
+        for _ in 0..2 {
+            let start = SystemClock.monotonic();
+            get(published_address(&cluster, node, PORT), "/").await.unwrap();
+            times.push(SystemClock.monotonic().since(start));
+        }
+        println!("first and second request: {times:.1?}");
+    }
+    stopped().await;
+    let load = MeshLoad::start(Command::new(PEER), (2, 0), &published_addresses(&cluster, PORT));
+    cluster.wait_for_ready("web", 3, LATER).await.unwrap();
+    load.finish().await.unwrap().expect_no_failure();
+    assert!(
+        swarm(&cluster, "service explain web", 0).await.contains("requests per second, with a target of 2")
+    );
+    stopped().await;
+    let events = swarm(&cluster, "events --since 1h --until 0s --filter type=service", 0).await;
+    assert!(events.contains("scaling=scaled from 0 to 1: a connection waits"), "{events}");
+}
+
+#[tokio::test]
+async fn service_follows_a_query_to_prometheus() {
+    const TEST: &str = "service_follows_a_query_to_prometheus";
+    if is_left_out(TEST) {
+        return;
+    }
+    let (folder, address) = (run::folder(), run::address());
+    let mut server = tokio::process::Command::new("prometheus");
+    server.args(["--config.file=/dev/null", &format!("--web.listen-address={address}")]);
+    server.arg("--storage.tsdb.path").arg(folder).stderr(Stdio::null()).kill_on_drop(true);
+    let Ok(_server) = server.spawn() else { return skipped(TEST, "servers", "Prometheus is not installed") };
+    let cluster = TestCluster::with_slow_failure_detection(1, options(1, 0)).await.unwrap();
+    cluster.client(0).create_service(&web_service(0, PORT + 1)).await.unwrap();
+    swarm(&cluster, "service scale -d --auto 0..5 --query vector(200)+50 --query-target 100 web", 0).await;
+    let explains = async || match swarm(&cluster, "service explain web", 0).await {
+        text if text.contains("swarm update --prometheus") => Ok(()),
+        text => Err(text),
+    };
+    cluster.wait_until("the missing server is reported", SOON, explains).await.unwrap();
+    swarm(&cluster, &format!("update --prometheus http://{address}"), 0).await;
+    cluster.wait_for_ready("web", 3, LATER).await.unwrap();
+}
