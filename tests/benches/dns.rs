@@ -70,6 +70,7 @@ fn settings() -> DnsSettings {
         askers: DnsClients { find: Arc::new(find), changed: tokio::sync::watch::channel(0).1 },
         zone: Arc::new(RwLock::new(zone())),
         resolv_conf: RESOLV_CONF.into(),
+        mesh: None,
         resolver_port: RESOLVER_PORT,
         rate: QueryRate { per_second: u32::MAX, at_once: u32::MAX },
         random: Box::new(SystemRandom),

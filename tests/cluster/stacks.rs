@@ -3,9 +3,11 @@
 //!
 //! `atomic`: deployments during which the leader is killed, and unchanged stacks. `socket`: tasks that use the API.
 //! `import`: projects of Docker Compose. `project`: bind mounts. `large_files`: project files outside of the Raft log.
+//! `addresses`: fixed addresses.
 //!
 //! Not here: which Compose files load (`cli/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
+mod addresses;
 mod atomic;
 mod corpus;
 mod import;

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use common::object::fixed_address::fixed_addresses;
 use common::object::node::Platform;
 use common::object::ports::PublishMode;
 use common::object::template::{SpecTemplateError, TemplateValues, expand_templates, has_templates};
@@ -82,15 +83,19 @@ pub fn task_setup(
     Ok((setup, problem))
 }
 
-/// Returns the IPv4 address of a task on each of its cluster networks, in the order of its spec.
+/// Returns the IPv4 address of a task on each of its cluster networks, in the order of its spec. A fixed address of
+/// the service replaces the task's own address, at which the mesh still reaches the task.
 pub fn cluster_addresses(task: TaskId, spec: &AssignedSpec, mesh: &MeshTable) -> Vec<ClusterAddress> {
     let on_network = |network| {
-        let address =
-            mesh.service(spec.service)?.endpoint(task)?.addresses.iter().find_map(|own| match *own {
-                (there, IpAddr::V4(address)) if there == network => Some(address),
-                _ => None,
-            })?;
         let subnets = spec.networks.iter().find(|assigned| assigned.network == network)?.subnets.clone();
+        let mut fixed = fixed_addresses(&spec.service_labels).into_iter();
+        let fixed = fixed.find(|address| subnets.iter().any(|subnet| subnet.contains(*address)));
+        let own = &mesh.service(spec.service)?.endpoint(task)?.addresses;
+        let own = own.iter().filter(|(there, _)| *there == network).map(|(_, address)| *address);
+        let address = fixed.into_iter().chain(own).find_map(|address| match address {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        })?;
         Some(ClusterAddress { address, subnets })
     };
     spec.task.cluster_networks().filter_map(on_network).collect()

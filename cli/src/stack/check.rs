@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::keys::{self, KeyRule, Shape, Treatment};
 use super::load::NOWHERE;
 use super::members;
-use super::node::{YamlMap, YamlNode, YamlValue};
+use super::node::{YamlMap, YamlNode};
 use super::problem::Problems;
 
 pub fn check(file: &YamlMap, problems: &mut Problems) {
@@ -22,36 +22,6 @@ pub fn check(file: &YamlMap, problems: &mut Problems) {
         check_driver(name, network, problems);
     }
     check_cycles(file, problems);
-    check_fixed_addresses(file, problems);
-}
-
-/// Reports settings that contain the `ipv4_address` of a service. The cluster does not assign this address, so nothing
-/// would respond there. An address that no setting uses only causes the warning in `keys`.
-fn check_fixed_addresses(file: &YamlMap, problems: &mut Problems) {
-    let mut owners = BTreeMap::new();
-    let mut settings = Vec::new();
-    for (name, service) in members(file, "services") {
-        for (key, node) in service.as_map().into_iter().flatten() {
-            if key == "networks" {
-                let networks = node.as_map().into_iter().flat_map(YamlMap::values);
-                let addresses = networks.filter_map(|network| network.text_of("ipv4_address"));
-                owners.extend(addresses.filter(|address| !address.is_empty()).map(|address| (address, name)));
-            } else if !key.starts_with("x-") {
-                settings.push(node);
-            }
-        }
-    }
-    while let Some(node) = settings.pop() {
-        settings.extend(node.items().iter().chain(node.as_map().into_iter().flat_map(YamlMap::values)));
-        let YamlValue::Text(text) = &node.value else { continue };
-        let words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
-        for (address, owner) in words.filter_map(|word| owners.get_key_value(word)) {
-            let text = format!(
-                "the fixed address {address} is not supported: the cluster assigns all addresses. Use the name `{owner}`"
-            );
-            problems.error(node.at, text);
-        }
-    }
 }
 
 /// Reports networks with a driver other than `overlay`. `bridge` only causes a warning, because it is the default of

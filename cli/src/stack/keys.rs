@@ -309,8 +309,8 @@ const GRANT: ItemRule = ItemRule {
 const ATTACHMENT: &[KeyRule] = &[
     applied("aliases", Texts),
     applied("driver_opts", Pairs),
-    warning("ipv4_address", Text, CLUSTER_ADDRESS),
-    warning("ipv6_address", Text, CLUSTER_ADDRESS),
+    applied("ipv4_address", Text),
+    warning("ipv6_address", Text, "networks forward connections over IPv4. Use `ipv4_address`"),
     warning("link_local_ips", Texts, CLUSTER_ADDRESS),
     warning("mac_address", Text, CLUSTER_ADDRESS),
     warning("interface_name", Text, "the Docker Engine names the interfaces"),

@@ -242,23 +242,6 @@ fn unknown_mount_options_cause_a_warning() {
 }
 
 #[test]
-fn fixed_addresses_are_errors_only_if_a_setting_uses_them() {
-    let db = "  db: {image: db, networks: {default: {ipv4_address: 10.1.0.2}}}\n";
-    #[rustfmt::skip]
-    let cases = [ // keys of the other service, whether they use the address
-        ("dns: [10.1.0.2]",                     true),
-        ("environment: ['DB=tcp://10.1.0.2:1']", true),
-        ("dns: [10.1.0.20, 110.1.0.2]",         false),
-    ];
-    for (keys, is_used) in cases {
-        match stack(&[("compose.yaml", &(service(keys) + db))]).load() {
-            Ok((_, warnings)) => assert!(!is_used && warnings[0].contains("`ipv4_address` has no"), "{keys}"),
-            Err(error) => assert!(is_used && error.to_string().contains("Use the name `db`"), "{error}"),
-        }
-    }
-}
-
-#[test]
 fn profiles_select_services() {
     let file = service("") + "  debug: {image: busybox, profiles: [debug]}\n";
     #[rustfmt::skip]

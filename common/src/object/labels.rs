@@ -11,6 +11,7 @@ use super::backup_policy::{
     TARGET_LABEL,
 };
 use super::dependency::{AFTER_LABEL, ServiceDependency};
+use super::fixed_address::{FIXED_ADDRESS_LABEL, parse_fixed_addresses};
 use super::http_labels::{HTTP_LABELS, HTTP_PREFIX};
 use super::job_policy::{
     MISSED_LABEL, MissedPolicy, OVERLAP_LABEL, OverlapPolicy, SCHEDULE_LABEL, SCHEDULE_OFF, TIME_ZONE_LABEL,
@@ -74,7 +75,7 @@ pub struct ConfigLabel {
     pub(super) is_valid: fn(&str) -> bool,
 }
 
-pub const SERVICE_LABELS: [ConfigLabel; 23] = [
+pub const SERVICE_LABELS: [ConfigLabel; 24] = [
     ConfigLabel {
         name: ACCEPT_PROXY_LABEL,
         has_port_suffix: true,
@@ -159,6 +160,13 @@ pub const SERVICE_LABELS: [ConfigLabel; 23] = [
         values: "an IP address of the nodes, such as 127.0.0.1",
         help: "publishes ports on a single IP address of each node",
         is_valid: parses::<IpAddr>,
+    },
+    ConfigLabel {
+        name: FIXED_ADDRESS_LABEL,
+        has_port_suffix: false,
+        values: "an IPv4 address for each network that needs one, such as 172.30.0.2,10.5.0.9",
+        help: "gives a service with one replica fixed addresses on its networks",
+        is_valid: |value| parse_fixed_addresses(value).is_some(),
     },
     ConfigLabel {
         name: MOUNTS_LABEL,

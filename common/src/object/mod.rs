@@ -11,6 +11,7 @@ pub mod client;
 pub mod cluster;
 pub mod container;
 pub mod dependency;
+pub mod fixed_address;
 pub mod http;
 pub mod http_labels;
 pub mod id;

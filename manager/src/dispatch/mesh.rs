@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cluster_state::http;
+use common::object::fixed_address::FIXED_ADDRESS_LABEL;
 use common::object::ports::{PortConfig, PublishMode, is_connection_label};
 use common::object::template::{TemplateValues, expand_hostname};
 use common::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
@@ -250,7 +251,7 @@ pub fn assigned_networks(tables: &Tables, task: &TaskSpec) -> Vec<AssignedNetwor
 /// Returns the labels that determine how nodes connect to the service, such as its load-balancing settings.
 fn labels(service: &Service) -> BTreeMap<String, String> {
     let all = service.spec().labels.iter();
-    let ours = all.filter(|(label, _)| is_connection_label(label));
+    let ours = all.filter(|(label, _)| is_connection_label(label) || *label == FIXED_ADDRESS_LABEL);
     ours.map(|(label, value)| (label.clone(), value.clone())).collect()
 }
 

@@ -8,6 +8,8 @@
 //!
 //! `mesh-peer copy PORT` sends all data of each connection back. After the end of the data, it sends a last line.
 //!
+//! `mesh-peer dns ADDRESS` is a DNS server on UDP and TCP that resolves every name to the address of the client.
+//!
 //! `mesh-peer load ONE-SHOTS KEEP-ALIVES ADDRESS…` sends requests until its standard input is closed, and prints the
 //! results. `mesh-peer ask TIMES ADDRESS` sends this number of requests, one after the other without pauses.
 
@@ -40,10 +42,11 @@ async fn main() -> ExitCode {
     let done = match words[..] {
         ["serve", port] => serve(port).await,
         ["copy", port] => copy(port).await,
+        ["dns", address] => dns(address).await,
         ["load", one_shots, keep_alives, ref addresses @ ..] => load(one_shots, keep_alives, addresses).await,
         ["ask", times, address] => ask_one_by_one(times, address).await,
         _ => Err(anyhow::anyhow!(
-            "serve PORT | copy PORT | load ONE-SHOTS KEEP-ALIVES ADDRESS… | ask TIMES ADDRESS"
+            "serve PORT | copy PORT | dns ADDRESS | load ONE-SHOTS KEEP-ALIVES ADDRESS… | ask TIMES ADDRESS"
         )),
     };
     match done {
@@ -97,6 +100,36 @@ async fn copy(port: &str) -> anyhow::Result<()> {
             }
         });
     }
+}
+
+async fn dns(address: &str) -> anyhow::Result<()> {
+    let (socket, listener) = (UdpSocket::bind((address, 53)).await?, TcpListener::bind((address, 53)).await?);
+    let mut query = [0; 512];
+    loop {
+        tokio::select! {
+            received = socket.recv_from(&mut query) => {
+                let (length, client) = received?;
+                socket.send_to(&dns_response(&query[..length], client)?, client).await?;
+            }
+            accepted = listener.accept() => {
+                let (mut stream, client) = accepted?;
+                let mut query = vec![0; stream.read_u16().await?.into()];
+                stream.read_exact(&mut query).await?;
+                let response = dns_response(&query, client)?;
+                stream.write_u16(response.len().try_into()?).await?;
+                stream.write_all(&response).await?;
+            }
+        }
+    }
+}
+
+fn dns_response(query: &[u8], client: SocketAddr) -> anyhow::Result<Vec<u8>> {
+    const HEADER: [u8; 10] = [0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]; // after the ID: one question, one answer
+    const RECORD: [u8; 12] = [0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]; // type A, for the name in the question
+    let IpAddr::V4(client) = client.ip() else { anyhow::bail!("the client uses IPv6") };
+    let name_length = query.iter().skip(12).position(|byte| *byte == 0).context("no name")?;
+    let question = query.get(12..12 + name_length + 5).context("no question")?;
+    Ok([&query[..2], &HEADER, question, &RECORD, &client.octets()].concat())
 }
 
 /// Responds to all requests on one connection.

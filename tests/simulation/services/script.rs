@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use common::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use common::object::dependency::AFTER_LABEL;
+use common::object::fixed_address::FIXED_ADDRESS_LABEL;
 use common::object::policy::{Ratio, RestartPolicy, UpdateConfig};
 use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
@@ -219,6 +220,8 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
                 (MountKind::Project, format!("{}.{value}", spec.name), "/files".into());
             spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });
         }
+        "address" => drop(spec.labels.insert(FIXED_ADDRESS_LABEL.into(), value.into())),
+        "without-address" => drop(spec.labels.remove(FIXED_ADDRESS_LABEL)),
         "after" => drop(spec.labels.insert(AFTER_LABEL.into(), value.into())),
         // `volume=data` or `volume=data:empty`, with the value of the label `swarm.volume.lost`.
         "volume" => {

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
 
 use common::limits::MESH_UDP_IDLE_MAX;
+use common::object::fixed_address::fixed_addresses;
 use common::object::ports::PortProtocol;
 use common::object::{NetworkId, ServiceId, TaskId};
 use common::wire::mesh::MeshAccess;
@@ -91,7 +92,8 @@ fn published(
     Some((inner.table.borrow().route(protocol, port)?, client))
 }
 
-async fn redirected(
+/// Returns the route of a task's connection to `wanted`, and the client address to report to the target.
+pub(super) async fn redirected(
     inner: &TrafficState,
     only_caller: Option<TaskId>,
     protocol: PortProtocol,
@@ -118,7 +120,8 @@ async fn redirected(
         debug!(task.id = %caller, %wanted, "a task connected to an address without a reachable service");
         return None;
     };
-    let own = address_of(inner, calling.service, caller, |network| network == place.network);
+    let own = fixed_address_of(inner, calling.service, place.network)
+        .or_else(|| address_of(inner, calling.service, caller, |network| network == place.network));
     let through = MeshAccess::Network {
         network: place.network,
         service: calling.service,
@@ -158,6 +161,14 @@ fn address_of(
     let table = inner.table.borrow();
     let addresses = &table.service(service)?.endpoint(task)?.addresses;
     addresses.iter().find(|(network, _)| is_wanted(*network)).map(|(_, address)| *address)
+}
+
+/// Returns the virtual IP of a service on a network if it is a fixed address.
+fn fixed_address_of(inner: &TrafficState, service: ServiceId, network: NetworkId) -> Option<IpAddr> {
+    let table = inner.table.borrow();
+    let service = &table.service(service)?.service;
+    let virtual_ip = service.networks.iter().find(|own| own.network == network)?.vip?;
+    fixed_addresses(&service.labels).contains(&virtual_ip).then_some(virtual_ip)
 }
 
 /// Returns the original destination of a TCP connection that the kernel has redirected.

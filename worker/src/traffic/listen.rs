@@ -29,7 +29,7 @@ use super::serve::DialedTask;
 use super::shares::SocketShare;
 use super::splice::StreamHalf;
 use super::stats::CountedConnection;
-use super::{OpenListener, TrafficState, control, http, links_in, proxy, udp};
+use super::{OpenListener, TrafficState, control, http, links_in, proxy, resolver, udp};
 use crate::mesh::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
 
 /// Starts to serve a listener with the files that the daemon has sent.
@@ -104,12 +104,14 @@ fn dns_settings(inner: &Arc<TrafficState>, address: SocketAddr, caller: Option<T
     let find = move |from| {
         Some(state.local_task(caller.or_else(|| state.containers.task_at(from))?)?.client.clone())
     };
+    let state = inner.clone();
     DnsSettings {
         address,
         askers: DnsClients { find: Arc::new(find), changed: inner.callers_changed.subscribe() },
         zone: inner.zone.clone(),
         resolv_conf: RESOLV_CONF.into(),
         resolver_port: RESOLVER_PORT,
+        mesh: Some(Box::new(move |query| Box::pin(resolver::exchange(state.clone(), caller, query)))),
         rate: QueryRate::default(),
         random: Box::new(SystemRandom),
         clock: Arc::new(SystemClock),

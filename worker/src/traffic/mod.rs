@@ -14,6 +14,7 @@
 //!   first byte. `locations`: where tasks listen. `gate`: lets a stopping task finish its connections.
 //! - `forward`, `udp`: forward bytes and datagrams; `splice`: lets the kernel move the bytes. `proxy`: PROXY protocol.
 //! - `http`: serves HTTP and HTTPS for the domains of services.
+//! - `resolver`: sends DNS queries to DNS servers in the cluster.
 //! - `shares`: divides the sockets among services and clients. `stats`: counts connections and bytes.
 //!
 //! The task's node accepts or refuses a connection before any data is sent. A node with outdated information therefore
@@ -36,6 +37,7 @@ mod locations;
 pub(crate) mod orders;
 pub mod process;
 mod proxy;
+mod resolver;
 mod serve;
 mod shares;
 mod splice;

@@ -180,7 +180,7 @@ pub(super) async fn forward_datagrams(
 
 /// Converts one end of an in-memory pipe to a stream. A task on this node is served through such a pipe, so that it can
 /// be handled like a task on another node.
-fn into_stream(end: tokio::io::DuplexStream) -> TransportStream {
+pub(super) fn into_stream(end: tokio::io::DuplexStream) -> TransportStream {
     let (recv, send) = tokio::io::split(end);
     TransportStream { send: Box::new(send), recv: Box::new(recv) }
 }

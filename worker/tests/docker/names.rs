@@ -72,6 +72,7 @@ fn serve(node: &DockerTestNode, on: HashMap<TaskId, NetworkId>) {
             askers: DnsClients { find: Arc::new(find), changed },
             zone: Arc::new(RwLock::new(zone())),
             resolv_conf: RESOLV_CONF.into(),
+            mesh: None,
             resolver_port: RESOLVER_PORT,
             rate: QueryRate::default(),
             random: Box::new(SystemRandom),

@@ -6,8 +6,9 @@
 //!
 //! `section` reads values of the file, and `service` converts a service. Each other module converts one part of it:
 //! `container`, `build`, `security`, `mounts`, `resources`, `policy` (restarts and updates), `ports`, `networks`,
-//! `payloads` (secrets and configs), `dependencies`, and `pre_start`.
+//! `addresses`, `payloads` (secrets and configs), `dependencies`, and `pre_start`.
 
+mod addresses;
 mod build;
 mod container;
 mod dependencies;

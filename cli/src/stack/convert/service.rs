@@ -9,7 +9,9 @@ use common::object::job_policy::SCHEDULE_LABEL;
 use common::object::stack::STACK_IMAGE_LABEL;
 
 use super::value::StackValue;
-use super::{StackContext, build, container, dependencies, networks, policy, ports, pre_start, resources};
+use super::{
+    StackContext, addresses, build, container, dependencies, networks, policy, ports, pre_start, resources,
+};
 
 pub fn services(stack: &StackContext<'_>) -> Vec<StackService> {
     let services = stack.file.section("services").members();
@@ -47,6 +49,8 @@ fn spec(stack: &StackContext<'_>, key: &str, service: StackValue<'_>, is_awaited
         );
     }
     let mode_name = if runs_once { "replicated-job".to_owned() } else { deploy.text("mode") };
+    let mode = mode(service, &mode_name);
+    labels.extend(addresses::label(stack, key, service, &mode));
     let update = |key: &str| policy::update_config(deploy.section(key)).filter(|_| !runs_once);
     let logging = service.section("logging");
     ServiceSpec {
@@ -66,7 +70,7 @@ fn spec(stack: &StackContext<'_>, key: &str, service: StackValue<'_>, is_awaited
         update_config: update("update_config"),
         rollback_config: update("rollback_config"),
         endpoint_spec: Some(ports::endpoint(service)),
-        mode: mode(service, &mode_name),
+        mode,
         ..ServiceSpec::default()
     }
 }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use cluster_state::decide::is_up_to_date;
 use cluster_state::problems::ServiceJudge;
+use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::stack::{StackChange, UnsettledService};
+use common::object::fixed_address::fixed_addresses;
 use common::object::ports::PortConfig;
 use common::object::registry::registry_of;
 use common::object::scaling::{replicas, set_scaled_replicas};
@@ -78,7 +80,8 @@ impl StackDraft<'_> {
         }
         let next = if has_new_content {
             let ports = published_in(&current.ports, &spec);
-            let released = Service { ports, ..current.clone() };
+            let released =
+                Service { ports, virtual_ips: kept_virtual_ips(current, &spec), ..current.clone() };
             let wanted = RequestedSpec::New(Arc::new(spec));
             rules::update(&self.after, &released, None, wanted, self.context.now)?
         } else {
@@ -118,14 +121,15 @@ impl StackDraft<'_> {
     }
 
     /// Prepares the existing services in `after`, because the new specs are checked against them one by one. Applies
-    /// the new labels, which define the start order, and removes ports that will no longer be published. Otherwise, a
-    /// new spec could conflict with an old setting that the same request changes, for example if a port moves to
-    /// another service.
+    /// the new labels, which define the start order, and releases ports and fixed addresses that are no longer
+    /// requested. Otherwise, a new spec could conflict with an old setting that the same request changes, for example
+    /// if a port moves to another service.
     pub fn resolve_conflicts(&mut self, specs: &[ServiceSpec]) {
         for spec in specs {
             let Some(current) = self.after.service_by_name(&spec.name) else { continue };
             let mut released = Service::clone(current);
             released.ports = published_in(&released.ports, spec);
+            released.virtual_ips = kept_virtual_ips(current, spec);
             let next = Arc::make_mut(&mut released.current.spec);
             next.labels.clone_from(&spec.labels);
             if let Some(endpoint) = &mut next.endpoint {
@@ -186,6 +190,13 @@ fn keep_settings(spec: &mut ServiceSpec, current: &ServiceSpec) {
         }
     }
     keep_image_content(&mut spec.task, &current.task);
+}
+
+/// Returns the virtual IPs of a service, without the fixed addresses that its new spec no longer requests.
+fn kept_virtual_ips(service: &Service, spec: &ServiceSpec) -> Vec<NetworkAddress> {
+    let (before, after) = (fixed_addresses(&service.spec().labels), fixed_addresses(&spec.labels));
+    let is_kept = |(_, address): &NetworkAddress| !before.contains(address) || after.contains(address);
+    service.virtual_ips.iter().copied().filter(is_kept).collect()
 }
 
 /// Returns the entries of `ports` that the service still publishes with its new spec. If the new spec contains no port

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::object::container::ContainerSpec;
+use common::object::fixed_address::fixed_addresses;
 use common::object::lease::leased_data;
 use common::object::slot_order::SlotOrder;
 use common::object::{Node, Service, ServiceSpec, Task};
@@ -107,6 +108,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.image_reference() == b.image_reference()
         && a.resources == b.resources
         && a.networks == b.networks
+        && fixed_addresses(&earlier.labels) == fixed_addresses(&current.labels)
         && a.log_driver == b.log_driver
         && leased_data(&a.container, &earlier.labels) == leased_data(&b.container, &current.labels)
         && a.trial == b.trial

@@ -3,8 +3,9 @@
 
 use std::net::IpAddr;
 
-use common::object::{NetworkId, Service, ServiceId, Task, TaskId};
-use imbl::OrdMap;
+use common::object::fixed_address::fixed_addresses;
+use common::object::{Cidr, NetworkId, Service, ServiceId, Task, TaskId};
+use imbl::{OrdMap, OrdSet};
 
 /// An IP address on a cluster network.
 pub type NetworkAddress = (NetworkId, IpAddr);
@@ -22,6 +23,8 @@ pub enum AddressHolder {
 pub struct AddressIndex {
     holders: OrdMap<NetworkAddress, AddressHolder>,
     counts: OrdMap<NetworkId, u64>,
+    /// The fixed addresses in the current specs of services, whether they are already assigned or not.
+    requests: OrdSet<(IpAddr, ServiceId)>,
 }
 
 /// Returns the virtual IPs of a service. They stay assigned until the service is removed.
@@ -50,6 +53,31 @@ impl AddressIndex {
         let first = IpAddr::from([0; 4]);
         let last = IpAddr::from([u16::MAX; 8]);
         self.holders.range((network, first)..=(network, last)).next_back().map(|((_, address), _)| *address)
+    }
+
+    /// Returns the services that request `address` as a fixed address. Nothing else may get this address.
+    pub fn requesters(&self, address: IpAddr) -> impl Iterator<Item = ServiceId> {
+        let following = self.requests.range((address, ServiceId(0))..);
+        following.take_while(move |(own, _)| *own == address).map(|(_, service)| *service)
+    }
+
+    /// Returns the number of requests for fixed addresses in a subnet.
+    pub fn request_count(&self, subnet: Cidr) -> usize {
+        let following = self.requests.range((subnet.base(), ServiceId(0))..);
+        following.take_while(|(address, _)| subnet.contains(*address)).count()
+    }
+
+    pub(super) fn set_requests(&mut self, before: Option<&Service>, after: Option<&Service>) {
+        let requests = |service: Option<&Service>| {
+            let service = service.filter(|service| !service.removed);
+            let all = service.map(|service| (service.id, fixed_addresses(&service.spec().labels)));
+            all.into_iter()
+                .flat_map(|(id, addresses)| addresses.into_iter().map(move |address| (address, id)))
+        };
+        for request in requests(before) {
+            self.requests.remove(&request);
+        }
+        self.requests.extend(requests(after));
     }
 
     pub(super) fn set(&mut self, holder: AddressHolder, before: &[NetworkAddress], after: &[NetworkAddress]) {

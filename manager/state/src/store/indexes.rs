@@ -52,6 +52,7 @@ impl StoreIndexes {
         if let Some(service) = after.or(before) {
             self.addresses.set(AddressHolder::Service(service.id), of_service(before), of_service(after));
         }
+        self.addresses.set_requests(before, after);
         if old == new {
             return;
         }

@@ -9,12 +9,15 @@ use std::io::{self, Read};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use common::limits::{DNS_ANSWER_BYTES_MAX, DNS_QUERY_BYTES_MAX};
+use common::object::ports::PortProtocol;
 use common::permits::{PermitPool, PoolPermit};
 use common::random::Random;
+use futures_util::future::BoxFuture;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 use tracing::debug;
@@ -22,7 +25,7 @@ use tracing::debug;
 use super::message::DnsQuery;
 use super::resolv;
 use super::serve;
-use crate::mesh::names::DnsClient;
+use crate::mesh::names::{DnsClient, Zone};
 
 /// Maximum number of DNS queries that are forwarded to other resolvers at the same time. Further queries fail
 /// immediately.
@@ -36,6 +39,18 @@ const DNS_FORWARD_TIME_MAX: Duration = Duration::from_millis(4_500);
 /// Maximum size of the `resolv.conf` file with the resolvers of the host.
 const DNS_RESOLV_CONF_BYTES_MAX: u64 = 64 << 10;
 
+/// Sends a query to a DNS server on a cluster network, and returns the response.
+pub type MeshExchange = Box<dyn Fn(ForwardedQuery) -> BoxFuture<'static, io::Result<Vec<u8>>> + Send + Sync>;
+
+/// A query of a task for a DNS server on a cluster network.
+pub struct ForwardedQuery {
+    /// Address of the task on this node.
+    pub client: IpAddr,
+    pub resolver: SocketAddr,
+    pub protocol: PortProtocol,
+    pub message: Vec<u8>,
+}
+
 pub struct Forwarder {
     resolv_conf: PathBuf,
     port: u16,
@@ -44,6 +59,8 @@ pub struct Forwarder {
     host: Mutex<HostResolvers>,
     places: Arc<PermitPool<IpAddr>>,
     random: Mutex<Box<dyn Random>>,
+    zone: Arc<RwLock<Zone>>,
+    mesh: Option<MeshExchange>,
 }
 
 /// The host's DNS servers. `file` contains the inode, modification time and size of the `resolv.conf` from which they
@@ -55,7 +72,14 @@ struct HostResolvers {
 }
 
 impl Forwarder {
-    pub fn new(resolv_conf: PathBuf, port: u16, ourselves: SocketAddr, random: Box<dyn Random>) -> Self {
+    pub fn new(
+        resolv_conf: PathBuf,
+        port: u16,
+        ourselves: SocketAddr,
+        random: Box<dyn Random>,
+        zone: Arc<RwLock<Zone>>,
+        mesh: Option<MeshExchange>,
+    ) -> Self {
         Self {
             resolv_conf,
             port,
@@ -63,6 +87,8 @@ impl Forwarder {
             host: Mutex::default(),
             places: PermitPool::new(DNS_FORWARDS_MAX, DNS_FORWARDS_PER_SOURCE_MAX),
             random: Mutex::new(random),
+            zone,
+            mesh,
         }
     }
 
@@ -72,20 +98,25 @@ impl Forwarder {
         self.places.try_acquire(&source)
     }
 
-    /// Forwards a query over UDP. Returns the response for the client, or `None` if no DNS server could answer.
-    pub async fn forward_by_udp(&self, question: &DnsQuery, asker: &DnsClient) -> Option<Vec<u8>> {
-        let bytes_max = question.udp_bytes();
+    /// Forwards a query of the task at `client`. Returns the response, or `None` if no DNS server could answer.
+    pub async fn forward(
+        &self,
+        protocol: PortProtocol,
+        question: &DnsQuery,
+        asker: &DnsClient,
+        client: IpAddr,
+    ) -> Option<Vec<u8>> {
+        let is_udp = protocol == PortProtocol::Udp;
+        let bytes_max = if is_udp { question.udp_bytes() } else { DNS_ANSWER_BYTES_MAX };
         self.try_resolvers(asker, |resolver, id| async move {
-            let answer = udp(resolver, &question.forwarded(id)).await?;
+            let message = question.forwarded(id);
+            let target = self.zone.read().expect("no holder panics").target_at(asker, resolver.ip());
+            let answer = match target.and(self.mesh.as_ref()) {
+                Some(mesh) => mesh(ForwardedQuery { client, resolver, protocol, message }).await?,
+                None if is_udp => udp(resolver, &message).await?,
+                None => exchange_on_stream(&mut TcpStream::connect(resolver).await?, &message).await?,
+            };
             Ok(question.relayed(id, answer, bytes_max))
-        })
-        .await
-    }
-
-    pub async fn forward_by_tcp(&self, question: &DnsQuery, asker: &DnsClient) -> Option<Vec<u8>> {
-        self.try_resolvers(asker, |resolver, id| async move {
-            let answer = tcp(resolver, &question.forwarded(id)).await?;
-            Ok(question.relayed(id, answer, DNS_ANSWER_BYTES_MAX))
         })
         .await
     }
@@ -171,10 +202,14 @@ async fn udp(resolver: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-async fn tcp(resolver: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect(resolver).await?;
-    serve::write_message(&mut stream, question).await?;
-    let answer = serve::read_message(&mut stream, DNS_ANSWER_BYTES_MAX).await?;
+/// Sends a query on a TCP connection, and returns the response.
+pub async fn exchange_on_stream(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    question: &[u8],
+) -> io::Result<Vec<u8>> {
+    serve::write_message(stream, question).await?;
+    stream.flush().await?;
+    let answer = serve::read_message(stream, DNS_ANSWER_BYTES_MAX).await?;
     Ok(answer.unwrap_or_default())
 }
 

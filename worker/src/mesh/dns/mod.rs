@@ -39,6 +39,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::forward::Forwarder;
+pub use self::forward::{ForwardedQuery, MeshExchange, exchange_on_stream};
 use self::message::{DecodedMessage, DnsQuery};
 pub use self::task_directory::TaskDirectory;
 use super::names::{DnsClient, NameAnswer, Zone};
@@ -95,6 +96,8 @@ pub struct DnsSettings {
     pub resolv_conf: PathBuf,
     /// Port of the DNS servers to which queries for external names are forwarded. Always 53, except in tests.
     pub resolver_port: u16,
+    /// Reaches DNS servers at addresses of cluster networks. `None` if no mesh runs.
+    pub mesh: Option<MeshExchange>,
     pub rate: QueryRate,
     pub random: Box<dyn Random>,
     pub clock: Arc<dyn Clock>,
@@ -195,12 +198,13 @@ enum QueryAction {
 
 impl DnsServer {
     fn new(settings: DnsSettings, ourselves: SocketAddr, tasks: BackgroundTasks) -> Self {
-        let DnsSettings { askers, zone, resolv_conf, resolver_port, rate, mut random, clock, .. } = settings;
+        let DnsSettings { askers, zone, resolv_conf, resolver_port, mesh, rate, mut random, clock, .. } =
+            settings;
         Self {
             askers,
-            zone,
             turn: random.next_u64().into(),
-            forwarder: Forwarder::new(resolv_conf, resolver_port, ourselves, random),
+            forwarder: Forwarder::new(resolv_conf, resolver_port, ourselves, random, zone.clone(), mesh),
+            zone,
             connections: PermitPool::new(DNS_CONNECTIONS_MAX, DNS_CONNECTIONS_PER_SOURCE_MAX),
             unknown_clients: PermitPool::new(
                 DNS_UNKNOWN_CLIENT_QUERIES_MAX,

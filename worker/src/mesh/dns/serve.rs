@@ -8,7 +8,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use common::limits::{DNS_ANSWER_BYTES_MAX, DNS_QUERY_BYTES_MAX};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use common::object::ports::PortProtocol;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -67,7 +68,7 @@ async fn answer(
             let (server, socket) = (server.clone(), socket.clone());
             let tasks = server.tasks.clone();
             tasks.spawn_until_stopped(async move {
-                let answer = server.forwarder.forward_by_udp(&question, &asker).await;
+                let answer = server.forwarder.forward(PortProtocol::Udp, &question, &asker, from.ip()).await;
                 send(&socket, &answer.unwrap_or_else(|| question.failure()), from).await;
                 drop(place);
             });
@@ -119,7 +120,7 @@ async fn connection(server: &DnsServer, mut stream: TcpStream, from: IpAddr) -> 
             QueryAction::Answer(answer) => answer,
             QueryAction::Forward(question, asker) => match server.forwarder.permit(from) {
                 Some(_place) => {
-                    let answer = server.forwarder.forward_by_tcp(&question, &asker).await;
+                    let answer = server.forwarder.forward(PortProtocol::Tcp, &question, &asker, from).await;
                     answer.unwrap_or_else(|| question.failure())
                 }
                 None => question.failure(),
@@ -131,7 +132,10 @@ async fn connection(server: &DnsServer, mut stream: TcpStream, from: IpAddr) -> 
 }
 
 /// Reads one message and the length in front of it. Returns `None` at the end of the stream.
-pub async fn read_message(stream: &mut TcpStream, bytes_max: usize) -> io::Result<Option<Vec<u8>>> {
+pub async fn read_message(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: usize,
+) -> io::Result<Option<Vec<u8>>> {
     let length = match stream.read_u16().await {
         Ok(length) => usize::from(length),
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
@@ -148,7 +152,7 @@ pub async fn read_message(stream: &mut TcpStream, bytes_max: usize) -> io::Resul
 }
 
 /// Writes a message and the length in front of it, in a single write.
-pub async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result<()> {
+pub async fn write_message(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), message].concat()).await
 }

@@ -70,6 +70,7 @@ impl DnsFixture {
             zone: zone.clone(),
             resolv_conf: folder.path().join("resolv.conf"),
             resolver_port: port,
+            mesh: None,
             rate,
             random: Box::new(SystemRandom),
             clock: Arc::new(SystemClock),

@@ -6,10 +6,12 @@
 //!
 //! - `spec`: all checks that need only the spec itself. `image`, `name`, `ports` and `references` check parts of a
 //!   spec.
+//! - `addresses`: whether a service can get its fixed addresses.
 //! - `start_order`: whether services wait for each other.
 //! - `history`: the differences between the stored specs of a service.
 //! - `rollout`: pauses and resumes updates.
 
+mod addresses;
 pub mod history;
 mod image;
 mod name;
@@ -52,6 +54,7 @@ pub fn create(
     keep_replicas_in_range(&mut spec, None);
     references::resolve(tables, &mut spec.task, None)?;
     ports::check_free(tables, &spec, None)?;
+    addresses::check(tables, id, &spec)?;
     start_order::check(tables, &spec)?;
     let policy = schedule::policy(tables, &spec);
     let mut service = Service::new(id, spec, now);
@@ -112,6 +115,7 @@ pub fn update(
             roll_back(&mut value, number, now);
         }
     }
+    addresses::check(tables, service.id, value.spec())?;
     start_order::check(tables, value.spec())?;
     let policy = schedule::policy(tables, value.spec());
     schedule::apply_policy(&mut value, policy.as_ref(), now);

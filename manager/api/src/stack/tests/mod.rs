@@ -1,5 +1,6 @@
 //! Tests of stacks. They send requests in the API's format, and write each plan to a store that checks it.
 
+mod addresses;
 mod deploy;
 mod project;
 mod random;

@@ -7,6 +7,9 @@
 //!
 //! Nothing is released here: an address is free as soon as its service is removed or its task has ended in the store.
 //!
+//! A fixed address is reserved from the moment in which a spec requests it. If the address is still in use, the service
+//! and its new tasks wait for it.
+//!
 //! Addresses on the ingress network only serve clients that discover targets through the API, such as Prometheus.
 //! Connections to published ports do not need them, so a task starts without one if the network is full.
 
@@ -14,9 +17,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use common::object::dependency::AFTER_LABEL;
+use common::object::fixed_address::fixed_address_on;
 use common::object::ports::EndpointMode;
 use common::object::task_error::TaskError;
-use common::object::{Network, NetworkId, Service, Task, TaskId, TaskState};
+use common::object::{Network, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 
 use super::super::pass::PlanningPass;
 use super::super::up_to_date::ServiceContext;
@@ -109,20 +113,38 @@ impl AddressAllocator {
         let holder = AddressHolder::Service(service.id);
         let (mut assigned, mut lacking) = (Vec::with_capacity(wanted.len()), None);
         for network in wanted {
-            let before = service.virtual_ips.iter().find(|(of, _)| *of == network).copied();
-            match before.or_else(|| Some((network, self.next(pass, network)?))) {
-                Some(address) => assigned.push(address),
-                None => lacking = Some(network),
+            match self.virtual_ip(pass, &service, network) {
+                Ok(address) => assigned.push((network, address)),
+                Err(reason) => lacking = Some((network, reason)),
             }
         }
-        self.wait(holder, lacking);
-        if let Some(network) = lacking {
-            pass.because(service.id, None, no_address(pass.tables(), network));
+        self.wait(holder, lacking.as_ref().map(|(network, _)| *network));
+        if let Some((_, reason)) = lacking {
+            pass.because(service.id, None, reason);
         }
         if assigned != service.virtual_ips {
             pass.draft.edit_service(service.id, |service| service.virtual_ips = assigned);
             context.refresh(&pass.draft);
         }
+    }
+
+    /// Returns the virtual IP that a service must have on a network, or the reason why it must wait.
+    fn virtual_ip(
+        &mut self,
+        pass: &PlanningPass,
+        service: &Service,
+        network: NetworkId,
+    ) -> Result<IpAddr, String> {
+        if let Some(address) = fixed_address(pass.tables(), service.spec(), network) {
+            let is_other = |holder: AddressHolder| holder != AddressHolder::Service(service.id);
+            let is_taken = holders(pass, network, address).any(is_other);
+            return if is_taken { Err(fixed_address_in_use(address)) } else { Ok(address) };
+        }
+        // After a rollback, another service can request the address that this service has kept.
+        let is_requested = |address| pass.tables().addresses().requesters(address).next().is_some();
+        let kept = service.virtual_ips.iter().find(|(of, address)| *of == network && !is_requested(*address));
+        let address = kept.map(|(_, address)| *address).or_else(|| self.next(pass, network));
+        address.ok_or_else(|| no_address(pass.tables(), network))
     }
 
     /// Assigns addresses to new tasks, and to services and tasks that can use released addresses. Returns the tasks
@@ -167,16 +189,21 @@ impl AddressAllocator {
         let ingress = pass.tables().ingress();
         let mut assigned = Vec::new();
         for network in spec.address_networks(ingress) {
-            let Some(address) = self.next(pass, network) else {
-                if ingress == Some(network) {
-                    continue;
+            let fixed = fixed_address(pass.tables(), &spec, network);
+            let address =
+                match fixed.filter(|fixed| is_of_others(pass.tables(), task.service, network, *fixed)) {
+                    Some(fixed) => Err(fixed_address_in_use(fixed)),
+                    None => self.next(pass, network).ok_or_else(|| no_address(pass.tables(), network)),
+                };
+            match address {
+                Ok(address) => assigned.push((network, address)),
+                Err(_) if ingress == Some(network) => {}
+                Err(reason) => {
+                    self.wait(holder, Some(network));
+                    pass.draft.edit_task(id, |task| task.status.error = TaskError::from(reason));
+                    return false;
                 }
-                self.wait(holder, Some(network));
-                let reason = TaskError::from(no_address(pass.tables(), network));
-                pass.draft.edit_task(id, |task| task.status.error = reason);
-                return false;
-            };
-            assigned.push((network, address));
+            }
         }
         self.wait(holder, None);
         let now = pass.now;
@@ -194,11 +221,10 @@ impl AddressAllocator {
         if self.room(pass, network) == 0 {
             return None;
         }
-        let (before, after) = (pass.draft.before(), pass.tables());
-        let last = self.last.get(&network).copied().or_else(|| after.addresses().last(network));
+        let index = pass.tables().addresses();
+        let last = self.last.get(&network).copied().or_else(|| index.last(network));
         let is_taken = |address| {
-            let key = (network, address);
-            before.addresses().holder(key).is_some() || after.addresses().holder(key).is_some()
+            holders(pass, network, address).next().is_some() || index.requesters(address).next().is_some()
         };
         let found = self.spaces.get(&network)?.next(last, is_taken)?;
         self.last.insert(network, found);
@@ -212,7 +238,10 @@ impl AddressAllocator {
             return 0;
         };
         let space = self.spaces.entry(network).or_insert_with(|| AddressSpace::of(&object.subnets));
-        space.capacity().saturating_sub(pass.tables().addresses().count(network).into())
+        let index = pass.tables().addresses();
+        // Fixed addresses can be outside of the ranges, so they may use none of the capacity.
+        let fixed: usize = object.subnets.iter().map(|own| index.request_count(own.subnet)).sum();
+        space.capacity().saturating_add(fixed as u128).saturating_sub(index.count(network).into())
     }
 
     /// Makes the next pass assign addresses to the services and tasks that wait on this network. Called when an address
@@ -245,8 +274,37 @@ impl AddressAllocator {
 /// If they do, the store rejects one of the two writes.
 pub fn free_address(tables: &Tables, network: &Network, seed: u128) -> Result<IpAddr, String> {
     let space = AddressSpace::of(&network.subnets);
-    let is_taken = |address| tables.addresses().holder((network.id, address)).is_some();
+    let index = tables.addresses();
+    let is_taken =
+        |address| index.holder((network.id, address)).is_some() || index.requesters(address).next().is_some();
     space.next(space.address_from_seed(seed), is_taken).ok_or_else(|| no_address(tables, network.id))
+}
+
+/// Returns the holders of an address at the start of the pass and now.
+fn holders(
+    pass: &PlanningPass,
+    network: NetworkId,
+    address: IpAddr,
+) -> impl Iterator<Item = AddressHolder> + use<> {
+    let holder = |tables: &Tables| tables.addresses().holder((network, address));
+    [holder(pass.draft.before()), holder(pass.tables())].into_iter().flatten()
+}
+
+fn fixed_address(tables: &Tables, spec: &ServiceSpec, network: NetworkId) -> Option<IpAddr> {
+    fixed_address_on(&spec.labels, tables.networks.get(network)?)
+}
+
+/// Returns `true` if the address belongs to something other than `service` and its tasks. A task must not wait for the
+/// address of its predecessor, because an update can stop the predecessor last.
+fn is_of_others(tables: &Tables, service: ServiceId, network: NetworkId, address: IpAddr) -> bool {
+    tables.addresses().holder((network, address)).is_some_and(|holder| match holder {
+        AddressHolder::Service(other) => other != service,
+        AddressHolder::Task(task) => tables.tasks.get(task).is_none_or(|task| task.service != service),
+    })
+}
+
+fn fixed_address_in_use(address: IpAddr) -> String {
+    format!("the fixed address {address} is still in use by another service or container")
 }
 
 /// Returns `true` if the task should run but cannot be assigned to a node yet, because it has no addresses or its
