@@ -17,6 +17,7 @@ mod project;
 mod socket;
 mod stand_in;
 mod traefik;
+mod unsupported;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

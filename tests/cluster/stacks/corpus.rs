@@ -17,6 +17,7 @@ use super::machines::{Machines, NODES};
 use super::stand_in::{
     EXTERNAL_VALUE, IMAGE, OWN_PORT, StandInProject, StandInService, entries, items, text,
 };
+use super::unsupported;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose-corpus");
 const DEFAULT_PROJECTS: &str = "nginx-golang-postgres,elk-example,linkding";
@@ -42,6 +43,9 @@ async fn compose_files_of_known_projects_work_on_three_machines() {
     let users = services.flat_map(|service| text(&service.settings["user"]).split(':'));
     let users = Vec::from_iter(users.filter(|user| user.starts_with(char::is_alphabetic))).join(" ");
     machines.import(NODES, IMAGE, Path::new(env!("CARGO_BIN_EXE_mesh-peer")), &users, "[]").await;
+    for project in &mut waiting {
+        unsupported::leave_out(&machines, project).await;
+    }
 
     let file = "services: {web: {image: web, networks: [none-yet]}}\nnetworks: {none-yet: {external: true}}";
     let error = machines.swarm("stack deploy -c - refused", file).await.unwrap_err().to_string();
@@ -74,7 +78,7 @@ async fn compose_files_of_known_projects_work_on_three_machines() {
     assert!(failed.is_empty(), "{failed:?}\n{}", machines.cluster.describe().await);
 }
 
-/// Returns the names and Compose files of the selected projects. `all` omits those that the README lists as not working.
+/// Returns the names and Compose files of the selected projects. `all` omits those that the README lists as rejected.
 fn selected_projects() -> BTreeMap<String, Vec<PathBuf>> {
     let readme = std::fs::read_to_string(format!("{CORPUS}/README.md")).unwrap();
     let mut projects = BTreeMap::new();
@@ -87,7 +91,7 @@ fn selected_projects() -> BTreeMap<String, Vec<PathBuf>> {
         if is_full() { format!("{DEFAULT_PROJECTS},{FULL_PROJECTS}") } else { DEFAULT_PROJECTS.into() };
     let names = std::env::var("SWARM_CORPUS").unwrap_or(usual);
     if names == "all" {
-        projects.retain(|name, _| !readme.contains(&format!("\n| {name} |")));
+        projects.retain(|name, _| !readme.contains(&format!("\n| {name} | rejected |")));
         return projects;
     }
     names.split(',').map(|name| projects.remove_entry(name).expect("the corpus has the project")).collect()
@@ -204,7 +208,8 @@ impl StackCheck<'_> {
         Ok(())
     }
 
-    /// Checks that a task sees the files that other services have written, and reaches services by their names.
+    /// Checks that a task sees the files that other services have written, and reaches services by their names and
+    /// at their fixed addresses.
     async fn check_other_services(&self, service: &StandInService, task: &TestTask) -> anyhow::Result<()> {
         let (all, mut script) = (&self.project.services, String::from("true"));
         for own in &service.data {
@@ -217,8 +222,13 @@ impl StackCheck<'_> {
             all.iter().cycle().skip_while(|other| other.key != service.key).skip(1).take(all.len() - 1);
         let peers = next.filter(|other| !other.is_job && other.shares_network(service)).take(PEERS_MAX);
         let request =
-            |peer: &StandInService| format!("wget -qO- {}:{OWN_PORT} | grep {};", peer.key, peer.name);
-        let script = String::from_iter(peers.map(request));
+            |host: &str, peer: &StandInService| format!("wget -qO- {host}:{OWN_PORT} | grep {};", peer.name);
+        let mut script = String::from_iter(peers.map(|peer| request(&peer.key, peer)));
+        for peer in all.iter().filter(|other| !other.is_job) {
+            let shared =
+                peer.fixed_addresses().filter(|(key, _)| service.settings["networks"].get(key).is_some());
+            script.extend(shared.map(|(_, address)| request(address, peer)));
+        }
         let reaches = async || self.run_in(task, &script).await.map_err(|error| format!("{error:#}"));
         wait_until(&format!("{} reaches other services", service.key), LATER, reaches).await
     }

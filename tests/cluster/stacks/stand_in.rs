@@ -3,6 +3,8 @@
 //!
 //! Ports, networks, volumes, secrets, users, dependencies and all other settings stay as they are, with two exceptions.
 //! Paths outside of the project move to a temporary folder. Services with project files and without data run on all nodes.
+//!
+//! Not here: settings that the test machine cannot apply (`unsupported`).
 
 use std::collections::BTreeSet;
 use std::iter::Peekable;
@@ -154,6 +156,7 @@ impl StandInService {
         }
         let deploy = &self.settings["deploy"];
         let is_placed = ["mode", "replicas", "placement"].iter().any(|key| !deploy[key].is_null());
+        let is_placed = is_placed || self.fixed_addresses().next().is_some();
         self.is_everywhere &= self.data.is_empty() && !self.is_job && !is_placed;
         moved
     }
@@ -199,6 +202,12 @@ impl StandInService {
             settings["deploy"] = json!({"mode": "global"});
         }
         settings
+    }
+
+    /// Returns the fixed addresses of the service, each with the key of its network.
+    pub fn fixed_addresses(&self) -> impl Iterator<Item = (&String, &str)> {
+        entries(&self.settings["networks"])
+            .filter_map(|(key, own)| Some((key, own["ipv4_address"].as_str()?)))
     }
 
     /// Returns `true` if both services are on the same network of the cluster.
