@@ -13,6 +13,7 @@
 //! - `images`: distributes images between nodes without a registry. `volumes`: moves and copies volumes.
 //! - `blobs`: stores large project files outside of the Raft log.
 //! - `https`: orders the certificates of domains.
+//! - `rollout_gates`: checks the gates of canary and blue-green rollouts.
 //! - `scaling`: scales services automatically. `prometheus`: sends PromQL queries.
 //! - `metrics`: Prometheus metrics of the manager.
 
@@ -29,9 +30,10 @@ pub mod manager;
 pub mod metrics;
 mod prometheus;
 pub mod raft;
+mod rollout_gates;
 mod scaling;
 pub mod secret_driver;
 mod volumes;
 
 pub use cluster_api::{self as api, audit};
-pub use cluster_state::{decide, http, load, problems, root_ca, store};
+pub use cluster_state::{decide, http, load, problems, rollout, root_ca, store};

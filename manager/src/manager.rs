@@ -183,6 +183,9 @@ impl ManagerHandle {
                 wakes: manager.sessions.wakes.clone(),
             };
             manager.tasks.spawn_until_stopped(scaling.run());
+            let (clock, load) = (manager.forward.clock.clone(), manager.forward.load.clone());
+            let rollouts = crate::rollout_gates::watch_rollouts(Arc::new(manager.clone()), clock, load);
+            manager.tasks.spawn_until_stopped(rollouts);
             Ok(manager)
         })
     }

@@ -223,6 +223,27 @@ document! {
         pub slots: u64,
         /// The range and the last decision of automatic scaling, as sentences.
         pub scaling: Vec<String>,
+        pub rollout: Option<RolloutProgress>,
+    }
+
+    /// Progress of a canary or blue-green rollout.
+    pub struct RolloutProgress {
+        always:
+        /// What happens in the current phase, and why it has begun.
+        pub message: String,
+        /// Start of the phase, in RFC 3339 format.
+        pub since: String,
+        /// Numbers of the old and of the new tasks that are ready.
+        pub old_tasks: u64,
+        pub new_tasks: u64,
+        /// `true` if `swarm rollout promote` can end the phase.
+        pub can_promote: bool,
+        /// `true` if the step waits for a user, or if the old tasks are only kept for a rollback.
+        pub is_at_rest: bool,
+
+        when_set:
+        /// The result of each gate with its numbers, as sentences.
+        pub gates: Vec<String>,
     }
 
     /// Progress of the update or rollback in `update_status`.

@@ -22,6 +22,7 @@ use super::ports::{
     PROXY_PROTOCOL_LABEL, ProxyProtocol, port_suffix,
 };
 use super::project::{MOUNTS_LABEL, parse_mount_choices};
+use super::rollout_policy::{ROLLOUT_LABELS, ROLLOUT_PREFIX};
 use super::scaling::{SCALE_LABEL, SCALE_LABELS};
 use super::schedule::CronSchedule;
 use super::slot_order::{ORDER_LABEL, ORDER_WAIT_LABEL};
@@ -303,6 +304,9 @@ pub fn check_labels(labels: &BTreeMap<String, String>) -> Result<(), String> {
     let (scale, labels): (_, BTreeMap<_, _>) =
         labels.clone().into_iter().partition(|(label, _)| label.starts_with(SCALE_LABEL));
     check_own_labels(&SCALE_LABELS, &scale)?;
+    let (rollout, labels): (_, BTreeMap<_, _>) =
+        labels.into_iter().partition(|(label, _)| label.starts_with(ROLLOUT_PREFIX));
+    check_own_labels(&ROLLOUT_LABELS, &rollout)?;
     let (http, others) = labels.into_iter().partition(|(label, _)| label.starts_with(HTTP_PREFIX));
     check_own_labels(&SERVICE_LABELS, &others).and_then(|()| check_own_labels(HTTP_LABELS, &http))
 }

@@ -34,6 +34,8 @@ pub mod project_archive;
 pub mod project_blobs;
 pub mod registry;
 pub mod resources;
+pub mod rollout;
+pub mod rollout_policy;
 pub mod scaling;
 pub mod schedule;
 pub mod sensitive;

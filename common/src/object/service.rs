@@ -15,6 +15,7 @@ use super::placement::Placement;
 use super::policy::{RestartPolicy, UpdateConfig};
 use super::ports::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 use super::resources::Requirements;
+use super::rollout::RolloutStatus;
 use super::scaling::{self, ReplicaRange, ScalingStatus};
 use super::sensitive::Sensitive;
 use super::task_error::TaskError;
@@ -64,6 +65,9 @@ pub struct Service {
     /// `None` until the service was scaled automatically.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scaling: Option<Box<ScalingStatus>>,
+    /// State of the update in progress, if it is a canary or blue-green rollout.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rollout: Option<Box<RolloutStatus>>,
 }
 
 impl Service {
@@ -88,6 +92,7 @@ impl Service {
             controlled_by_operators: false,
             removed: false,
             scaling: None,
+            rollout: None,
         }
     }
 
@@ -441,6 +446,8 @@ pub enum UpdateCause {
     NoProgress { seconds: u64 },
     /// The update of the service with this name has failed in the same deployment of a stack.
     OtherService(String),
+    /// A canary or blue-green rollout cannot continue for this reason.
+    Rollout(String),
 }
 
 impl fmt::Display for UpdateCause {
@@ -452,6 +459,7 @@ impl fmt::Display for UpdateCause {
                 write!(f, "failure or early termination of task {task}{separator}{error}")
             }
             Self::OtherService(name) => write!(f, "the failed update of {name} in the same deployment"),
+            Self::Rollout(reason) => f.write_str(reason),
             Self::NoProgress { seconds } => write!(f, "no progress for {seconds} s"),
         }
     }

@@ -156,6 +156,7 @@ routes! {
     POST   "swarm/x/services/*/rebalance"  Operator Always   Request services::rebalance;
     POST   "swarm/x/services/*/pause"      Operator Always   Request services::pause;
     POST   "swarm/x/services/*/resume"     Operator Always   Request services::resume;
+    POST   "swarm/x/services/*/promote"    Operator Always   Request services::promote;
     POST   "swarm/x/services/*/connect"    Operator Always   Stream  port_forward::to_service;
     GET    "swarm/x/jobs"                  Viewer   Rejected Request jobs::list;
     POST   "swarm/x/jobs"                  Admin    Always   Request jobs::update_settings;
@@ -374,6 +375,7 @@ mod tests {
                 POST configs/create, POST configs/c/update, DELETE configs/c, \
                 POST networks/create, DELETE networks/n, GET distribution/i/json, \
                 POST swarm/x/services/s/rebalance, POST swarm/x/services/s/pause, POST swarm/x/services/s/resume, \
+                POST swarm/x/services/s/promote, \
                 POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, POST swarm/x/jobs/j/run, \
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
                 POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \

@@ -252,7 +252,10 @@ pub fn assigned_networks(tables: &Tables, task: &TaskSpec) -> Vec<AssignedNetwor
 fn labels(service: &Service) -> BTreeMap<String, String> {
     let all = service.spec().labels.iter();
     let ours = all.filter(|(label, _)| is_connection_label(label) || *label == FIXED_ADDRESS_LABEL);
-    ours.map(|(label, value)| (label.clone(), value.clone())).collect()
+    let split = service.rollout.as_ref().and_then(|status| status.active_split());
+    ours.map(|(label, value)| (label.clone(), value.clone()))
+        .chain(split.map(|split| split.to_label()))
+        .collect()
 }
 
 /// Returns the published ports of a service that all nodes listen on.

@@ -6,6 +6,7 @@
 //! - `http`: the routes by domain that the labels of services request, and when certificates are ordered.
 //! - `problems`: what is wrong with the cluster, since when, and which command helps.
 //! - `load`: load of nodes, services and tasks, as the nodes report it to the leader. It is not replicated.
+//! - `rollout`: whether the new tasks of a canary or blue-green rollout pass their gates.
 //! - `scaling`: how many replicas the load of a service needs.
 //! - `root_ca`: validates a request to replace the root CA, and starts and completes the replacement.
 
@@ -13,6 +14,7 @@ pub mod decide;
 pub mod http;
 pub mod load;
 pub mod problems;
+pub mod rollout;
 pub mod root_ca;
 pub mod scaling;
 pub mod store;

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use common::object::ports::{Affinity, Balance, ConnectionPolicy, PortConfig, PortProtocol, host_ip};
+use common::object::rollout::TrafficSplit;
 use common::object::{NodeId, ServiceId, TaskId};
 use common::wire::assignment::hash_words;
 use common::wire::mesh::{
@@ -190,6 +191,9 @@ impl MeshTable {
     /// the less busy one. If the service requests client affinity, all connections of a client go to the same task.
     /// Returns `None` if no ready task is left that has not been tried.
     ///
+    /// During a rollout, first chooses between the old and the new tasks. The other tasks only get the connection if none
+    /// of the chosen ones can be reached.
+    ///
     /// If the client has connected to the address of one task, only this task is selected, in any state.
     pub fn pick(
         &self,
@@ -209,8 +213,16 @@ impl MeshTable {
             (Balance::Any, Reachability::Local) => Reachability::Available,
             (_, chance) => chance,
         };
-        let mut candidates: Vec<(Reachability, &RoutedEndpoint)> =
-            serving.map(|endpoint| (chance(endpoint.node), endpoint)).collect();
+        let split = TrafficSplit::from_labels(&known.service.labels).map(|split| match policy.affinity {
+            Affinity::Client => (split, client_affinity(client, TaskId(way.service.0))),
+            Affinity::None => (split, draw()),
+        });
+        let rank = |endpoint: &RoutedEndpoint| {
+            let chance = chance(endpoint.node);
+            let is_other = split.is_some_and(|(split, number)| !split.selects(number, endpoint.version));
+            (chance == Reachability::Doubtful, is_other, chance)
+        };
+        let mut candidates: Vec<_> = serving.map(|endpoint| (rank(endpoint), endpoint)).collect();
         let best = candidates.iter().map(|(chance, _)| *chance).min()?;
         candidates.retain(|(chance, _)| *chance == best);
         if policy.affinity == Affinity::Client {

@@ -62,6 +62,35 @@ fn all_good(_: NodeId) -> Reachability {
 }
 
 #[test]
+fn rollout_divides_connections_regardless_of_the_number_of_tasks() {
+    let mut endpoints: Vec<_> = (1..=4).map(|task| endpoint(task, 1, task, false)).collect();
+    endpoints[3].version = 2;
+    let mut random = SeededRandom::new(1, "split");
+    #[rustfmt::skip]
+    let cases = [ // share, affinity, refusing task, connections of the new task among 1000
+        (0,   "none",   0, 0..=0),
+        (10,  "none",   0, 70..=130),
+        (90,  "none",   0, 870..=930),
+        (100, "none",   0, 1000..=1000),
+        (100, "none",   4, 0..=0),
+        (50,  "client", 0, 400..=600),
+    ];
+    for (percent, affinity, refusing, expected) in cases {
+        let mut service = labelled(&[("swarm.affinity", affinity)], service(1, 8080));
+        service.labels.extend([TrafficSplit { new_version: 2, percent }.to_label()]);
+        let (table, tried) = (table(&[service], &endpoints), BTreeSet::from([TaskId(refusing)]));
+        let mut pick = |last: u8| {
+            let call = (published(1), client(last));
+            table.pick(call, &tried, all_good, |_| 0, || random.next_u64()).unwrap().version
+        };
+        let versions: Vec<u64> = (0..250).cycle().take(1000).map(&mut pick).collect();
+        let new = versions.iter().filter(|version| **version == 2).count();
+        assert!(expected.contains(&new), "{percent}% with affinity {affinity}: {new}");
+        assert!(affinity == "none" || versions[..250] == versions[250..500], "clients keep their version");
+    }
+}
+
+#[test]
 fn ports_lead_to_their_service() {
     let table = table(&[service(1, 8080), service(2, 9090)], &[]);
     let opening = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };

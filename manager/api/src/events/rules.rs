@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use cluster_state::store::{AppliedChange, Tables};
 use common::engine_api::event::{Actor, Event};
-use common::object::service::UpdateStatus;
+use common::object::service::{UpdateCause, UpdateStatus};
 use common::object::{Network, Node, Payload, Service, ServiceMode, Task};
 use common::time::Timestamp;
 
@@ -77,7 +77,10 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
         let decision =
             |service: &Service| service.scaling.as_ref().map(|status| (status.at, status.decision.clone()));
         let scaled = decision(is).filter(|(_, text)| !text.is_empty() && decision(is) != decision(was));
+        let phase = |service: &Service| service.rollout.as_ref().map(|status| status.message.clone());
+        let rollout = phase(is).filter(|_| phase(is) != phase(was));
         let same = was.current.number == is.current.number
+            && rollout.is_none()
             && scaled.is_none()
             && was.current.at == is.current.at
             && old == new
@@ -94,6 +97,12 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
         }
         if let Some((_, text)) = scaled {
             attributes.set("scaling", text);
+        }
+        let cause = is.update.as_ref().and_then(|update| update.cause.as_ref()).filter(|_| old != new);
+        if let Some(UpdateCause::Rollout(reason)) = cause {
+            attributes.set("rollout", format!("stopped due to {reason}"));
+        } else if let Some(text) = rollout {
+            attributes.set("rollout", text);
         }
         if !new.is_empty() && old != new {
             if !old.is_empty() {

@@ -5,13 +5,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_state::decide::has_same_tasks;
 use cluster_state::decide::place::{self, FilterFailure, NodeFilter, NodeSuitability};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
 use common::engine_api::convert::service_to_api;
-use common::engine_api::service::{Explanation, NodeVerdict, UpdateProgress, WaitingTask};
+use common::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
 use common::object::placement::Constraint;
 use common::object::ports::{PortConfig, PortProtocol, PublishMode};
+use common::object::rollout::RolloutPhase;
+use common::object::rollout_policy::RolloutPolicy;
 use common::object::scaling::ReplicaRange;
 use common::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
 use common::time::Timestamp;
@@ -114,8 +117,30 @@ fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanatio
         waiting_tasks: waiting.len() as u64,
         waiting,
         scaling: scaling(service),
+        rollout: rollout(tables, service),
         ..Explanation::default()
     }
+}
+
+fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
+    let status = service.rollout.as_ref()?;
+    // After a change of the spec, the leader has not necessarily ended the rollout yet.
+    let is_current = has_same_tasks(service.spec_at(status.split.new_version)?, service.spec());
+    let policy = RolloutPolicy::of(service.spec()).filter(|_| is_current)?;
+    let ready = |is_new: bool| {
+        let serving =
+            tables.tasks_of_service(service.id).filter(|task| task.should_run() && task.is_serving());
+        serving.filter(|task| status.split.is_new(task.spec) == is_new).count() as u64
+    };
+    Some(RolloutProgress {
+        message: status.message.clone(),
+        since: status.since.to_rfc3339(),
+        old_tasks: ready(false),
+        new_tasks: ready(true),
+        can_promote: status.can_promote(),
+        is_at_rest: status.phase == RolloutPhase::Keeping || (status.can_promote() && policy.hold.is_none()),
+        gates: status.gates.clone(),
+    })
 }
 
 fn scaling(service: &Service) -> Vec<String> {

@@ -204,6 +204,11 @@ pub(crate) async fn resume(context: &ApiContext, call: ApiCall) -> ApiResult {
     change_rollout(context, &call, |_, service, user, now| rollout::resume(service, user, now)).await
 }
 
+/// Handles `POST /swarm/x/services/{name}/promote`, which ends the current step of a rollout.
+pub(crate) async fn promote(context: &ApiContext, call: ApiCall) -> ApiResult {
+    change_rollout(context, &call, |_, service, user, now| rollout::promote(service, user, now)).await
+}
+
 async fn change_rollout(
     context: &ApiContext,
     call: &ApiCall,

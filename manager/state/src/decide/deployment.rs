@@ -94,8 +94,10 @@ fn members<'a>(tables: &'a Tables, revision: &'a StackRevision) -> impl Iterator
 fn failed_service<'a>(tables: &'a Tables, deployed: &DeployedSpec) -> Option<&'a Arc<Service>> {
     let service = tables.services.get(deployed.service)?;
     let update = service.update.as_ref().filter(|update| update.state.is_rollback())?;
-    let has_failed =
-        matches!(update.cause, Some(UpdateCause::FailedTask { .. } | UpdateCause::NoProgress { .. }));
+    let has_failed = matches!(
+        update.cause,
+        Some(UpdateCause::FailedTask { .. } | UpdateCause::NoProgress { .. } | UpdateCause::Rollout(_))
+    );
     let is_last = service.current.number < deployed.number
         && service.earlier.values().next_back().is_some_and(|newest| is_version(newest, deployed));
     (has_failed && is_last && service.previous.is_none()).then_some(service)

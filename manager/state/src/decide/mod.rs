@@ -20,6 +20,7 @@
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
 //!   of each slot. `deployment`: which services of a stack are rolled back together.
+//! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
 //! - `reap`: which tasks, services and old specs to delete.
 //! - `volumes`: records which nodes have the data of tasks. `volume_jobs`: moves and copies this data.
@@ -51,6 +52,7 @@ mod reports;
 mod restart;
 pub mod roles;
 mod roll;
+mod rollout;
 pub mod rotate_root;
 pub mod schedule;
 mod slot;

@@ -25,7 +25,7 @@ use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::up_to_date::ServiceContext;
 use super::{
-    allocate, attachment, enforce, reap, rebalance, slot, start_order, update, volume_jobs, volumes,
+    allocate, attachment, enforce, reap, rebalance, rollout, slot, start_order, update, volume_jobs, volumes,
 };
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
@@ -59,8 +59,8 @@ pub struct Planner {
     rebalance_soon: BTreeSet<ServiceId>,
     /// Global services and global jobs. Each changed node can affect all of them.
     globals: BTreeSet<ServiceId>,
-    /// Services with the label `swarm.order=slots`, and scheduled jobs. Each changed task can affect all slots of its
-    /// service.
+    /// Services with the label `swarm.order=slots` or with a rollout, and scheduled jobs. Each changed task can affect
+    /// all slots of its service.
     ordered: BTreeSet<ServiceId>,
     /// Services that wait for a free port, or for another service (the value, if it exists).
     waiting: BTreeMap<ServiceId, Option<ServiceId>>,
@@ -353,6 +353,8 @@ impl Planner {
         if let Some(unmet) = start_order::check(pass, &mut context) {
             self.waiting.insert(id, unmet.service);
         }
+        rollout::prepare(pass, &mut context);
+        self.ordered.extend(context.service.rollout.as_ref().map(|_| id));
         if !allocate::ports(pass, &mut context) {
             self.waiting.entry(id).or_default();
         }
@@ -365,6 +367,7 @@ impl Planner {
             return; // the replacement progress is only known when every slot has a task
         }
         if !context.mode().runs_to_completion() {
+            rollout::advance(pass, &mut context);
             self.track_replacement(pass, &mut context);
         }
         context.refresh(&pass.draft);
@@ -521,7 +524,8 @@ impl Planner {
         let Some(service) = after.or(before) else { return };
         let id = service.id;
         let inputs = |service: &Service| {
-            let update = service.update.as_ref().map(|update| update.state);
+            let phase = service.rollout.as_ref().map(|status| status.phase.clone());
+            let update = (service.update.as_ref().map(|update| update.state), phase);
             let job = (service.job, service.schedule.is_some());
             (service.current.number, service.removed, service.rebalance_requests, job, update)
         };

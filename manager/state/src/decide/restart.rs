@@ -18,7 +18,7 @@ use common::time::Timestamp;
 
 use super::pass::{NewTask, PlanningPass, StartCondition};
 use super::up_to_date::ServiceContext;
-use super::update;
+use super::{rollout, update};
 
 /// If the tasks of a slot fail repeatedly, Swarm reports a problem with the service. A task that has run for at least
 /// this time before it fails does not continue the series of failures, but starts a new one.
@@ -59,16 +59,19 @@ pub(super) fn restart(
     pass.stop(task.id);
     let node = task.node.and_then(|node| pass.tables().nodes.get(node)).cloned();
     let up_to_date = context.is_up_to_date(task, node.as_deref());
+    // During a rollout, the old and the new task of a slot do not replace each other.
+    let split = rollout::split(context);
     let replaced = pass.tasks_of_slot(task.service, task.slot).into_iter().any(|other| {
         let stands = other.id != task.id && other.should_run() && !other.status.state.is_final();
         let newer = other.meta.created_at >= task.meta.created_at;
-        stands && (newer || !up_to_date) && !pass.node_state(&other).is_lost()
+        let is_same_side = split.is_none_or(|split| split.is_new(other.spec) == split.is_new(task.spec));
+        stands && is_same_side && (newer || !up_to_date) && !pass.node_state(&other).is_lost()
     });
     if replaced {
         return;
     }
     let policy = context.service.spec().task.restart.clone().unwrap_or_default();
-    let beginning = if !up_to_date && !context.is_paused() {
+    let beginning = if !up_to_date && !context.is_paused() && split.is_none() {
         // The task is outdated, so the update would have replaced it anyway. Its replacement uses the current spec and
         // has no restart history. Exception: if the node is lost and the policy forbids all restarts, there is no
         // replacement.

@@ -13,7 +13,7 @@ use common::object::{Task, TaskSlot, TaskState};
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
 use super::restart::{self, RestartCause};
 use super::up_to_date::ServiceContext;
-use super::{place, reap, slot_order, update};
+use super::{place, reap, rollout, slot_order, update};
 use std::time::Duration;
 
 /// How long a new task waits until the task that it replaces has stopped. After that, the new task starts anyway.
@@ -122,6 +122,10 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
 /// Stops the older tasks of a slot. One running task stays until the newest task has been serving for the minimum
 /// healthy time.
 fn hand_over(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
+    if rollout::keeps_old_tasks(context) {
+        return;
+    }
+    rollout::stop_restarted_old_task(pass, context, slot);
     let mut wanted =
         pass.tasks_of_slot(context.service.id, slot).into_iter().filter(|task| task.should_run());
     let (Some(newest), others) = (wanted.next(), wanted.collect::<Vec<_>>()) else { return };

@@ -12,6 +12,7 @@ use std::time::Duration;
 use common::limits::MOVES_SHARE_PERCENT;
 use common::object::policy::{FailureAction, RestartCondition, UpdateConfig, UpdateOrder};
 use common::object::ports::PublishMode;
+use common::object::rollout_policy::RolloutPolicy;
 use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
 use common::object::volume::{has_single_writer, local_data};
 use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
@@ -19,7 +20,7 @@ use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
-use super::{deployment, slot, slot_order};
+use super::{deployment, rollout, slot, slot_order};
 use crate::store::Tables;
 use crate::store::network_sharing::check_spec;
 
@@ -49,7 +50,14 @@ pub(super) fn advance(
     roll: &mut ReplacementProgress,
     marks: &PendingMoves,
 ) {
+    // The tasks of a replaced rollout must stop before the next update counts its slots.
+    if rollout::keeps_old_tasks(context) && rollout::split(context).is_none() {
+        return;
+    }
     begin(pass, context, roll);
+    if rollout::keeps_old_tasks(context) {
+        return;
+    }
     check_deadline(pass, context, roll);
     if pass.whole_services.contains(&context.service.id) {
         return; // the update was paused or rolled back: check the whole service first
@@ -94,7 +102,10 @@ fn started(state: UpdateState, message: &str, now: common::time::Timestamp, slot
 fn proven_specs(pass: &PlanningPass, context: &ServiceContext, roll: &ReplacementProgress) -> Vec<u64> {
     let service = &context.service;
     let mut serving: BTreeMap<u64, usize> = BTreeMap::new();
-    for task in pass.tables().tasks_of_service(service.id).filter(|task| task.is_serving()) {
+    // The withdrawn tasks of an earlier rollout prove nothing.
+    let has_rollouts = RolloutPolicy::of(service.spec()).is_some() || service.rollout.is_some();
+    let counts = |task: &Task| task.is_serving() && (task.should_run() || !has_rollouts);
+    for task in pass.tables().tasks_of_service(service.id).filter(|task| counts(task)) {
         *serving.entry(task.spec).or_default() += 1;
     }
     let candidates = service.earlier.values().filter(|version| {
@@ -237,6 +248,9 @@ pub(super) fn starts_first(context: &ServiceContext) -> bool {
 /// Counts an ended task with the new spec as a failure of the update in progress, unless the task had run longer than
 /// the monitoring period. Too many failures trigger the failure action.
 pub(super) fn note_failure(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
+    if rollout::keeps_old_tasks(context) {
+        return rollout::note_end(pass, context, task);
+    }
     if !context.is_updating()
         || !is_current(pass, context, task)
         || pass.run_time(task) > config(context).monitor()
@@ -278,10 +292,12 @@ fn check_deadline(pass: &mut PlanningPass, context: &mut ServiceContext, roll: &
 }
 
 /// Returns what to do if the update fails. An update that rotates a secret or config always rolls back, because the
-/// previous value is known to work.
+/// previous value is known to work. So does a rollout whose old tasks still run.
 fn failure_action(context: &ServiceContext) -> FailureAction {
     let update = context.service.update.as_ref();
-    match update.is_some_and(|update| update.started_by_rotation && update.state == UpdateState::Updating) {
+    let is_rotation =
+        update.is_some_and(|update| update.started_by_rotation && update.state == UpdateState::Updating);
+    match is_rotation || rollout::keeps_old_tasks(context) {
         true => FailureAction::Rollback,
         false => config(context).failure_action(),
     }
@@ -290,7 +306,11 @@ fn failure_action(context: &ServiceContext) -> FailureAction {
 /// Applies the failure action to a failed update: continues it, pauses it or rolls it back. Pauses it instead of
 /// rolling it back if the update already is a rollback, if there is no spec to return to, or if its deployment may have
 /// changed data.
-fn apply_failure_action(pass: &mut PlanningPass, context: &mut ServiceContext, cause: UpdateCause) {
+pub(super) fn apply_failure_action(
+    pass: &mut PlanningPass,
+    context: &mut ServiceContext,
+    cause: UpdateCause,
+) {
     let rolling_back = is_rolling_back(context);
     let action = failure_action(context);
     let target = rollback_target(pass.tables(), &context.service);

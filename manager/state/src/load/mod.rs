@@ -10,6 +10,7 @@
 mod history;
 mod overview;
 mod requests;
+mod rollouts;
 mod values;
 mod view;
 mod windows;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 pub use self::overview::OverviewLoad;
 use self::view::LoadView;
 use self::windows::LoadWindows;
+use crate::rollout::ReportedTraffic;
 use crate::scaling::{ServiceUsage, TaskUsage, scaled_services};
 use crate::store::Tables;
 
@@ -112,6 +114,11 @@ impl LeaderLoad {
             }
         }
         usages
+    }
+
+    /// Returns the traffic of rollouts in the reports that have arrived after this time.
+    pub fn rollout_traffic(&self, tables: &Tables, after: Monotonic) -> ReportedTraffic {
+        rollouts::traffic(&self.lock(), tables, after)
     }
 
     /// Calls `read` with the load data, which is locked until `read` returns.

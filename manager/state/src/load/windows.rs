@@ -136,6 +136,15 @@ impl LoadWindows {
         self.nodes.values().filter(move |node| node.is_current(now)).flat_map(|node| &node.requests)
     }
 
+    /// Returns the tasks and the requests of each node whose latest report has arrived after this time.
+    pub fn reports_after(
+        &self,
+        time: Monotonic,
+    ) -> impl Iterator<Item = (NodeId, &[MeasuredTask], &[RequestSample])> {
+        let recent = self.nodes.iter().filter(move |(_, node)| node.reported_at > time);
+        recent.map(|(id, node)| (*id, &node.tasks[..], &node.requests[..]))
+    }
+
     /// Returns the numbers of the intervals of which the histories contain values, oldest first. Omits the interval in
     /// progress, and intervals before the first report.
     pub fn complete_intervals(&self, now: Monotonic) -> Range<u32> {

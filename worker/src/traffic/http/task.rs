@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use common::object::TaskId;
 use common::object::ports::PortProtocol;
+use common::object::rollout::TrafficSplit;
 use common::wire::assignment::hash_words;
 use common::wire::http::HttpRoute;
 use common::wire::mesh::{MeshAccess, RoutedEndpoint};
@@ -96,13 +97,21 @@ pub(super) async fn send(
             sleep(route.response_wait.unwrap_or(RESPONSE_WAIT)).await;
             StatusCode::GATEWAY_TIMEOUT
         };
+        let (task, version, sent_at) = (connection.task, connection.version, Instant::now());
         let response = tokio::select! {
             biased;
-            status = giving_up => return Err(status),
+            status = giving_up => {
+                if status == StatusCode::GATEWAY_TIMEOUT {
+                    count_missing_response(inner, way, version, sent_at);
+                }
+                return Err(status);
+            }
             response = connection.send(request) => response,
         };
-        let (task, version) = (connection.task, connection.version);
         let Ok(mut response) = response else {
+            if is_new {
+                count_missing_response(inner, way, version, sent_at);
+            }
             // An idle connection that was closed is no fault of its task, which may have the session of the client.
             failed.extend(is_new.then_some(task));
             continue;
@@ -118,12 +127,31 @@ pub(super) async fn send(
     Err(StatusCode::BAD_GATEWAY)
 }
 
+/// During a rollout, counts a request without a response as an error of its version. The gates would otherwise miss it,
+/// because another task or this process responds to the client.
+fn count_missing_response(inner: &TrafficState, way: MeshRoute, version: u64, sent_at: Instant) {
+    let table = inner.table.borrow().clone();
+    if table
+        .service(way.service)
+        .is_some_and(|known| TrafficSplit::from_labels(&known.service.labels).is_some())
+    {
+        inner.http.stats.record(
+            way.service,
+            Some(version),
+            StatusCode::BAD_GATEWAY.as_u16(),
+            sent_at.elapsed(),
+        );
+    }
+}
+
 /// Returns the task of a cookie, if it can still receive requests.
 fn sticky_endpoint(inner: &TrafficState, way: MeshRoute, cookie: &str) -> Option<RoutedEndpoint> {
     let table = inner.table.borrow().clone();
-    let endpoint =
-        table.service(way.service)?.endpoints.iter().find(|one| cookie_value(one.task.0) == cookie)?;
-    (endpoint.is_serving() && inner.reachability(endpoint.node) != Reachability::Doubtful)
+    let known = table.service(way.service)?;
+    let endpoint = known.endpoints.iter().find(|one| cookie_value(one.task.0) == cookie)?;
+    let has_share = TrafficSplit::from_labels(&known.service.labels)
+        .is_none_or(|split| split.has_share(endpoint.version));
+    (endpoint.is_serving() && has_share && inner.reachability(endpoint.node) != Reachability::Doubtful)
         .then(|| endpoint.clone())
 }
 

@@ -90,12 +90,13 @@ pub fn update(
             references::resolve(tables, &mut Arc::make_mut(&mut spec).task, Some(&service.spec().task))?;
             check_version(service, read_at)?;
             keep_replicas_in_range(Arc::make_mut(&mut spec), Some(service.spec()));
-            let stays_paused = is_paused_by_user(service) && has_same_tasks(service.spec(), &spec);
+            let continues = (is_paused_by_user(service) || service.rollout.is_some())
+                && has_same_tasks(service.spec(), &spec);
             value.replace_spec(spec, now);
-            if stays_paused {
+            if continues {
                 // A user has paused the update in progress, and the new spec replaces no tasks, for example because it
                 // only changes their number. Keep the update paused. Also keep the previous spec, so that a rollback
-                // still returns to the spec from before the update.
+                // still returns to the spec from before the update. A rollout continues in the same way.
                 (value.update, value.previous) = (service.update.clone(), service.previous);
             }
         }

@@ -1,4 +1,4 @@
-//! Pauses and resumes the update or rollback of a service at the request of a user. Pure.
+//! Pauses, resumes and promotes the update or rollback of a service at the request of a user. Pure.
 //!
 //! The planner finishes the slots that it is replacing, and replaces no further slots until the update is resumed
 //! (`decide::update`).
@@ -48,6 +48,24 @@ pub fn resume(service: &Service, user: &str, now: Timestamp) -> Result<ProposedC
     Err(ApiError::conflict(match value.update.is_some_and(|update| update.state.is_in_progress()) {
         true => format!("the update of service {name} is not paused"),
         false => format!("service {name} has no paused update"),
+    }))
+}
+
+/// Returns the change that ends the current step of a rollout, whatever its gates report. Also resumes the update.
+pub fn promote(service: &Service, user: &str, now: Timestamp) -> Result<ProposedChange, ApiError> {
+    let mut value = service.clone();
+    let update = value.update.as_mut().filter(|update| !update.state.is_rollback());
+    let is_forward = update.map(|update| update.resume(user, now)).is_some();
+    if is_forward && cluster_state::rollout::promote(&mut value, &format!("promoted by {user}"), now) {
+        return Ok(ProposedChange::Service(ObjectWrite::update(value)));
+    }
+    let name = service.name();
+    Err(ApiError::conflict(match &service.rollout {
+        Some(status) => format!(
+            "cannot promote the rollout of service {name} now: {}. Follow it with `swarm rollout status {name}`",
+            status.message
+        ),
+        None => format!("service {name} has no canary or blue-green rollout in progress"),
     }))
 }
 

@@ -12,6 +12,7 @@ use common::object::lease::{WRITERS_LABEL, leased_data};
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
+use common::object::rollout_policy::check_rollout;
 use common::object::scaling::check_scaling;
 use common::object::service::RuntimeKind;
 use common::object::slot_order::SlotOrder;
@@ -40,6 +41,7 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
     check_backup_labels(spec).map_err(ApiError::invalid)?;
     check_schedule_labels(spec).map_err(ApiError::invalid)?;
     check_scaling(spec).map_err(ApiError::invalid)?;
+    check_rollout(spec).map_err(ApiError::invalid)?;
     references::check(&spec.task)?;
     let bytes = encoded_bytes(spec);
     if bytes > SERVICE_SPEC_BYTES_MAX {

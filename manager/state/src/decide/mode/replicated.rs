@@ -13,7 +13,7 @@ use common::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot, TaskState};
 use super::{ModeProgress, ModeRules};
 use crate::decide::pass::{NewTask, PlanningPass, newest_first};
 use crate::decide::up_to_date::ServiceContext;
-use crate::decide::{reap, slot};
+use crate::decide::{reap, rollout, slot};
 
 pub(super) struct Replicated;
 
@@ -111,7 +111,8 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
 fn begin(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot, used_before: bool) {
     let alive =
         used_before && pass.tasks_of_slot(context.service.id, slot).iter().any(|task| pass.is_alive(task));
-    pass.create(context, slot, NewTask::current(context, alive));
+    let spec = rollout::old_spec(context).unwrap_or(context.service.current.number);
+    pass.create(context, slot, NewTask { spec, ..NewTask::current(context, alive) });
 }
 
 /// Stops and deletes all tasks of a slot.

@@ -32,10 +32,28 @@ impl FreeResources {
             // A job also completes if its tasks run one after the other.
             ServiceMode::Global | ServiceMode::GlobalJob | ServiceMode::ReplicatedJob { .. } => 1,
         };
+        self.forecast_tasks(tables, service, wanted, false)
+    }
+
+    /// Returns a warning if `wanted` further tasks of the service do not fit next to all current tasks.
+    pub fn forecast_additional(&mut self, tables: &Tables, service: &Service, wanted: u64) -> Option<String> {
+        self.forecast_tasks(tables, service, wanted, true)
+    }
+
+    fn forecast_tasks(
+        &mut self,
+        tables: &Tables,
+        service: &Service,
+        wanted: u64,
+        keeps_own: bool,
+    ) -> Option<String> {
         let needs = Needs::of(service.spec());
         let uses_resources = needs.reserves() || !needs.host_ports.is_empty();
         let mut own_tasks: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
-        for task in tables.tasks_of_service(service.id).filter(|task| uses_resources && task.is_on_node()) {
+        for task in tables
+            .tasks_of_service(service.id)
+            .filter(|task| (uses_resources || keeps_own) && task.is_on_node())
+        {
             task.node.into_iter().for_each(|node| own_tasks.entry(node).or_default().push(task));
         }
         let mut rejected: BTreeMap<NodeFilter, RejectedNodes> = BTreeMap::new();
@@ -43,12 +61,17 @@ impl FreeResources {
         for node in tables.nodes.iter() {
             let mut entry =
                 if uses_resources { self.entry(tables, node).clone() } else { NodeEntry::of(node) };
+            let mut tasks = 0;
             for task in own_tasks.remove(&node.id).unwrap_or_default() {
+                if keeps_own {
+                    tasks += if task.should_run() { 1 } else { 0 };
+                    continue;
+                }
                 let reserved = service.spec_at(task.spec).map(|spec| Needs::of(spec));
                 let granted = task.granted.as_deref().unwrap_or_default();
                 entry.load.remove(reserved.as_ref(), granted, task.should_run());
             }
-            let (properties, mut tasks) = (static_failure(&needs, node), 0);
+            let properties = static_failure(&needs, node);
             while left > 0 && first_failure(&needs, properties, &entry, tasks).is_none() {
                 if !uses_resources && needs.replicas_max_per_node == 0 {
                     return None;

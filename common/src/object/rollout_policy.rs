@@ -1,0 +1,288 @@
+//! The labels `swarm.rollout.*`, which turn the updates of a service into canary or blue-green rollouts. Pure.
+//!
+//! Not here: the progress of a rollout (`rollout`), and the decisions (`rollout` and `decide::rollout` in
+//! `manager/state`).
+
+use std::fmt;
+use std::time::Duration;
+
+use super::labels::ConfigLabel;
+use super::ports::{EndpointMode, PublishMode};
+use super::slot_order::SlotOrder;
+use super::volume::{has_single_writer, local_data};
+use super::{ServiceMode, ServiceSpec};
+
+pub const ROLLOUT_PREFIX: &str = "swarm.rollout.";
+pub const CANARY_LABEL: &str = "swarm.rollout.canary";
+pub const WEIGHT_LABEL: &str = "swarm.rollout.weight";
+pub const HOLD_LABEL: &str = "swarm.rollout.hold";
+pub const GATE_LABEL: &str = "swarm.rollout.gate";
+pub const KEEP_LABEL: &str = "swarm.rollout.keep";
+
+/// Maximum number of steps, and of gates, in one label.
+const LIST_ITEMS_MAX: usize = 16;
+const DURATION_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const HOLD_DEFAULT: Duration = Duration::from_secs(120);
+/// Only applies to blue-green rollouts. A canary would need room for a second task in every slot to keep the old tasks.
+const KEEP_DEFAULT: Duration = Duration::from_secs(300);
+
+pub const ROLLOUT_LABELS: [ConfigLabel; 5] = [
+    ConfigLabel {
+        name: CANARY_LABEL,
+        has_port_suffix: false,
+        values: "a number of tasks, a percentage of the replicas such as 10%, or off",
+        help: "starts these new tasks next to the old ones before an update continues. 100% is a blue-green rollout",
+        is_valid: |value| value == "off" || CanarySize::parse(value).is_some(),
+    },
+    ConfigLabel {
+        name: WEIGHT_LABEL,
+        has_port_suffix: false,
+        values: "rising percentages below 100%, such as 5%,25%",
+        help: "sets the share of the traffic that the new tasks receive in each step",
+        is_valid: |value| parse_weights(value).is_some(),
+    },
+    ConfigLabel {
+        name: HOLD_LABEL,
+        has_port_suffix: false,
+        values: "a duration of up to 7 days, such as 2m, or manual",
+        help: "sets how long each step lasts",
+        is_valid: |value| parse_hold(value).is_some(),
+    },
+    ConfigLabel {
+        name: GATE_LABEL,
+        has_port_suffix: false,
+        values: "limits such as failures<1%,http5xx<1%,latency<500ms,restarts=0",
+        help: "withdraws new tasks that exceed a limit and are clearly worse than the old tasks",
+        is_valid: |value| list(value, RolloutGate::parse).is_some(),
+    },
+    ConfigLabel {
+        name: KEEP_LABEL,
+        has_port_suffix: false,
+        values: "a duration of up to 7 days, such as 10m or 0s",
+        help: "keeps the old tasks running without traffic after the last step, for a fast rollback",
+        is_valid: |value| parse_duration(value).is_some(),
+    },
+];
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct RolloutPolicy {
+    pub replicas: u64,
+    /// Number of new tasks during the steps.
+    pub canaries: u64,
+    /// Percentage of the traffic for the new tasks in each step. Never empty.
+    pub weights: Vec<u8>,
+    /// Duration of each step. `None` if a user ends each step.
+    pub hold: Option<Duration>,
+    /// `None` selects the default gates, which depend on the routes of the service.
+    pub gates: Option<Vec<RolloutGate>>,
+    pub keep: Duration,
+}
+
+/// A limit for the new tasks. They only fail it if they are also clearly worse than the old tasks.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum RolloutGate {
+    /// Percentage of the connections that tasks refuse.
+    Failures(f64),
+    /// Percentage of the HTTP responses with a status of 500 or more.
+    Http5xx(f64),
+    /// Mean time until a response begins.
+    Latency(Duration),
+    /// Number of tasks that may end. Without this gate, the number is 0.
+    Restarts(u64),
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum CanarySize {
+    Tasks(u64),
+    Percent(u8),
+}
+
+impl RolloutPolicy {
+    /// Returns `None` if updates of the service are rolling updates.
+    pub fn of(spec: &ServiceSpec) -> Option<Self> {
+        let label = |name: &str| spec.labels.get(name).map(String::as_str);
+        let size = CanarySize::parse(label(CANARY_LABEL)?)?;
+        let ServiceMode::Replicated { replicas } = spec.mode else { return None };
+        let (canaries, weight) = match size {
+            CanarySize::Percent(100) => (replicas, 0),
+            CanarySize::Percent(percent) => (replicas.saturating_mul(percent.into()).div_ceil(100), percent),
+            CanarySize::Tasks(tasks) => {
+                let tasks = tasks.min(replicas);
+                let percent = tasks.saturating_mul(100) / tasks.saturating_add(replicas).max(1);
+                (tasks, percent.clamp(1, 50) as u8)
+            }
+        };
+        let weights = label(WEIGHT_LABEL).and_then(parse_weights).unwrap_or_else(|| vec![weight]);
+        // Without traffic, gates detect nothing, so only a user can judge the new tasks.
+        let hold = (weights != [0]).then_some(HOLD_DEFAULT);
+        let keep = if size == CanarySize::Percent(100) { KEEP_DEFAULT } else { Duration::ZERO };
+        Some(Self {
+            replicas,
+            canaries,
+            weights,
+            hold: label(HOLD_LABEL).and_then(parse_hold).unwrap_or(hold),
+            gates: label(GATE_LABEL).and_then(|value| list(value, RolloutGate::parse)),
+            keep: label(KEEP_LABEL).and_then(parse_duration).unwrap_or(keep),
+        })
+    }
+
+    /// Returns the highest number of new tasks that run next to old tasks.
+    pub fn additional_tasks(&self) -> u64 {
+        if self.keep.is_zero() { self.canaries } else { self.replicas }
+    }
+
+    pub fn restarts_max(&self) -> u64 {
+        let limit =
+            |gate: &RolloutGate| if let RolloutGate::Restarts(max) = gate { Some(*max) } else { None };
+        self.gates.iter().flatten().find_map(limit).unwrap_or(0)
+    }
+}
+
+impl RolloutGate {
+    pub fn defaults(has_routes: bool) -> Vec<Self> {
+        let gates = [Self::Failures(1.0), Self::Latency(Duration::from_millis(500))];
+        has_routes.then_some(Self::Http5xx(1.0)).into_iter().chain(gates).collect()
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let percent = |text: &str| {
+            text.strip_suffix('%')?.parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent))
+        };
+        match text.split_once('<') {
+            Some(("failures", limit)) => percent(limit).map(Self::Failures),
+            Some(("http5xx", limit)) => percent(limit).map(Self::Http5xx),
+            Some(("latency", limit)) => parse_duration(limit).map(Self::Latency),
+            Some(_) => None,
+            None => text.strip_prefix("restarts=")?.parse().ok().map(Self::Restarts),
+        }
+    }
+}
+
+impl fmt::Display for RolloutGate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Failures(percent) => write!(f, "failures<{percent}%"),
+            Self::Http5xx(percent) => write!(f, "http5xx<{percent}%"),
+            Self::Latency(time) => write!(f, "latency<{}", humantime::format_duration(*time)),
+            Self::Restarts(max) => write!(f, "restarts={max}"),
+        }
+    }
+}
+
+impl CanarySize {
+    fn parse(text: &str) -> Option<Self> {
+        match text.strip_suffix('%') {
+            Some(number) => number.parse::<u8>().ok().filter(|n| (1..=100).contains(n)).map(Self::Percent),
+            None => text.parse::<u64>().ok().filter(|tasks| *tasks > 0).map(Self::Tasks),
+        }
+    }
+}
+
+/// Checks that old and new tasks of the service can run at the same time, and that the mesh can divide their traffic.
+pub fn check_rollout(spec: &ServiceSpec) -> Result<(), String> {
+    if spec.labels.get(CANARY_LABEL).is_none_or(|value| value == "off") {
+        return Ok(());
+    }
+    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+    let reason = if !matches!(spec.mode, ServiceMode::Replicated { .. }) {
+        "it is not a replicated service"
+    } else if !local_data(&spec.task.container).is_empty() || has_single_writer(spec) {
+        "old and new tasks would write to the same data"
+    } else if SlotOrder::is_requested(spec) {
+        "its tasks are replaced in the order of their slots"
+    } else if spec.endpoint_mode() != EndpointMode::Vip || ports.any(|port| port.mode == PublishMode::Host) {
+        "its clients connect to tasks directly, with endpoint mode dnsrr or a port in mode host"
+    } else {
+        return Ok(());
+    };
+    Err(format!(
+        "service {} cannot have canary or blue-green rollouts: {reason}. Use rolling updates with --canary off, or \
+         remove the label {CANARY_LABEL}",
+        spec.name
+    ))
+}
+
+/// Formats a duration of a label, such as `2m`.
+pub fn duration_text(duration: Duration) -> String {
+    humantime::format_duration(duration).to_string()
+}
+
+fn list<T>(value: &str, parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
+    let items = value.split(',').take(LIST_ITEMS_MAX + 1).map(|item| parse(item.trim()));
+    items.collect::<Option<Vec<T>>>().filter(|items| items.len() <= LIST_ITEMS_MAX)
+}
+
+fn parse_weights(value: &str) -> Option<Vec<u8>> {
+    let weights = list(value, |item| item.strip_suffix('%')?.parse::<u8>().ok().filter(|n| *n < 100));
+    weights.filter(|weights| weights.is_sorted())
+}
+
+fn parse_hold(value: &str) -> Option<Option<Duration>> {
+    if value == "manual" { Some(None) } else { parse_duration(value).map(Some) }
+}
+
+fn parse_duration(value: &str) -> Option<Duration> {
+    humantime::parse_duration(value).ok().filter(|duration| *duration <= DURATION_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::container::Mount;
+    use super::super::labels::check_labels;
+    use super::*;
+
+    fn spec(replicas: u64, name: &str, value: &str) -> ServiceSpec {
+        let labels = [(format!("{ROLLOUT_PREFIX}{name}"), value.to_owned())].into();
+        ServiceSpec { labels, mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() }
+    }
+
+    #[test]
+    fn values_are_checked() {
+        #[rustfmt::skip]
+        let cases: [(&str, &[&str], &[&str]); 6] = [ // label, valid values, invalid values
+            ("canary", &["1", "10%", "100%", "off"],                  &["", "0", "0%", "101%", "-1"]),
+            ("weight", &["0%", "5%, 25%"],                            &["", "5", "100%", "25%,5%"]),
+            ("hold",   &["manual", "90s"],                            &["90", "8days"]),
+            ("gate",   &["http5xx<0.5%, latency<1s", "restarts=2"],   &["", "failures<1", "failures<NaN%", "p95<1s"]),
+            ("keep",   &["0s", "10m"],                                &["manual"]),
+            ("split",  &[],                                           &["2:100"]),
+        ];
+        for (name, valid, invalid) in cases {
+            for value in valid.iter().chain(invalid) {
+                let result = check_labels(&spec(1, name, value).labels);
+                assert_eq!(result.is_ok(), valid.contains(value), "{name}={value}: {result:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn size_of_the_canary_determines_the_defaults() {
+        #[rustfmt::skip]
+        let cases = [ // replicas, label, new tasks, share, is manual, additional tasks
+            (3,   "1",    1, 25, false, 1),
+            (3,   "10%",  1, 10, false, 1),
+            (500, "1",    1, 1,  false, 1),
+            (2,   "9",    2, 50, false, 2),
+            (5,   "100%", 5, 0,  true,  5),
+        ];
+        for (replicas, value, canaries, weight, is_manual, additional) in cases {
+            let policy = RolloutPolicy::of(&spec(replicas, "canary", value)).unwrap();
+            let actual =
+                (policy.canaries, policy.weights[0], policy.hold.is_none(), policy.additional_tasks());
+            assert_eq!(actual, (canaries, weight, is_manual, additional), "{value} of {replicas}");
+        }
+        assert_eq!(RolloutPolicy::of(&spec(3, "canary", "off")), None);
+    }
+
+    #[test]
+    fn service_with_local_data_is_refused() {
+        let mut spec = spec(3, "canary", "1");
+        assert_eq!(check_rollout(&spec), Ok(()));
+        spec.task.container.mounts.push(Mount {
+            source: "db".into(),
+            target: "/db".into(),
+            ..Mount::default()
+        });
+        assert!(check_rollout(&spec).unwrap_err().contains("the same data"));
+    }
+}

@@ -1,0 +1,350 @@
+//! Canary and blue-green rollouts: starts new tasks next to the old tasks of their slots, and decides which of them stay.
+//!
+//! Pure. Until the phase `Finishing`, a slot can have one old and one new task. Each is restarted with its own spec, and
+//! the rolling update waits. Every change of a task causes a check of the whole service.
+//!
+//! Not here: the gates that depend on traffic, and the end of steps (`crate::rollout`).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::policy::RestartCondition;
+use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+use common::object::rollout_policy::{RolloutGate, RolloutPolicy};
+use common::object::service::{UpdateCause, UpdateState, UpdateStatus};
+use common::object::{Task, TaskId, TaskSlot, TaskState};
+
+use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
+use super::place::FreeResources;
+use super::up_to_date::{ServiceContext, SpecComparison};
+use super::{roll, update};
+use crate::rollout::phase;
+use crate::store::Tables;
+
+/// Time in which new tasks must become ready, unless the service has a progress deadline.
+const START_TIME_MAX: Duration = Duration::from_secs(600);
+
+/// The tasks of a slot that should run.
+#[derive(Default)]
+struct SlotPair {
+    old: Option<Arc<Task>>,
+    new: Option<Arc<Task>>,
+}
+
+/// Returns `true` if the rolling update must not stop or replace tasks.
+pub(super) fn keeps_old_tasks(context: &ServiceContext) -> bool {
+    context.service.rollout.as_ref().is_some_and(|status| status.keeps_old_tasks())
+}
+
+/// Returns the division into old and new tasks, while both are restarted with their own specs.
+pub(super) fn split(context: &mut ServiceContext) -> Option<TrafficSplit> {
+    let split = context.service.rollout.as_ref()?.active_split()?;
+    (context.comparison(split.new_version) != SpecComparison::Different).then_some(split)
+}
+
+/// Returns the spec for the first task of an additional slot, if the current spec has not passed its steps.
+pub(super) fn old_spec(context: &mut ServiceContext) -> Option<u64> {
+    let is_replaced = split(context).is_none();
+    let service = &context.service;
+    let number = match service.rollout.as_ref().filter(|status| status.keeps_old_tasks())? {
+        _ if service.update.as_ref().is_some_and(|update| update.state.is_rollback()) => return None,
+        status if status.split.percent < 100 => status.old_version,
+        status => is_replaced.then_some(status.split.new_version)?,
+    };
+    service.spec_at(number).map(|_| number)
+}
+
+/// Ends a rollout that is complete or whose spec was replaced, and begins a rollout for a new spec.
+pub(super) fn prepare(pass: &mut PlanningPass, context: &mut ServiceContext) {
+    let (id, now) = (context.service.id, pass.now);
+    if let Some(status) = context.service.rollout.clone() {
+        let is_replaced = context.comparison(status.split.new_version) == SpecComparison::Different;
+        if is_replaced && status.keeps_old_tasks() && !keep_one_task_per_slot(pass, context, &status) {
+            return;
+        }
+        let state = context.service.update.as_ref().map(|update| update.state);
+        if is_replaced || state.is_some_and(|state| state.is_rollback() || state == UpdateState::Completed) {
+            pass.draft.edit_service(id, |service| service.rollout = None);
+            context.refresh(&pass.draft);
+        }
+    }
+    if context.service.rollout.is_none() {
+        begin(pass, context);
+    }
+    let service = &context.service;
+    if let Some(status) =
+        service.rollout.as_ref().filter(|_| service.update.is_none() && service.waiting.is_none())
+    {
+        let update = UpdateStatus::new(UpdateState::Updating, status.message.clone(), now);
+        pass.draft.edit_service(id, |service| service.update = Some(update));
+    }
+    context.refresh(&pass.draft);
+}
+
+/// Begins a rollout if the service has tasks with an old spec, and none with the current one. If no task serves, there is
+/// nothing to protect or to compare with.
+fn begin(pass: &mut PlanningPass, context: &mut ServiceContext) {
+    let Some(policy) = RolloutPolicy::of(context.service.spec()) else { return };
+    let has_begun = |update: &UpdateStatus| update.slots > 0 || update.completed_at.is_some();
+    if context.service.update.as_ref().is_some_and(|update| update.state.is_rollback() || has_begun(update)) {
+        return;
+    }
+    let mut tasks: BTreeMap<u64, usize> = BTreeMap::new();
+    let mut serves = false;
+    for task in pass.tables().tasks_of_service(context.service.id).filter(|task| task.should_run()) {
+        *tasks.entry(task.spec).or_default() += 1;
+        serves |= task.is_serving();
+    }
+    let Some(old_version) = tasks.iter().max_by_key(|(_, count)| **count).map(|(number, _)| *number) else {
+        return;
+    };
+    if !serves || tasks.keys().any(|number| context.comparison(*number) != SpecComparison::Different) {
+        return;
+    }
+    let now = pass.now;
+    pass.draft.edit_service(context.service.id, |service| {
+        // A rollback must return to the running tasks, even if this spec has replaced the spec of another rollout.
+        let previous = service.previous.and_then(|number| service.spec_at(number));
+        let specs = previous.zip(service.spec_at(old_version));
+        if specs.is_some_and(|(previous, old)| !super::has_same_tasks(old, previous)) {
+            service.previous = Some(old_version);
+        }
+        service.rollout = Some(Box::new(RolloutStatus {
+            old_version,
+            split: TrafficSplit { new_version: service.current.number, percent: 0 },
+            phase: RolloutPhase::Planned,
+            since: now,
+            message: String::new(),
+            gates: Vec::new(),
+            ended_old: 0,
+            ended_new: 0,
+        }));
+        phase::enter(service, &policy, RolloutPhase::Planned, "", now);
+    });
+    context.refresh(&pass.draft);
+}
+
+/// Stops the new tasks after a rollback. After another update, stops the tasks that have had less traffic. Returns
+/// `true` when the store contains all of these changes, because they can need several proposals.
+fn keep_one_task_per_slot(
+    pass: &mut PlanningPass,
+    context: &mut ServiceContext,
+    status: &RolloutStatus,
+) -> bool {
+    let (id, mut is_done) = (context.service.id, true);
+    for pair in pairs(pass.draft.before(), context, status.split).into_values() {
+        let is_restored = pair.old.as_ref().is_some_and(|old| roll::is_current(pass, context, old));
+        if let Some(task) = pair.surplus(status.phase == RolloutPhase::Keeping && !is_restored) {
+            is_done = false;
+            if !pass.is_full() {
+                pass.stop(task);
+            }
+        }
+    }
+    if !is_done {
+        pass.wake(pass.now, WakeTarget::Service(id));
+    }
+    is_done
+}
+
+/// Starts the new tasks of the current phase, and ends the phases that do not depend on traffic.
+pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
+    context.refresh(&pass.draft);
+    let Some(status) = context.service.rollout.clone().filter(|status| status.keeps_old_tasks()) else {
+        return;
+    };
+    let (id, now) = (context.service.id, pass.now);
+    if split(context).is_none() {
+        return pass.wake(now, WakeTarget::Service(id)); // `prepare` ends the rollout
+    }
+    let Some(policy) = RolloutPolicy::of(context.service.spec()).filter(|policy| policy.replicas > 0) else {
+        pass.draft.edit_service(id, |service| {
+            service.rollout.iter_mut().for_each(|status| status.phase = RolloutPhase::Finishing);
+            let update = service.update.as_mut().filter(|update| update.state == UpdateState::Updating);
+            update.into_iter().for_each(|update| update.message = "update in progress".into());
+        });
+        return context.refresh(&pass.draft);
+    };
+    stop_earlier_replacements(pass, context, status.split);
+    move_from_drained_nodes(pass, context);
+    let next = match &status.phase {
+        RolloutPhase::Failed(cause) => return fail(pass, context, cause.clone()),
+        _ if context.is_paused() => None,
+        RolloutPhase::Planned => has_capacity(pass, context, &policy).then_some(RolloutPhase::Starting),
+        RolloutPhase::Starting => {
+            start(pass, context, &status, policy.canaries).then_some(RolloutPhase::Step(0))
+        }
+        RolloutPhase::Expanding => {
+            start(pass, context, &status, policy.replicas).then_some(RolloutPhase::Keeping)
+        }
+        RolloutPhase::Step(_) => {
+            add_new_tasks(pass, context, status.split, policy.canaries);
+            None
+        }
+        RolloutPhase::Keeping => {
+            add_new_tasks(pass, context, status.split, policy.replicas);
+            let end = status.since.plus(policy.keep);
+            pass.wake(end, WakeTarget::Service(id));
+            (now >= end).then_some(RolloutPhase::Finishing)
+        }
+        RolloutPhase::Finishing => None,
+    };
+    if let Some(next) = next {
+        pass.draft.edit_service(id, |service| phase::enter(service, &policy, next, "", now));
+        pass.whole_services.insert(id);
+    }
+    context.refresh(&pass.draft);
+}
+
+/// Returns `true` if all new tasks fit next to the old tasks. Pauses the update if they do not fit.
+fn has_capacity(pass: &mut PlanningPass, context: &ServiceContext, policy: &RolloutPolicy) -> bool {
+    let (tables, service, now) = (pass.tables(), &context.service, pass.now);
+    let Some(shortage) =
+        FreeResources::default().forecast_additional(tables, service, policy.additional_tasks())
+    else {
+        return true;
+    };
+    // Tasks of an earlier rollout release their resources when they have stopped.
+    if !tables.tasks_of_service(service.id).any(|task| !task.should_run() && pass.is_alive(task)) {
+        let command = format!("swarm rollout resume {}", service.name());
+        let cause =
+            format!("missing capacity next to the old tasks: {shortage}. Add capacity and run `{command}`");
+        pass.draft.edit_service(service.id, |service| phase::pause(service, cause, now));
+    }
+    false
+}
+
+/// Returns `true` if `wanted` new tasks are ready. Fails the rollout if this takes too long.
+fn start(pass: &mut PlanningPass, context: &mut ServiceContext, status: &RolloutStatus, wanted: u64) -> bool {
+    add_new_tasks(pass, context, status.split, wanted);
+    let (id, config) = (context.service.id, update::config(context));
+    let pairs = pairs(pass.tables(), context, status.split);
+    let serving = pairs.values().filter_map(|pair| pair.new.as_ref()).filter(|task| task.is_serving());
+    let mut ready_at: Vec<_> =
+        serving.map(|task| task.status.applied_at.plus(config.healthy_min())).collect();
+    ready_at.sort();
+    // A slot whose tasks have ended for good gets its new task from the rolling update.
+    let wanted = usize::try_from(wanted).unwrap_or(usize::MAX).min(pairs.len());
+    let all_ready_at = wanted.checked_sub(1).map_or(Some(pass.now), |last| ready_at.get(last).copied());
+    if let Some(at) = all_ready_at {
+        pass.wake(at, WakeTarget::Service(id));
+        return at <= pass.now;
+    }
+    let limit = config.progress_deadline.unwrap_or(START_TIME_MAX);
+    let resumed_at = context.service.update.as_ref().map(|update| update.progress_at).unwrap_or_default();
+    let deadline = status.since.max(resumed_at).plus(limit);
+    pass.wake(deadline, WakeTarget::Service(id));
+    if pass.now >= deadline {
+        fail(pass, context, format!("new tasks that were not ready after {} s", limit.as_secs()));
+    }
+    false
+}
+
+fn add_new_tasks(pass: &mut PlanningPass, context: &ServiceContext, split: TrafficSplit, wanted: u64) {
+    let pairs = pairs(pass.tables(), context, split);
+    let present = pairs.values().filter(|pair| pair.new.is_some()).count();
+    let missing = usize::try_from(wanted).unwrap_or(usize::MAX).saturating_sub(present);
+    for (slot, _) in pairs.iter().filter(|(_, pair)| pair.new.is_none()).take(missing) {
+        if pass.defer_if_full(context.service.id) {
+            return;
+        }
+        pass.create(context, *slot, NewTask::current(context, false));
+    }
+}
+
+/// Leaves one old task in each slot. A slot has two if the rollout has begun while an earlier update was replacing it.
+fn stop_earlier_replacements(pass: &mut PlanningPass, context: &ServiceContext, split: TrafficSplit) {
+    let tasks = pass.tables().tasks_of_service(context.service.id);
+    let old: Vec<_> = tasks.filter(|task| task.should_run() && !split.is_new(task.spec)).cloned().collect();
+    for tasks in old.chunk_by(|one, other| one.slot == other.slot) {
+        let best = tasks.iter().max_by_key(|task| (task.is_serving(), task.spec)).map(|task| task.id);
+        tasks.iter().filter(|task| Some(task.id) != best).for_each(|task| pass.stop(task.id));
+    }
+}
+
+/// Moves one task at a time, with its own spec, because a rollout can wait for a user for days.
+fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext) {
+    let wanted = || pass.tables().tasks_of_service(context.service.id).filter(|task| task.should_run());
+    let is_drained = |task: &Task| pass.node_state(task) == TaskNodeState::Draining;
+    let is_starting =
+        |task: &Task| !task.is_serving() && task.status.error.is_empty() && !roll::is_restart(task);
+    let is_busy = wanted().any(|task| is_starting(task) && !is_drained(task));
+    let Some(task) = wanted().find(|task| !is_busy && is_drained(task)).cloned() else { return };
+    pass.stop(task.id);
+    if context.service.spec().task.restart.clone().unwrap_or_default().condition() != RestartCondition::None {
+        let start = StartCondition::AfterPredecessor;
+        pass.create(context, task.slot, NewTask { spec: task.spec, start, restarts: None });
+    }
+}
+
+/// Counts a task that has ended. Fails the rollout if too many new tasks have ended, and at more than twice the rate of
+/// the old tasks.
+pub(super) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
+    let (Some(split), Some(policy)) = (split(context), RolloutPolicy::of(context.service.spec())) else {
+        return;
+    };
+    let is_new = split.is_new(task.spec);
+    pass.draft.edit_service(task.service, |service| {
+        let Some(status) = &mut service.rollout else { return };
+        status.ended_new += u64::from(is_new);
+        status.ended_old += u64::from(!is_new);
+    });
+    context.refresh(&pass.draft);
+    let Some(status) = context.service.rollout.as_ref().filter(|_| is_new) else { return };
+    let (new, old, limit) = (status.ended_new, status.ended_old, policy.restarts_max());
+    let new_tasks =
+        pairs(pass.tables(), context, split).values().filter(|pair| pair.new.is_some()).count() as u64;
+    if new > limit && new.saturating_mul(policy.replicas) > old.saturating_mul(2 * new_tasks) {
+        let ended = UpdateCause::FailedTask { task: task.id, error: task.status.error.clone() };
+        let gate = RolloutGate::Restarts(limit);
+        fail(pass, context, format!("the gate {gate} failed (new: {new}, old: {old}) after the {ended}"));
+    }
+}
+
+/// Rolls the service back. If this is not possible, the update pauses, and the new tasks receive no traffic until a
+/// user resumes it.
+fn fail(pass: &mut PlanningPass, context: &mut ServiceContext, cause: String) {
+    let (Some(policy), now) = (RolloutPolicy::of(context.service.spec()), pass.now) else { return };
+    pass.draft.edit_service(context.service.id, |service| {
+        phase::enter(service, &policy, RolloutPhase::Failed(cause.clone()), "", now);
+        if let Some(status) = &mut service.rollout {
+            (status.phase, status.ended_old, status.ended_new) = (RolloutPhase::Starting, 0, 0);
+        }
+    });
+    context.refresh(&pass.draft);
+    update::apply_failure_action(pass, context, UpdateCause::Rollout(cause));
+}
+
+/// In the phase `Finishing`, stops one task of a slot whose old task was restarted after the start of its new task. The
+/// rolling update would take the old task for the replacement.
+pub(super) fn stop_restarted_old_task(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
+    let Some(status) = &context.service.rollout else { return };
+    let mut wanted =
+        pass.tasks_of_slot(context.service.id, slot).into_iter().filter(|task| task.should_run());
+    let old = wanted.next().filter(|task| !status.split.is_new(task.spec));
+    let new = wanted.find(|task| status.split.is_new(task.spec));
+    if let Some(task) = (SlotPair { old, new }).surplus(true) {
+        pass.stop(task);
+    }
+}
+
+fn pairs(tables: &Tables, context: &ServiceContext, split: TrafficSplit) -> BTreeMap<TaskSlot, SlotPair> {
+    let mut pairs: BTreeMap<TaskSlot, SlotPair> = BTreeMap::new();
+    for task in tables.tasks_of_service(context.service.id).filter(|task| task.should_run()) {
+        let pair = pairs.entry(task.slot).or_default();
+        let side = if split.is_new(task.spec) { &mut pair.new } else { &mut pair.old };
+        *side = Some(task.clone());
+    }
+    pairs
+}
+
+impl SlotPair {
+    /// Returns the task to stop if the slot has both. The preferred task stays, unless only the other one is running.
+    fn surplus(&self, prefers_new: bool) -> Option<TaskId> {
+        let (old, new) = self.old.as_ref().zip(self.new.as_ref())?;
+        let (preferred, other) = if prefers_new { (new, old) } else { (old, new) };
+        let runs = |task: &Task| task.status.state == TaskState::Running;
+        Some(if runs(other) && !runs(preferred) { preferred.id } else { other.id })
+    }
+}

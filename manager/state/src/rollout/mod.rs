@@ -1,0 +1,150 @@
+//! Watches the steps of canary and blue-green rollouts: withdraws new tasks that fail a gate, and ends steps whose time
+//! is over. This folder is pure.
+//!
+//! Only the leader has the measured traffic, in memory. A new leader starts a new window: it ends a step as soon as its
+//! own measurements are good, and only pauses a rollout after it has measured for the duration of a step.
+//!
+//! - `gate`: compares old and new tasks.
+//! - `phase`: moves a rollout to another phase.
+//!
+//! Not here: starting and stopping tasks (`decide::rollout`).
+
+mod gate;
+pub(crate) mod phase;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::rollout::{RolloutPhase, RolloutStatus};
+use common::object::rollout_policy::{RolloutGate, RolloutPolicy};
+use common::object::service::UpdateState;
+use common::object::{NodeId, Service, ServiceId};
+use common::time::{Monotonic, Timestamp};
+
+pub use self::gate::{ComparedTraffic, EventSum, VersionTraffic};
+use self::gate::{GateVerdict, judge_nodes};
+pub use self::phase::promote;
+use crate::http::is_routed;
+use crate::store::{ObjectWrite, ProposedChange, Tables};
+
+/// Interval in which the numbers of the gates are stored for users, while their verdict stays the same.
+const NUMBERS_PERIOD: Duration = Duration::from_secs(30);
+/// When a node has reported this number of attempts for the new tasks, its earlier reports lose half of their weight.
+/// Otherwise, a long step would dilute new failures.
+const NODE_SAMPLES_MAX: f64 = 10_000.0;
+
+/// The traffic in the new reports of the nodes.
+pub type ReportedTraffic = BTreeMap<(ServiceId, NodeId), ComparedTraffic>;
+
+#[derive(Default)]
+pub struct RolloutWatch(BTreeMap<ServiceId, StepWindow>);
+
+/// The traffic of one step.
+struct StepWindow {
+    /// Start of the step, which identifies it.
+    step_since: Timestamp,
+    opened_at: Monotonic,
+    nodes: BTreeMap<NodeId, ComparedTraffic>,
+    /// When the numbers were last stored, and their verdict.
+    stored: Option<(Monotonic, GateVerdict)>,
+}
+
+/// Returns the services whose rollout is in one of its steps.
+pub fn services_in_steps(tables: &Tables) -> impl Iterator<Item = (&Arc<Service>, &RolloutStatus)> {
+    tables.services.iter().filter_map(|service| {
+        let status = service.rollout.as_deref()?;
+        let is_forward = service.update.as_ref().is_some_and(|update| !update.state.is_rollback());
+        (matches!(status.phase, RolloutPhase::Step(_)) && is_forward && !service.removed)
+            .then_some((service, status))
+    })
+}
+
+impl RolloutWatch {
+    /// Adds the traffic since the last call. Each returned change needs a proposal of its own.
+    pub fn decide(
+        &mut self,
+        tables: &Tables,
+        traffic: &ReportedTraffic,
+        now: Monotonic,
+        wall: Timestamp,
+    ) -> Vec<ProposedChange> {
+        let (mut earlier, mut changes) = (std::mem::take(&mut self.0), Vec::new());
+        for (service, status) in services_in_steps(tables) {
+            let known = earlier.remove(&service.id).filter(|window| window.step_since == status.since);
+            let mut window = known.unwrap_or_else(|| StepWindow {
+                step_since: status.since,
+                opened_at: now,
+                nodes: BTreeMap::new(),
+                stored: None,
+            });
+            let reports = traffic.range((service.id, NodeId(0))..=(service.id, NodeId(u128::MAX)));
+            reports.for_each(|((_, node), reported)| window.add(*node, *reported));
+            let changed = window.decide(tables, service, now, wall).filter(|changed| *changed != **service);
+            changes.extend(changed.map(|changed| ProposedChange::Service(ObjectWrite::update(changed))));
+            self.0.insert(service.id, window);
+        }
+        changes
+    }
+}
+
+impl StepWindow {
+    fn add(&mut self, node: NodeId, reported: ComparedTraffic) {
+        let sum = self.nodes.entry(node).or_default();
+        let weight = if sum.new.attempts().count > NODE_SAMPLES_MAX { 0.5 } else { 1.0 };
+        *sum = reported.plus(*sum, weight);
+    }
+
+    fn decide(
+        &mut self,
+        tables: &Tables,
+        service: &Service,
+        now: Monotonic,
+        wall: Timestamp,
+    ) -> Option<Service> {
+        let (policy, status) = (RolloutPolicy::of(service.spec())?, service.rollout.as_deref()?);
+        let update = service.update.as_ref()?;
+        let gates = match &policy.gates {
+            _ if status.split.percent == 0 => Vec::new(),
+            Some(gates) => gates.clone(),
+            None => RolloutGate::defaults(is_routed(tables, service)),
+        };
+        let nodes: Vec<ComparedTraffic> = self.nodes.values().copied().collect();
+        let results: Vec<_> = gates.into_iter().filter_map(|gate| judge_nodes(gate, &nodes)).collect();
+        let worst = results.iter().min_by_key(|(verdict, _)| std::cmp::Reverse(*verdict));
+        let (verdict, numbers) = worst.cloned().unwrap_or((GateVerdict::Good, String::new()));
+        // The time of a step starts again when a user resumes the update.
+        let held = wall.since(status.since.max(update.progress_at));
+        let over = policy.hold.filter(|hold| update.state == UpdateState::Updating && held >= *hold);
+        let mut changed = service.clone();
+        changed.rollout.as_mut()?.gates = results.into_iter().map(|(_, text)| text).collect();
+        match (verdict, over) {
+            (GateVerdict::Failed, _) => {
+                phase::enter(
+                    &mut changed,
+                    &policy,
+                    RolloutPhase::Failed(format!("the gate {numbers}")),
+                    "",
+                    wall,
+                );
+            }
+            (GateVerdict::Good, Some(_)) => {
+                promote(&mut changed, "the gates have passed", wall);
+            }
+            (GateVerdict::Unknown, Some(hold)) if now.since(self.opened_at) >= hold => {
+                let command = format!("swarm rollout promote {}", service.name());
+                let cause =
+                    format!("too little traffic for the gate {numbers}. Continue anyway with `{command}`");
+                phase::pause(&mut changed, cause, wall);
+            }
+            (GateVerdict::Good | GateVerdict::Unknown, _) => {
+                if self.stored.is_some_and(|(at, stored)| stored == verdict && now.since(at) < NUMBERS_PERIOD)
+                {
+                    return None;
+                }
+                self.stored = Some((now, verdict));
+            }
+        }
+        Some(changed)
+    }
+}
