@@ -157,7 +157,7 @@ pub enum Command {
         command: service::Command,
     },
 
-    /// Pause and resume updates of services
+    /// Control updates, canary and blue-green rollouts
     #[command(subcommand_required = true, arg_required_else_help = true)]
     Rollout {
         #[command(subcommand)]

@@ -27,6 +27,7 @@ const PAGES: &[&str] = &[
     "quick-start",
     "stacks",
     "services",
+    "rollouts",
     "jobs",
     "scaling",
     "networking",
@@ -150,6 +151,11 @@ async fn stacks_commands_succeed() {
 #[tokio::test]
 async fn services_commands_succeed() {
     run_page("services").await;
+}
+
+#[tokio::test]
+async fn rollouts_commands_succeed() {
+    run_page("rollouts").await;
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use crate::part::Part;
 
 /// Commands that the browser may send to the dashboard. `NAME` stands for the name or ID of an object, and `NUMBER` for
 /// a number.
-const COMMANDS: [&str; 14] = [
+const COMMANDS: [&str; 16] = [
     "service scale NAME=NUMBER",
     "service update --force NAME",
     "service rollback NAME",
@@ -18,6 +18,8 @@ const COMMANDS: [&str; 14] = [
     "service rebalance NAME",
     "rollout pause NAME",
     "rollout resume NAME",
+    "rollout promote NAME",
+    "rollout abort NAME",
     "node update --availability active NAME",
     "node update --availability pause NAME",
     "node update --availability drain NAME",

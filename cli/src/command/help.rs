@@ -36,6 +36,8 @@ pub enum Subject {
     Stacks,
     /// Run, update and scale services
     Services,
+    /// Try new versions with canary and blue-green rollouts
+    Rollouts,
     /// Run jobs on a schedule
     Jobs,
     /// Scale services by their load, and stop idle ones
@@ -68,6 +70,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::QuickStart) => page(include_str!("../../guide/quick-start.md")),
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
+        Some(Subject::Rollouts) => page(include_str!("../../guide/rollouts.md")),
         Some(Subject::Jobs) => page(include_str!("../../guide/jobs.md")),
         Some(Subject::Scaling) => page(include_str!("../../guide/scaling.md")),
         Some(Subject::Networking) => page(include_str!("../../guide/networking.md")),

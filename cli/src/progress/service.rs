@@ -137,6 +137,9 @@ pub fn result_lines(seen: &Explanation) -> Vec<ProgressLine> {
         let rollback = rollback.map(|update| ProgressLine::new("rollback", update.message.clone()));
         return [converged].into_iter().chain(rollback).collect();
     }
+    if let Some(message) = rollout_message(seen) {
+        return vec![ProgressLine::new("rollout", message)];
+    }
     match verdict.causes.first() {
         _ if verdict.stable_in_ms > 0 => {
             let seconds = verdict.stable_in_ms.div_ceil(1000);
@@ -174,12 +177,19 @@ pub fn one_line(seen: &Explanation) -> String {
         }
         ServiceState::Scheduled => format!("scheduled, next run at {}", seen.verdict.next_run),
         _ if seen.has_converged() => format!("converged, {tasks}"),
+        _ if rollout_message(seen).is_some() => rollout_message(seen).unwrap_or_default(),
         _ if seen.verdict.stable_in_ms > 0 => format!("{tasks}, checking that the tasks are stable"),
         _ => match wait_reason(seen).or_else(|| current_step(seen)) {
             Some(reason) => format!("{tasks}, {}", lower_first(&reason)),
             None => tasks,
         },
     }
+}
+
+/// Returns the current step of a canary or blue-green rollout.
+fn rollout_message(seen: &Explanation) -> Option<String> {
+    let rollout = seen.rollout.as_ref().filter(|_| seen.verdict.state == ServiceState::Updating)?;
+    rollout.can_promote.then(|| rollout.message.clone())
 }
 
 /// Returns the state of the task that has made the least progress, or `None` if all tasks are running.

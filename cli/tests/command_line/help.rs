@@ -8,7 +8,7 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/command_line/go
 
 /// Commands whose help is compared with the file. `daemon` and `lab` are not included.
 #[rustfmt::skip]
-const COMMANDS: [&str; 102] = [
+const COMMANDS: [&str; 105] = [
     "", "init", "join", "join-token", "leave", "update", "swarm", "swarm init", "info", "node", "node ls", "node inspect", "node ps",
     "node update", "node promote", "node demote", "node rm", "raft status", "gossip members", "version", "completion", "man", "help",
     "service", "service create", "service update", "service scale", "service rollback", "service history", "service explain",
@@ -18,6 +18,7 @@ const COMMANDS: [&str; 102] = [
     "secret", "secret create", "secret rotate", "secret history", "secret ls", "secret inspect", "secret rm",
     "mesh", "mesh ls", "mesh inspect", "mesh top", "service stats", "node stats", "top",
     "network", "network create", "network ls", "network inspect", "network rm", "network update",
+    "rollout status", "rollout promote", "rollout abort",
     "job", "job ls", "job history", "job run",
     "image", "image ls", "image push", "image rm",
     "config", "config create", "config rotate", "config history", "config ls", "config inspect", "config rm",

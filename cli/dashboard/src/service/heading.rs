@@ -166,7 +166,25 @@ fn actions(data: &ServiceData) -> Vec<Action> {
         },
         number: None,
     });
-    pause_or_resume(data).into_iter().chain(scale).chain(restart).chain(rollback).collect()
+    // During a rollout, the button that aborts it has the same effect.
+    let rollback = rollback.filter(|_| data.explanation.rollout.is_none());
+    let rollout = pause_or_resume(data).into_iter().chain(promote_and_abort(data));
+    rollout.chain(scale).chain(restart).chain(rollback).collect()
+}
+
+/// Returns the buttons of a canary or blue-green rollout.
+fn promote_and_abort(data: &ServiceData) -> Vec<Action> {
+    let Some(rollout) = &data.explanation.rollout else { return Vec::new() };
+    let action = |key, title: &str, effect: &str| Action {
+        key,
+        title: title.into(),
+        line: format!("swarm rollout {} {}", title.to_lowercase(), data.name()),
+        effect: effect.into(),
+        number: None,
+    };
+    let promote = action('m', "Promote", "Ends the current step of the rollout, whatever the gates report.");
+    let abort = action('b', "Abort", "Sends all traffic to the old tasks, and stops the new ones.");
+    rollout.can_promote.then_some(promote).into_iter().chain([abort]).collect()
 }
 
 /// Returns the button that pauses an update or rollback in progress, or resumes a paused one. Returns `None` if there

@@ -1,6 +1,7 @@
 //! Progress of a rolling update or a rollback, while it is in progress or paused.
 
 use askama::Template;
+use common::engine_api::service::RolloutProgress;
 
 use super::{ServiceData, nanoseconds};
 use crate::component::PastTime;
@@ -37,9 +38,16 @@ pub fn part(data: &ServiceData, context: &PageContext) -> Option<Part> {
         percent: (updated * 100).checked_div(total).unwrap_or(100),
         updated,
         total,
-        facts: settings(data, progress.failed_tasks),
+        facts: data.explanation.rollout.as_ref().map_or_else(|| settings(data, progress.failed_tasks), steps),
     };
     Some(Part::new("rollout", &rollout))
+}
+
+/// Describes the current step of a canary or blue-green rollout, and its gates.
+fn steps(rollout: &RolloutProgress) -> Vec<Fact> {
+    let tasks = format!("{} old, {} new", rollout.old_tasks, rollout.new_tasks);
+    let gates = rollout.gates.iter().map(|gate| ("Gate", gate.clone()));
+    [("Rollout", rollout.message.clone()), ("Ready tasks", tasks)].into_iter().chain(gates).collect()
 }
 
 /// Describes the settings of the current update or rollback, and the number of tasks that have failed during it.
@@ -117,6 +125,20 @@ mod tests {
             |data: &ServiceData| super::super::page(data, &context()).main().matches("No such").count();
         data.explanation.verdict = sample::failing().explanation.verdict;
         assert_eq!(count(&data), 1);
+    }
+
+    #[test]
+    fn canary_shows_its_gates_and_accepted_commands() {
+        let mut data = sample::updating();
+        let gates = vec!["http5xx<1% good".into()];
+        data.explanation.rollout =
+            Some(RolloutProgress { can_promote: true, gates, ..RolloutProgress::default() });
+        let html = super::super::page(&data, &context()).main();
+        assert!(html.contains("1% good") && !html.contains("http5xx<"), "{html}");
+        for command in ["promote", "abort"] {
+            let line = format!("swarm rollout {command} {}", data.name());
+            assert!(html.contains(&line) && crate::action::arguments(&line).is_some(), "{line}: {html}");
+        }
     }
 
     #[test]

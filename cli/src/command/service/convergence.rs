@@ -142,8 +142,14 @@ pub async fn observe(client: &ApiClient, id: &str) -> Result<ServiceObservation,
     Ok(ServiceObservation { service, seen })
 }
 
-/// Prints how to continue the update of the service if it is paused.
+/// Prints how to continue the update of the service if it is paused, or if its rollout waits.
 fn report_pause(seen: &Explanation) {
+    if seen.rollout.as_ref().is_some_and(|rollout| rollout.is_at_rest) {
+        let name = &seen.name;
+        note(&format!(
+            "Continue with `swarm rollout promote {name}`, or return with `swarm rollout abort {name}`."
+        ));
+    }
     if let Some(cause) = seen.verdict.causes.first().filter(|_| seen.verdict.state == ServiceState::Paused) {
         note(&format!("service {}: {}\n{}", seen.name, cause.summary, problem::details(cause).trim_end()));
     }

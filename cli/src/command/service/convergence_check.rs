@@ -62,6 +62,11 @@ impl ConvergenceCheck {
         let (kind, goal) = if seen.completions > 0 { ("job", "complete") } else { ("service", "converge") };
         match verdict.state {
             _ if seen.has_converged() => Some(self.rollback(seen).map_or(Ok(()), Err)),
+            // A step can take longer than any other wait, and a manual step only ends with another command.
+            ServiceState::Updating if seen.rollout.as_ref().is_some_and(|rollout| rollout.can_promote) => {
+                let is_at_rest = seen.rollout.as_ref().is_some_and(|rollout| rollout.is_at_rest);
+                (is_at_rest && self.purpose != WaitPurpose::Wait).then_some(Ok(()))
+            }
             ServiceState::Paused
                 if self.purpose == WaitPurpose::Scale
                     && update.is_some_and(|update| !update.paused_by.is_empty()) =>

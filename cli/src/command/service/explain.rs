@@ -122,6 +122,8 @@ fn summary(explanation: &Explanation, now: Timestamp) -> String {
     if let Some(update) = &explanation.update_status {
         text.push_str(&format!("{}\n", problem::printable(&update.message)));
     }
+    let gates = explanation.rollout.iter().flat_map(|rollout| &rollout.gates);
+    text.extend(gates.map(|gate| format!("gate {}\n", problem::printable(gate))));
     text.extend(explanation.scaling.iter().map(|sentence| format!("{}\n", problem::printable(sentence))));
     text
 }

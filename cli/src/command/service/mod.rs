@@ -28,6 +28,7 @@ mod wait;
 pub use convergence::{observe, wait as wait_until_converged};
 pub use logs::Args as LogsArgs;
 pub use logs::run as show_logs;
+pub use rollback::roll_back_to_previous;
 
 use clap::Subcommand;
 

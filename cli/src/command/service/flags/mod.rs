@@ -15,6 +15,7 @@ pub mod merge;
 pub mod policy;
 pub mod removals;
 pub mod resources;
+pub mod rollout;
 pub mod scale;
 pub mod schedule;
 pub mod wait;
@@ -43,6 +44,8 @@ pub struct SpecFlags {
     #[command(flatten)]
     pub rollback: policy::RollbackFlags,
     #[command(flatten)]
+    pub rollout: rollout::RolloutFlags,
+    #[command(flatten)]
     pub endpoint: endpoint::EndpointFlags,
     #[command(flatten)]
     pub extra: extra::ExtraFlags,
@@ -52,6 +55,7 @@ impl SpecFlags {
     pub fn apply(&self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
         self.scale.apply(spec)?;
         self.schedule.apply(spec);
+        self.rollout.apply(spec);
         self.container.apply(spec);
         self.resources.apply(spec);
         self.health.apply(spec)?;
