@@ -1,11 +1,12 @@
 //! Published ports in real clusters: requests through any node reach every task, and none fails while tasks are
 //! replaced. `changes` runs many clients during all kinds of changes, `options` tests labels for published ports, and
 //! `spread` checks how evenly requests are distributed and which client address the tasks see. `traffic` stops
-//! daemons and traffic processes. `scaling` scales services by their load.
+//! daemons and traffic processes. `scaling` scales services by their load, and `rollouts` tries new versions.
 
 mod changes;
 pub(super) mod load;
 mod options;
+mod rollouts;
 mod scaling;
 mod spread;
 mod traffic;

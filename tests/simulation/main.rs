@@ -3,6 +3,7 @@
 //! - `gossip`: failure detection. `decisions`: node states and roles. `scenarios`: services, as readable scripts.
 //! - `clusters`: whole clusters with the real agents of the nodes.
 //! - `stacks`: deployments during which the leader is killed.
+//! - `rollouts`: canary and blue-green rollouts, with new leaders and faults.
 //! - `schedules`: scheduled jobs, with killed leaders and clocks that jump.
 //! - `upgrades`: clusters with two versions of the program.
 //! - `formats`: encoded samples of all stored objects and messages. Not a simulation, but it needs the same crates.
@@ -15,6 +16,7 @@ mod decisions;
 mod formats;
 mod gossip;
 mod invariants;
+mod rollouts;
 mod scenarios;
 mod schedules;
 mod services;

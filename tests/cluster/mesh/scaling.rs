@@ -18,7 +18,7 @@ use super::{LATER, get, published_address, published_addresses, web_service};
 const PORT: u16 = 28_095;
 
 /// Runs `swarm` with these words, and returns all of its output.
-async fn swarm(cluster: &TestCluster, line: &str, code: i32) -> String {
+pub(super) async fn swarm(cluster: &TestCluster, line: &str, code: i32) -> String {
     let output = run_swarm(&cluster.nodes[0], &line.split(' ').collect::<Vec<_>>(), "").await.unwrap();
     assert_eq!(output.code, Some(code), "{line}: {output:?}");
     output.stdout + &output.stderr

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::policy::UpdateOrder;
+use common::object::rollout_policy::CANARY_LABEL;
 use common::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
 use common::random::{Random, SeededRandom};
 use common::time::{Monotonic, Timestamp};
@@ -13,6 +14,7 @@ use common::wire::assignment::TaskReport;
 use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
 use manager::dispatch::SessionEvent;
 use manager::dispatch::session::SessionId;
+use manager::rollout::RolloutWatch;
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
@@ -29,6 +31,7 @@ const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 pub struct ServiceWorld {
     pub store: ClusterStore,
     pub control: ControlMachine,
+    pub rollouts: RolloutWatch,
     pub now: Timestamp,
     pub nodes: BTreeMap<String, NodeId>,
     pub images: BTreeMap<String, TaskBehaviour>,
@@ -55,6 +58,7 @@ impl ServiceWorld {
         Self {
             control: ControlMachine::new(settings, &store.snapshot(), Monotonic::default()),
             store,
+            rollouts: RolloutWatch::default(),
             now: EPOCH,
             nodes: BTreeMap::new(),
             images: BTreeMap::new(),
@@ -76,6 +80,7 @@ impl ServiceWorld {
 
     /// Replaces the leader. The new one only has the state in the store, and pending reports are lost.
     pub fn new_leader(&mut self) {
+        self.rollouts = RolloutWatch::default();
         self.control = ControlMachine::new(self.settings, &self.store.snapshot(), self.monotonic());
     }
 
@@ -143,7 +148,7 @@ impl ServiceWorld {
         outcome
     }
 
-    fn monotonic(&self) -> Monotonic {
+    pub(super) fn monotonic(&self) -> Monotonic {
         Monotonic(self.now.since(EPOCH))
     }
 
@@ -206,7 +211,7 @@ impl ServiceWorld {
             let starts_first = config
                 .iter()
                 .any(|config| config.as_ref().is_some_and(|c| c.order() == UpdateOrder::StartFirst));
-            let most = if starts_first { 2 } else { 1 };
+            let most = if starts_first || service.spec().labels.contains_key(CANARY_LABEL) { 2 } else { 1 };
             assert!(
                 wanted.len() <= most,
                 "{} tasks should run in {} {}",

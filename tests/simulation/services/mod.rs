@@ -3,6 +3,7 @@
 //! - `cluster`: the cluster, its time, and the invariants that are checked after every write.
 //! - `operations`: what users and faults do to the cluster.
 //! - `worker`: simulated worker. The image of a task determines its behaviour.
+//! - `traffic`: requests, and the gates of rollouts.
 //! - `random`: random operations and faults.
 //! - `script`: commands of scenarios. `show`: their output.
 //! - `secrets`: secrets, their versions and their rotation. `networks`: networks and assigned addresses.
@@ -14,5 +15,6 @@ pub mod random;
 pub mod script;
 mod secrets;
 pub mod show;
+pub mod traffic;
 mod volumes;
 pub mod worker;

@@ -16,7 +16,7 @@ use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, Task
 
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;
-use super::{networks, secrets, show, volumes};
+use super::{networks, secrets, show, traffic, volumes};
 
 /// Runs a script and returns the output of its commands.
 pub fn run(script: &str) -> Result<String> {
@@ -71,6 +71,13 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
                 });
             });
             found.then_some(()).context("the update is not in this state")?;
+        }
+        "promote" => traffic::promote(world, name()?).then_some(()).context("the rollout is in no step")?,
+        "rollout" => return Ok(Some(traffic::show(world, name()?))),
+        "traffic" => {
+            let time = duration(rest.get(1).context("no duration given")?)?;
+            let (total, failed) = traffic::SimulatedTraffic::parse(&rest[2..])?.run(world, name()?, time);
+            return Ok(Some(vec![format!("{failed} of {total} requests failed")]));
         }
         "secret" => secrets::create(world, name()?, rest.get(1).context("no value given")?),
         "rotate" => secrets::rotate(world, name()?, rest.get(1).context("no new value given")?)?,
@@ -184,6 +191,7 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
     let restart = spec.task.restart.get_or_insert_with(RestartPolicy::default);
     let (owner, key) = key.split_once('.').unwrap_or(("update", key));
     match key {
+        _ if owner == "rollout" => drop(spec.labels.insert(format!("swarm.rollout.{key}"), value.into())),
         "replicas" => spec.mode = ServiceMode::Replicated { replicas: value.parse()? },
         "mode" => spec.mode = mode(value)?,
         "image" => spec.task.container.image = value.into(),

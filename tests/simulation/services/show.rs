@@ -109,7 +109,7 @@ pub fn node_name(world: &ServiceWorld, node: NodeId) -> String {
 }
 
 /// Replaces IDs, because they differ between runs of different program versions.
-fn without_ids(text: &str) -> String {
+pub fn without_ids(text: &str) -> String {
     let show = |word: &str| match word.split_at(word.trim_end_matches(':').len()) {
         (id, colon) if id.len() == common::object::id::ID_LENGTH => format!("<id>{colon}"),
         _ => word.to_owned(),
