@@ -8,7 +8,7 @@
 //!   collector.
 //! - `process_tasks`: interface between the API and the process tasks of a node.
 //! - `disk`, `journal`: state files. `paths`: default locations of a daemon's socket and files.
-//! - `tar`: headers of tar archives. `chunk_reader`: reads the body of a response.
+//! - `tar`: headers of tar archives. `chunk_reader`: reads the body of a response. `size`: parses sizes.
 //! - `limits`: all limits. `rate_limit`, `permits`, `handshakes`, `open_files`: enforce some of them.
 //! - `time`, `random`, `shutdown`, `error_chain`: clocks, random numbers, background tasks and the text of errors.
 
@@ -32,6 +32,7 @@ pub mod program;
 pub mod random;
 pub mod rate_limit;
 pub mod shutdown;
+pub mod size;
 pub mod tar;
 pub mod time;
 pub mod traces;

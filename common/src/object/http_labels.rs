@@ -106,10 +106,7 @@ pub fn parse_ranges(value: &str) -> Option<Vec<Cidr>> {
 }
 
 pub fn parse_size(value: &str) -> Option<u64> {
-    let (number, unit) =
-        value.split_at(value.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(value.len()));
-    let power = ["", "k", "m", "g"].iter().position(|known| unit.eq_ignore_ascii_case(known))?;
-    number.parse::<u64>().ok()?.checked_mul(1 << (10 * power))
+    crate::size::parse(value).ok().map(i64::unsigned_abs)
 }
 
 pub fn parse_duration(value: &str) -> Option<Duration> {
@@ -158,7 +155,7 @@ mod tests {
             ("port.80",          &[],                                          &["8080"]),
             ("tls",              &["auto", "off", "secret:a", "secret:a,b"],   &["true", "secret:"]),
             ("allow",            &["10.0.0.0/8, ::1"],                         &["", "10.0.0.1/8", "office"]),
-            ("max-body",         &["0", "10M"],                                &["m", "1.5m", "99999999999999g"]),
+            ("max-body",         &["0", "10M", "1.5GiB"],                      &["m", "-1", "99999999999999g"]),
             ("timeout",          &["90s"],                                     &["0s", "90", "2days"]),
             ("response-headers", &["A: b | Server:", "A: b\nC: d\n"],          &["A", "A b: c", "Content-Length: 1", "A: b\rC: d"]),
             ("hots",             &[],                                          &["a.example"]),

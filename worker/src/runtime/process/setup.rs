@@ -224,7 +224,10 @@ fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, String
     for (name, value) in &driver.options {
         let wrong = || format!("log option {name}: invalid value '{value}'");
         match name.as_str() {
-            "max-size" => bounds.file_bytes = size(value).filter(|size| *size > 0).ok_or_else(wrong)?,
+            "max-size" => {
+                let bytes = common::size::parse(value).ok().filter(|bytes| *bytes > 0);
+                bounds.file_bytes = bytes.ok_or_else(wrong)?.unsigned_abs();
+            }
             "max-file" => {
                 bounds.files = value.parse().ok().filter(|files| *files > 0).ok_or_else(wrong)?;
             }
@@ -232,19 +235,6 @@ fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, String
         }
     }
     Ok(Some(bounds))
-}
-
-/// Parses a size such as `10m`, `512k`, `1g` or a number of bytes.
-fn size(text: &str) -> Option<u64> {
-    let text = text.trim().to_ascii_lowercase();
-    let text = text.strip_suffix('b').unwrap_or(&text);
-    let (number, shift) = match text.chars().last()? {
-        'k' => (&text[..text.len() - 1], 10),
-        'm' => (&text[..text.len() - 1], 20),
-        'g' => (&text[..text.len() - 1], 30),
-        _ => (text, 0),
-    };
-    number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 
 fn health(check: Option<&HealthCheck>) -> Result<Option<HealthCheck>, String> {
