@@ -126,16 +126,20 @@ pub fn parse_header(name: &str, value: &str) -> Option<(String, String)> {
     is_valid.then(|| (name.to_string(), value.into()))
 }
 
-/// Parses the lines of `htpasswd -B`, and returns the users with their hashes.
+/// Parses the lines of `htpasswd`, and returns the users with their hashes, which are bcrypt or Apache's MD5.
 pub fn parse_users(value: &str) -> Option<Vec<(String, String)>> {
+    let is_encoded = |text: &str, bytes: usize| {
+        text.len() == bytes && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte))
+    };
     list(value.split([',', '\n']).filter(|line| !line.starts_with('#')), |line| {
         let (user, hash) = line.split_once(':')?;
-        let ["", "2a" | "2b" | "2y", cost, rest] = hash.split('$').collect::<Vec<_>>()[..] else {
-            return None;
+        let is_valid = match hash.split('$').collect::<Vec<_>>()[..] {
+            ["", "2a" | "2b" | "2y", cost, rest] => {
+                cost.len() == 2 && (4..=BCRYPT_COST_MAX).contains(&cost.parse().ok()?) && is_encoded(rest, 53)
+            }
+            ["", "apr1", salt, rest] => salt.len() <= 8 && is_encoded(rest, 22),
+            _ => false,
         };
-        let is_valid = (4..=BCRYPT_COST_MAX).contains(&cost.parse::<u8>().ok()?)
-            && (cost.len(), rest.len()) == (2, 53)
-            && rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte));
         is_valid.then(|| (user.into(), hash.into()))
     })
 }
@@ -170,10 +174,12 @@ mod tests {
     }
 
     #[test]
-    fn only_affordable_bcrypt_hashes_are_accepted() {
+    fn only_salted_and_affordable_hashes_are_accepted() {
         let line = |kind: &str| format!("# users\nalice:{kind}{}\n\n", "a".repeat(53));
         assert_eq!(parse_users(&line("$2y$05$")).unwrap()[0].0, "alice");
-        for kind in ["$2y$31$", "$2y$5$", "$apr1$05$", ""] {
+        let apr1 = |salt: &str| parse_users(&format!("alice:$apr1${salt}${}", "a".repeat(22))).is_some();
+        assert_eq!(["saltsalt", "saltsalts", "a$b"].map(apr1), [true, false, false]);
+        for kind in ["{SHA}", "$2y$31$", "$2y$5$", "$apr1$05$", ""] {
             assert_eq!(parse_users(&line(kind)), None, "{kind}");
         }
     }

@@ -46,7 +46,7 @@ pub struct HttpRoute {
     pub is_logged: bool,
     /// The first of these prefixes that matches is removed from the path.
     pub stripped: Vec<String>,
-    /// Users with the bcrypt hashes of their passwords. Empty if the route needs no password.
+    /// Users with the hashes of their passwords. Empty if the route needs no password.
     pub users: Vec<(String, Sensitive)>,
     /// Empty if all clients are allowed.
     pub allowed: Vec<Cidr>,

@@ -97,9 +97,11 @@ async fn read_until(stream: &mut TcpStream, end: &str) -> String {
 #[tokio::test]
 async fn routes_apply_their_rules() {
     let hash = bcrypt::hash_with_salt("secret", 4, [1; 16]).unwrap().to_string();
+    let apr1 = "$apr1$saltsalt$LrttParrLPdxvgutaSXWJ0".to_owned();
     let header = |name: &str, value: &str| vec![(name.to_owned(), value.to_owned())];
     let routes = vec![
         HttpRoute { users: vec![("alice".into(), Sensitive::new(hash))], ..route("a", "/admin") },
+        HttpRoute { users: vec![("alice".into(), Sensitive::new(apr1))], ..route("apr1", "") },
         HttpRoute {
             stripped: vec!["/api".into()],
             request_headers: header("x-in", "1"),
@@ -132,6 +134,8 @@ async fn routes_apply_their_rules() {
         ("GET /admin",    "a",        "Authorization: Basic YWxpY2U6c2VjcmV0\r\n", 200, "task 1 /admin"),
         ("GET /admin",    "a",        "Authorization: Basic YWxpY2U6d3Jvbmc=\r\n", 401, ""), // alice:wrong
         ("GET /admin",    "a",        "Authorization: Basic Ym9iOnNlY3JldA==\r\n", 401, ""), // bob:secret
+        ("GET /",         "apr1",     "Authorization: Basic YWxpY2U6c2VjcmV0\r\n", 200, "task 1 /"),
+        ("GET /",         "apr1",     "Authorization: Basic YWxpY2U6d3Jvbmc=\r\n", 401, ""),
         ("GET /%61dmin",  "a",        "",     400, "ambiguous"),
         ("GET //admin",   "a",        "",     400, "ambiguous"),
         ("GET /x?y",      "b.secure", "",     308, "location: https://b.secure/x?y"),

@@ -132,6 +132,7 @@ pub fn fuzz_seeds() -> Vec<Vec<u8>> {
     let own =
         "swarm.http.host=a.example\nswarm.http.path.81=/a\nswarm.http.allow=::1\nswarm.http.max-body=1m";
     let traefik = "traefik.enable=true\ntraefik.http.routers.a.rule=(Host(`a`,`b`) || !Path(`/a`)) && PathPrefix(`/b`)\n\
-        traefik.http.routers.a.middlewares=m\ntraefik.http.middlewares.m.ratelimit.average=1";
+        traefik.http.routers.a.middlewares=m\ntraefik.http.middlewares.m.ratelimit.average=1\n\
+        traefik.http.middlewares.m.basicauth.users=a:$apr1$saltsalt$NBMPZFGR7yazCdGvlWJji1";
     vec![own.into(), traefik.into()]
 }

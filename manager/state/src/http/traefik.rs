@@ -171,7 +171,7 @@ fn set_backend(
 fn add_middleware(route: &mut HttpRoute, options: &TraefikOptions<'_>) -> Result<(), String> {
     for (option, value) in options {
         add_option(route, options, option, value).ok_or_else(|| match option.as_str() {
-            "basicauth.users" => "a second list of users, or a hash that is not from `htpasswd -B`".into(),
+            "basicauth.users" => "a second list of users, or a hash that is neither bcrypt nor $apr1$".into(),
             _ => option.clone(),
         })?;
     }

@@ -5,12 +5,14 @@
 //! ```
 //!
 //! - `routes`: the routes and certificates of this node. `server`: one connection of a client.
-//! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`: basic authentication.
+//! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`, `apr1`: basic
+//!   authentication.
 //! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
 //! - `body`: limits of bodies. `quota`: limits of clients. `stats`: counts responses.
 //!
 //! Not here: labels, owners of domains and certificate orders, which are the leader's work.
 
+mod apr1;
 mod body;
 pub mod head;
 mod password;

@@ -1,4 +1,4 @@
-//! Basic authentication with bcrypt hashes.
+//! Basic authentication with the hashes of `htpasswd`.
 //!
 //! Hashing is slow on purpose, so correct passwords are remembered. Routes take turns with one processor for all other
 //! passwords: a client that guesses passwords only delays the first request of other users of the same route.
@@ -12,7 +12,7 @@ use common::object::sensitive::Sensitive;
 use hyper::HeaderMap;
 use zeroize::Zeroizing;
 
-use super::{HttpServer, head};
+use super::{HttpServer, apr1, head};
 
 /// Maximum number of passwords of one client that wait for their check. Further requests are rejected.
 const CLIENT_CHECKS_MAX: usize = 16;
@@ -53,7 +53,10 @@ impl PasswordCheck {
         let permit = server.hashing.clone().acquire_owned().await;
         let checking = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            bcrypt::verify(&password[..], hash.reveal()).unwrap_or(false)
+            match hash.reveal().starts_with(apr1::PREFIX) {
+                true => apr1::verify(&password, hash.reveal()),
+                false => bcrypt::verify(&password[..], hash.reveal()).unwrap_or(false),
+            }
         });
         let is_correct = checking.await.unwrap_or(false) && name == user;
         if is_correct {
