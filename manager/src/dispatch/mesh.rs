@@ -328,7 +328,7 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
     let seen = |service: &Service| {
         let spec = service.spec();
         let networks = spec.task.networks.clone();
-        let routes = http::has_labels(service).then(|| spec.labels.clone());
+        let routes = http::has_labels(service).then(|| http::routing_labels(service));
         let is_known = !networks.is_empty() || !published(service).is_empty() || routes.is_some();
         is_known.then(|| {
             let (name, mode) = (service.name().to_owned(), spec.endpoint_mode());

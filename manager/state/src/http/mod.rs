@@ -55,13 +55,19 @@ impl RequestedRoute {
 pub fn is_routed(tables: &Tables, service: &Service) -> bool {
     let reads_traefik = tables.cluster().is_some_and(|cluster| cluster.http.settings.traefik_labels);
     let labels = &service.spec().labels;
-    !service.removed && (has_prefix(labels, HTTP_PREFIX) || (reads_traefik && traefik::is_enabled(labels)))
+    !service.removed && (has_prefix(labels, HTTP_PREFIX) || (reads_traefik && traefik::is_enabled(service)))
 }
 
 /// Returns `true` if the labels of the service can concern routes, with any settings of the cluster.
 pub fn has_labels(service: &Service) -> bool {
     let labels = &service.spec().labels;
-    !service.removed && (has_prefix(labels, HTTP_PREFIX) || has_prefix(labels, "traefik."))
+    !service.removed && (has_prefix(labels, HTTP_PREFIX) || traefik::labels_of(service).next().is_some())
+}
+
+/// Returns the labels that decide whether the service has routes.
+pub fn routing_labels(service: &Service) -> BTreeMap<String, String> {
+    let labels = traefik::labels_of(service).chain(&service.spec().labels);
+    labels.map(|(name, value)| (name.clone(), value.clone())).collect()
 }
 
 fn has_prefix(labels: &BTreeMap<String, String>, prefix: &str) -> bool {

@@ -7,6 +7,7 @@ use common::object::http::{AcmeAccount, ChallengeKind, HttpState, IssuedCertific
 use common::object::payload::PayloadSpec;
 use common::object::ports::{EndpointSpec, PortConfig};
 use common::object::sensitive::{Sensitive, SensitiveBytes};
+use common::object::service::ServiceMode;
 use common::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
 use common::time::Timestamp;
 use common::wire::http::RouteSchemes;
@@ -143,6 +144,10 @@ fn traefik_labels_are_converted_or_close_their_route() {
         ("routers.r.rule=Host(`a`) routers.s.rule=Host(`a`)&&Path(`/x`)",                  "a/x s1:80, a s1:80"),
         ("routers.r.rule=Host(`a`) routers.r.priority=99 routers.s.rule=Host(`a`)&&Path(`/x`)", "a s1:80, a/x s1:80"),
         (auth.as_str(),                                                                    "a s1:80"),
+        ("routers.r.rule=Host(`a`) routers.r.middlewares=c middlewares.c.chain.middlewares=m middlewares.m.compress=true", "a s1:80"),
+        ("routers.r.rule=Host(`a`) routers.r.middlewares=c middlewares.c.chain.middlewares=sso", "a s1:80 closed"),
+        ("routers.r.rule=Host(`a`) routers.r.middlewares=c middlewares.c.chain.middlewares=c,c", "a s1:80 closed"),
+        ("routers.r.rule=Host(`a`) routers.r.middlewares=m middlewares.m.headers.SSLRedirect=true", "a s1:80"),
         ("routers.r.rule=Host(`a`) routers.r.middlewares=sso@file",                        "a s1:80 closed"),
         ("routers.r.rule=Host(`a`) routers.r.middlewares=m middlewares.m.forwardauth.address=x", "a s1:80 closed"),
         ("routers.r.rule=Host(`a`) routers.r.middlewares=m middlewares.m.basicauth.usersfile=x", "a s1:80 closed"),
@@ -160,6 +165,30 @@ fn traefik_labels_are_converted_or_close_their_route() {
         assert_eq!(routes(&view), "", "the labels are ignored by default");
         view.cluster(|cluster| cluster.http.settings.traefik_labels = true);
         assert_eq!(routes(&view), expected, "{labels}");
+    }
+}
+
+#[test]
+fn traefik_labels_of_containers_apply_unless_the_service_overrides_them_or_is_a_job() {
+    let job = ServiceMode::GlobalJob;
+    #[rustfmt::skip]
+    let cases = [ // labels of the service, mode, routes
+        ("",                                 ServiceMode::Global, "a s1:80"),
+        ("routers.r.rule=Host(`b`)",         ServiceMode::Global, "b s1:80"),
+        ("routers.r.middlewares=sso",        ServiceMode::Global, "a s1:80 closed"),
+        ("traefik.enable=false",             ServiceMode::Global, ""),
+        ("",                                 job,                 ""),
+    ];
+    for (labels, mode, expected) in cases {
+        let mut view = TestView::new(1, 0);
+        view.cluster(|cluster| cluster.http.settings.traefik_labels = true);
+        put(&mut view, 1, labels, |service| {
+            let spec = Arc::make_mut(&mut service.current.spec);
+            let own = [("traefik.enable", "true"), ("traefik.http.routers.r.rule", "Host(`a`)")];
+            spec.task.container.labels = own.map(|(name, value)| (name.into(), value.into())).into();
+            spec.mode = mode;
+        });
+        assert_eq!(routes(&view), expected, "{labels} {mode:?}");
     }
 }
 

@@ -22,8 +22,19 @@ const MIDDLEWARES_MAX: usize = 16;
 type TraefikOptions<'a> = BTreeMap<String, &'a str>;
 pub type TraefikObjects<'a> = BTreeMap<String, TraefikOptions<'a>>;
 
-pub fn is_enabled(labels: &BTreeMap<String, String>) -> bool {
-    labels.get("traefik.enable").is_some_and(|value| is_true(value))
+pub fn is_enabled(service: &Service) -> bool {
+    let switch = labels_of(service).filter(|(label, _)| *label == "traefik.enable").last();
+    switch.is_some_and(|(_, value)| is_true(value))
+}
+
+/// Returns the labels of the containers, where files for Docker Compose have them, and then the labels of the service,
+/// which take precedence. A job inherits the labels of containers if it is a step of `pre_start`, so they are ignored.
+pub fn labels_of(service: &Service) -> impl Iterator<Item = (&String, &String)> {
+    let is_for_traefik =
+        |label: &str| label.get(..8).is_some_and(|start| start.eq_ignore_ascii_case("traefik."));
+    let spec = service.spec();
+    let of_containers = spec.task.container.labels.iter().filter(|_| !spec.mode.is_job());
+    of_containers.chain(&spec.labels).filter(move |(label, _)| is_for_traefik(label))
 }
 
 fn is_true(value: &str) -> bool {
@@ -32,12 +43,12 @@ fn is_true(value: &str) -> bool {
 
 /// Returns the middlewares that routers of all services can use. The first definition of a name applies.
 pub fn shared_middlewares<'a>(services: &[&'a Arc<Service>]) -> TraefikObjects<'a> {
-    let enabled = services.iter().rev().filter(|service| is_enabled(&service.spec().labels));
+    let enabled = services.iter().rev().filter(|service| is_enabled(service));
     enabled.flat_map(|service| objects(service, "middlewares")).collect()
 }
 
 pub fn routes(service: &Service, shared: &TraefikObjects<'_>) -> Vec<RequestedRoute> {
-    if !is_enabled(&service.spec().labels) {
+    if !is_enabled(service) {
         return Vec::new();
     }
     let (own, backends) = (objects(service, "middlewares"), objects(service, "services"));
@@ -62,16 +73,11 @@ pub fn routes(service: &Service, shared: &TraefikObjects<'_>) -> Vec<RequestedRo
             ..RequestedRoute::default()
         };
         let route = &mut template.route;
-        let mut results = vec![set_router(route, &router), set_backend(route, &router, &backends)];
-        for (count, used) in names(&router, "middlewares").into_iter().enumerate() {
-            results.push(match middleware(&used) {
-                _ if count >= MIDDLEWARES_MAX => Err(format!("more than {MIDDLEWARES_MAX} middlewares")),
-                Some(options) => {
-                    add_middleware(route, options).map_err(|what| format!("{what} in middleware {used}"))
-                }
-                None => Err(format!("the unknown middleware {used}")),
-            });
-        }
+        let results = [
+            set_router(route, &router),
+            set_backend(route, &router, &backends),
+            add_middlewares(route, &router, middleware),
+        ];
         if let Some(what) = results.into_iter().find_map(Result::err) {
             let what: String = what.chars().take(200).collect();
             template.close(format!(
@@ -103,7 +109,7 @@ pub fn routes(service: &Service, shared: &TraefikObjects<'_>) -> Vec<RequestedRo
 /// Collects the labels `traefik.http.KIND.NAME.OPTION`.
 fn objects<'a>(service: &'a Service, kind: &str) -> TraefikObjects<'a> {
     let (prefix, mut objects) = (format!("traefik.http.{kind}."), TraefikObjects::new());
-    for (label, value) in &service.spec().labels {
+    for (label, value) in labels_of(service) {
         let label = label.to_ascii_lowercase();
         if let Some((name, option)) = label.strip_prefix(&prefix).and_then(|rest| rest.split_once('.')) {
             objects.entry(name.into()).or_default().insert(option.into(), value.trim());
@@ -167,6 +173,22 @@ fn set_backend(
     Ok(())
 }
 
+/// Applies the middlewares of a router in their order, and replaces each `chain` with its members.
+fn add_middlewares<'a>(
+    route: &mut HttpRoute,
+    router: &TraefikOptions<'_>,
+    find: impl Fn(&str) -> Option<&'a TraefikOptions<'a>>,
+) -> Result<(), String> {
+    let mut waiting: Vec<String> = names(router, "middlewares").into_iter().rev().collect();
+    for _ in 0..MIDDLEWARES_MAX {
+        let Some(name) = waiting.pop() else { break };
+        let options = find(&name).ok_or_else(|| format!("the unknown middleware {name}"))?;
+        add_middleware(route, options).map_err(|what| format!("{what} in middleware {name}"))?;
+        waiting.extend(names(options, "chain.middlewares").into_iter().rev());
+    }
+    if waiting.is_empty() { Ok(()) } else { Err(format!("more than {MIDDLEWARES_MAX} middlewares")) }
+}
+
 /// Returns the name of an option that is not supported, or whose value is not.
 fn add_middleware(route: &mut HttpRoute, options: &TraefikOptions<'_>) -> Result<(), String> {
     for (option, value) in options {
@@ -206,6 +228,9 @@ fn add_option(route: &mut HttpRoute, options: &TraefikOptions<'_>, option: &str,
         ("buffering", "maxrequestbodybytes") => {
             route.body_bytes_max = Some(value.parse().ok()?).filter(|bytes| *bytes > 0)
         }
+        ("chain", "middlewares") => {} // `add_middlewares` applies the members
+        ("headers", "sslredirect") => route.redirects |= is_true(value),
+        ("headers", "sslhost" | "ssltemporaryredirect") => {} // redirects are permanent, and keep the domain
         ("headers", _) => add_header(route, options, name, value)?,
         // These options change the speed or details of a response, but not who receives it.
         ("compress", _)
