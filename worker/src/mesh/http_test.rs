@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use common::object::sensitive::Sensitive;
 use common::wire::http::{HttpRoute, HttpTable, RequestRate};
+use futures_util::stream;
 use http_body_util::{BodyExt, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
@@ -15,13 +16,19 @@ use super::*;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Simulates a task. `/echo` streams the body back, `/silent` never responds, and `/socket` accepts an upgrade. All
-/// other paths return the task and the head of the request.
+/// Simulates a task. `/echo` streams the body back, `/silent` never responds, and `/socket` accepts an upgrade.
+/// `/events` sends one event and never ends. All other paths return the task and the head of the request.
 pub(super) async fn play_server(stream: tokio::io::DuplexStream, task: TaskId, is_h2c: bool) {
     let service = service_fn(move |mut request: Request<Incoming>| async move {
         let mut response = Response::builder();
         match request.uri().path() {
             "/echo" => return Ok::<_, Infallible>(Response::new(Either::Left(request.into_body()))),
+            "/events" => {
+                let first = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from("data: first\n\n")))]);
+                let events = StreamBody::new(futures_util::StreamExt::chain(first, stream::pending()));
+                let response = response.header("content-type", "text/event-stream");
+                return Ok(response.body(Either::Right(events.boxed())).unwrap());
+            }
             "/silent" => std::future::pending().await,
             "/socket" => {
                 let upgrade = hyper::upgrade::on(&mut request);
@@ -35,7 +42,7 @@ pub(super) async fn play_server(stream: tokio::io::DuplexStream, task: TaskId, i
             _ => {}
         }
         let page = format!("task {} {} {:?}", task.0, request.uri(), request.headers());
-        Ok(response.body(Either::Right(Full::new(Bytes::from(page)))).unwrap())
+        Ok(response.body(Either::Right(Full::new(Bytes::from(page)).boxed())).unwrap())
     });
     let stream = TokioIo::new(stream);
     let _ = match is_h2c {
@@ -190,7 +197,7 @@ async fn only_safe_requests_are_repeated_and_cookies_select_their_task() {
 }
 
 #[tokio::test]
-async fn streams_and_websockets_work_in_both_directions() {
+async fn streams_events_and_websockets_are_not_buffered() {
     let (scene, port) = start(&[PeerBehaviour::ServesHttp], vec![route("a", "")]).await;
     let mut events = client(port).await;
     events.write_all(b"POST /echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n").await.unwrap();
@@ -198,6 +205,9 @@ async fn streams_and_websockets_work_in_both_directions() {
         events.write_all(format!("5\r\n{event}\r\n").as_bytes()).await.unwrap();
         read_until(&mut events, event).await;
     }
+    let mut events = client(port).await;
+    events.write_all(b"GET /events HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+    assert!(read_until(&mut events, "data: first\n\n").await.contains("text/event-stream"));
     let mut socket = client(port).await;
     socket
         .write_all(b"GET /socket HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
@@ -223,8 +233,7 @@ async fn grpc_keeps_its_trailers() {
     trailers.insert("grpc-status", "0".parse().unwrap());
     let frames =
         [Frame::data(Bytes::from("message")), Frame::trailers(trailers.clone())].map(Ok::<_, Infallible>);
-    let request =
-        Request::post("http://a/echo").body(StreamBody::new(futures_util::stream::iter(frames))).unwrap();
+    let request = Request::post("http://a/echo").body(StreamBody::new(stream::iter(frames))).unwrap();
     let response = sender.send_request(request).await.unwrap().into_body().collect().await.unwrap();
     assert_eq!(response.trailers(), Some(&trailers));
     assert_eq!(response.to_bytes(), "message");
@@ -280,5 +289,23 @@ async fn slow_client_cannot_keep_others_out_and_is_disconnected() {
     for stream in slow {
         assert!(!exchange(stream, "").await.contains("task"));
     }
+    scene.mesh.stop().await;
+}
+
+#[tokio::test]
+async fn idle_clients_of_routes_do_not_block_a_published_port() {
+    let (mut scene, port) = start(&[PeerBehaviour::Echoes], vec![route("a", "")]).await;
+    let published = free_port().await;
+    let services = vec![RoutedService { ports: Vec::new(), ..service(1, 0) }, service(2, published)];
+    scene.assign(services, vec![endpoint(1, 1, 1, false), endpoint(2, 2, 1, false)]);
+    let mut idle = vec![client(port).await];
+    for address in 2..=2 * SOCKETS_MAX as u8 {
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, address], 0).into()).unwrap();
+        idle.push(socket.connect((HERE, port).into()).await.unwrap());
+    }
+    let rejected = exchange(idle.pop().unwrap(), "GET / HTTP/1.1\r\nHost: b\r\n\r\n").await;
+    assert_eq!(rejected, "", "the clients of routes have used all of their sockets");
+    assert_eq!(echoed(&mut client(published).await, b"hello").await.unwrap(), b"hello");
     scene.mesh.stop().await;
 }

@@ -26,6 +26,8 @@ mod task;
 
 use std::sync::{Arc, OnceLock};
 
+use common::object::ServiceId;
+use common::permits::PermitPool;
 use common::transport::domain_tls::DomainTls;
 use common::wire::http::HttpTable;
 use tokio::sync::{Semaphore, watch};
@@ -44,6 +46,7 @@ pub(super) struct HttpServer {
     hashing: Arc<Semaphore>,
     connections: ClientQuota,
     requests: ClientQuota,
+    service_requests: Arc<PermitPool<ServiceId>>,
     guesses: ClientQuota,
     untrusted: OnceLock<Option<DomainTls>>,
 }
@@ -58,6 +61,7 @@ impl HttpServer {
             hashing: Arc::new(Semaphore::new(1)),
             connections,
             requests,
+            service_requests: PermitPool::new(usize::MAX, server::SERVICE_REQUESTS_MAX),
             guesses,
             untrusted,
         }

@@ -61,7 +61,10 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         };
     };
     let (route, method, uri) = (&served.route, head.method.clone(), head.uri.clone());
-    let (mut response, version) = if route.redirects && !origin.is_https && !route.is_closed {
+    let permit = inner.http.service_requests.try_acquire(&route.service);
+    let (mut response, version) = if permit.is_none() {
+        (page(StatusCode::SERVICE_UNAVAILABLE, "too many requests are in progress"), None)
+    } else if route.redirects && !origin.is_https && !route.is_closed {
         (redirect(&head, &target, https_port), None)
     } else if let Some(rejection) = check(client, served, &head, origin, content.size_hint().lower()).await {
         (rejection, None)
@@ -79,7 +82,7 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         let (host, time_ms) = (target.domain.as_str(), time.as_millis() as u64);
         info!(service.id = %route.service, client = %origin.address, %method, host, path, status, time_ms, "HTTP request");
     }
-    response
+    response.map(|content| body::holding(content, permit))
 }
 
 /// Returns the response if the route rejects the request.

@@ -47,6 +47,8 @@ const WINDOW_BYTES_MAX: u32 = 256 << 10;
 const CLIENT_LOAD_MAX: usize = 1_000;
 /// Maximum number of requests in progress on this node, without WebSockets. Further ones get the status 503.
 const REQUESTS_MAX: usize = 20_000;
+/// The part of `REQUESTS_MAX` that one service can use, so that a service that hangs or is attacked blocks no other one.
+pub(super) const SERVICE_REQUESTS_MAX: usize = REQUESTS_MAX / 2;
 /// How long an ACME server waits for a challenge that has not reached this node yet.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(5);
 
