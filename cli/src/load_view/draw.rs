@@ -12,7 +12,7 @@ const HEADER_LINES: usize = 3;
 /// Returns how many rows fit on the terminal, and how many there are.
 pub fn window(state: &TopState, data: &TopData, size: TerminalSize) -> RowWindow {
     let rows = match state.subject {
-        LoadSubject::Services => data.cluster.services.len(),
+        LoadSubject::Services => state.rows(data).len(),
         LoadSubject::Nodes => data.cluster.nodes.len(),
         LoadSubject::Tasks => data.tasks.len(),
     };
@@ -68,7 +68,7 @@ fn count(number: usize, name: &str) -> String {
 /// Returns the line with the range of displayed rows, such as `Services: 1-2 of 4`.
 fn position(state: &TopState, data: &TopData, first: usize, shown: usize) -> String {
     let (subject, rows) = match state.subject {
-        LoadSubject::Services => ("Services", data.cluster.services.len()),
+        LoadSubject::Services => ("Services", state.rows(data).len()),
         LoadSubject::Nodes => ("Nodes", data.cluster.nodes.len()),
         LoadSubject::Tasks => ("Tasks", data.tasks.len()),
     };
@@ -93,6 +93,8 @@ fn table(state: &TopState, rows: &[LoadRow], width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use common::engine_api::load::RequestLoad;
+
     use super::*;
     use crate::load_view::fixture::{cluster, load, task};
     use crate::load_view::top::TopOrder;
@@ -122,6 +124,24 @@ Services: 4-4 of 4. Press h for help, q to quit.
 api    2      25.00%  300MiB  1.5KiB / 20B  3     8.0     0.2       2.2 ms
 ";
         assert_eq!(drawn(scrolled, &data, 80, 5), narrow);
+    }
+
+    #[test]
+    fn versions_have_their_own_rows_during_an_update() {
+        let mut data = TopData { cluster: cluster(), ..TopData::default() };
+        let requests = |version, errors_per_second| RequestLoad {
+            version: Some(version),
+            requests_per_second: 10.0,
+            errors_per_second,
+            ..RequestLoad::default()
+        };
+        data.cluster.services[0].requests = vec![requests(1, 0.0), requests(2, 4.0)];
+        data.cluster.services[1].requests = vec![requests(1, 0.0)];
+        let rows = TopState::default().rows(&data);
+        let rows = rows.iter().map(LoadRow::texts).map(|row| format!("{} {}", row["Name"], row["Errors"]));
+        let rows: Vec<String> = rows.map(|row| row.replace('"', "")).take(4).collect();
+        assert_eq!(rows, ["db 0.0", "api 4.0", "api v2 4.0", "api v1 0.0"]);
+        assert!(drawn(TopState::default(), &data, 200, 24).contains("1-6 of 6"));
     }
 
     #[test]

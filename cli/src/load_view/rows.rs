@@ -32,6 +32,7 @@ const COLUMNS: &[(&str, &str)] = &[
     ("Failures", "FAILED/S"),
     ("FirstByte", "FIRST BYTE"),
     ("Requests", "REQ/S"),
+    ("ClientErrors", "4XX/S"),
     ("Errors", "5XX/S"),
     ("Response", "RESPONSE"),
 ];
@@ -41,7 +42,7 @@ impl LoadSubject {
     pub fn listing(self, rows: &[LoadRow]) -> Listing<'static> {
         let table = match self {
             Self::Services if rows.iter().any(|row| !row.requests.is_empty()) => {
-                "{{.Name}}\t{{.Tasks}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.Requests}}\t{{.Errors}}\t{{.Response}}\t{{.NetIO}}\t{{.Open}}\t{{.Connections}}\t{{.Failures}}\t{{.FirstByte}}"
+                "{{.Name}}\t{{.Tasks}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.Requests}}\t{{.ClientErrors}}\t{{.Errors}}\t{{.Response}}\t{{.NetIO}}\t{{.Open}}\t{{.Connections}}\t{{.Failures}}\t{{.FirstByte}}"
             }
             Self::Services => {
                 "{{.Name}}\t{{.Tasks}}\t{{.CPUPerc}}\t{{.MemUsage}}\t{{.NetIO}}\t{{.Open}}\t{{.Connections}}\t{{.Failures}}\t{{.FirstByte}}"
@@ -122,6 +123,19 @@ impl From<&TaskLoad> for LoadRow {
 }
 
 impl LoadRow {
+    /// Returns this row, and a row for each version if several versions of the service receive requests.
+    pub fn with_versions(self) -> Vec<Self> {
+        let version = |load: &RequestLoad| {
+            let name = format!("{} v{}", self.name, load.version?);
+            Some(Self { id: self.id.clone(), name, requests: vec![load.clone()], ..Self::default() })
+        };
+        let mut versions: Vec<Self> = self.requests.iter().rev().filter_map(version).collect();
+        if versions.len() == 1 {
+            versions.clear();
+        }
+        [self].into_iter().chain(versions).collect()
+    }
+
     /// Returns the texts of all columns. A missing value is displayed as `-`, for example if it was not measured.
     pub fn texts(&self) -> Value {
         let load = self.load.as_ref();
@@ -155,6 +169,7 @@ impl LoadRow {
             "Failures": connections(|load| load.failed_connections_per_second),
             "FirstByte": shown(load.and_then(|load| load.first_byte_ms).map(|time| format!("{time:.1} ms"))),
             "Requests": rate(requests),
+            "ClientErrors": rate(sum(|version| version.client_errors_per_second)),
             "Errors": rate(sum(|version| version.errors_per_second)),
             "Response": shown(time.map(|(time, requests)| format!("{:.1} ms", time / requests))),
         })

@@ -147,11 +147,12 @@ impl TopState {
 
     /// Returns one row for each service, node or task, whichever the user has selected, in the selected order.
     pub fn rows(&self, data: &TopData) -> Vec<LoadRow> {
-        self.sorted(match self.subject {
+        let rows = self.sorted(match self.subject {
             LoadSubject::Services => data.cluster.services.iter().map(LoadRow::from).collect(),
             LoadSubject::Nodes => data.cluster.nodes.iter().map(LoadRow::from).collect(),
             LoadSubject::Tasks => data.tasks.iter().map(LoadRow::from).collect(),
-        })
+        });
+        rows.into_iter().flat_map(LoadRow::with_versions).collect()
     }
 
     pub fn sorted(&self, mut rows: Vec<LoadRow>) -> Vec<LoadRow> {

@@ -72,6 +72,10 @@ pub struct RequestLoad {
     /// `None` for responses of the nodes themselves, such as redirects and errors.
     pub version: Option<u64>,
     pub requests_per_second: f64,
+    /// Responses with the status 3xx.
+    pub redirects_per_second: f64,
+    /// Responses with the status 4xx.
+    pub client_errors_per_second: f64,
     /// Responses with a status of 500 or more.
     pub errors_per_second: f64,
     /// Mean time until a response has begun.

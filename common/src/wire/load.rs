@@ -26,6 +26,10 @@ pub struct RequestSample {
     /// `None` for responses of the node itself.
     pub version: Option<u64>,
     pub requests: u64,
+    /// Number of responses with the status 3xx.
+    pub redirects: u64,
+    /// Number of responses with the status 4xx.
+    pub client_errors: u64,
     /// Number of responses with a status of 500 or more.
     pub errors: u64,
     /// Sum of the times until the responses have begun.

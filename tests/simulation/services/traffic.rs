@@ -88,7 +88,15 @@ impl SimulatedTraffic {
             let image = service.spec_at(version).and_then(|spec| self.images.get(&spec.task.container.image));
             let image = image.copied().unwrap_or_default();
             let (errors, time_us) = (requests * image.errors_percent / 100, requests * image.time_ms * 1000);
-            RequestSample { service: service.id, version: Some(version), requests, errors, time_us }
+            RequestSample {
+                service: service.id,
+                version: Some(version),
+                requests,
+                redirects: 0,
+                client_errors: 0,
+                errors,
+                time_us,
+            }
         };
         counts.into_iter().map(sample).collect()
     }

@@ -3,7 +3,7 @@
 //! - `heading`: the state, the settings and the buttons.
 //! - `rollout`: the progress of an update. `explain`: the state of tasks and updates as sentences.
 //! - `causes`: why the service does not work, and what helps. `pending`: what each node lacks to run a task.
-//! - `tasks`, `history`, `logs`: the other sections. `log_line`: converts log lines into HTML.
+//! - `tasks`, `requests`, `history`, `logs`: the other sections. `log_line`: converts log lines into HTML.
 
 mod causes;
 mod explain;
@@ -12,6 +12,7 @@ mod history;
 pub mod log_line;
 mod logs;
 mod pending;
+mod requests;
 mod rollout;
 #[cfg(test)]
 mod sample;
@@ -158,6 +159,7 @@ pub fn page(data: &ServiceData, context: &PageContext) -> Page {
             rows.push(Row::Halves(tasks, column));
         }
     }
+    rows.extend(requests::part(data).map(Row::Full));
     rows.push(Row::Full(logs::part(data)));
     let (_, state) = data.state();
     Page {

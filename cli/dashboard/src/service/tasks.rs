@@ -98,7 +98,7 @@ pub fn part(data: &ServiceData, context: &PageContext) -> Part {
 
 /// Returns the version of a task. If the service has tasks with different specs (`has_versions`), adds the number of the
 /// spec, because both specs can have the same image.
-fn version(image: &str, spec_number: u64, has_versions: bool) -> String {
+pub(super) fn version(image: &str, spec_number: u64, has_versions: bool) -> String {
     let version = name::version(image, spec_number);
     if has_versions && !image.is_empty() { format!("{version} v{spec_number}") } else { version }
 }

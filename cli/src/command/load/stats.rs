@@ -27,6 +27,7 @@ the mean time until a task responds.
 
 Columns for --format:
   .ID .Name .Node .Tasks .CPUPerc .MemUsage .MemPerc .NetIO .Open .Connections .Failures .FirstByte
+  .Requests .ClientErrors .Errors .Response
   .Requests .Errors .Response
 
 Examples:

@@ -10,18 +10,23 @@ use common::wire::load::RequestSample;
 pub fn by_service<'a>(
     samples: impl Iterator<Item = &'a RequestSample>,
 ) -> BTreeMap<ServiceId, Vec<RequestLoad>> {
-    let mut sums: BTreeMap<(ServiceId, Option<u64>), [f64; 3]> = BTreeMap::new();
+    let mut sums: BTreeMap<(ServiceId, Option<u64>), [f64; 5]> = BTreeMap::new();
     for sample in samples.filter(|sample| sample.requests > 0) {
-        let [requests, errors, time_us] = sums.entry((sample.service, sample.version)).or_default();
+        let [requests, redirects, client_errors, errors, time_us] =
+            sums.entry((sample.service, sample.version)).or_default();
         *requests += sample.requests as f64;
+        *redirects += sample.redirects as f64;
+        *client_errors += sample.client_errors as f64;
         *errors += sample.errors as f64;
         *time_us += sample.time_us as f64;
     }
     let mut services: BTreeMap<ServiceId, Vec<RequestLoad>> = BTreeMap::new();
-    for ((service, version), [requests, errors, time_us]) in sums {
+    for ((service, version), [requests, redirects, client_errors, errors, time_us]) in sums {
         services.entry(service).or_default().push(RequestLoad {
             version,
             requests_per_second: requests / LOAD_PERIOD.as_secs_f64(),
+            redirects_per_second: redirects / LOAD_PERIOD.as_secs_f64(),
+            client_errors_per_second: client_errors / LOAD_PERIOD.as_secs_f64(),
             errors_per_second: errors / LOAD_PERIOD.as_secs_f64(),
             response_ms: (time_us / requests).round() / 1e3,
         });
@@ -39,6 +44,8 @@ mod tests {
             service: ServiceId(1),
             version,
             requests,
+            redirects: requests / 10,
+            client_errors: requests / 5,
             errors,
             time_us,
         };
@@ -53,6 +60,8 @@ mod tests {
         let first = RequestLoad {
             version: Some(1),
             requests_per_second: 40.0 / period,
+            redirects_per_second: 4.0 / period,
+            client_errors_per_second: 8.0 / period,
             errors_per_second: 4.0 / period,
             response_ms: 3.0,
         };

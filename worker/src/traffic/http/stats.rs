@@ -52,7 +52,8 @@ impl HttpStats {
 /// Returns the requests between two readings. Counters that have decreased belong to a new process.
 pub fn samples(before: &ResponsesByVersion, now: &ResponsesByVersion) -> Vec<RequestSample> {
     let numbers = |counts: &ResponseCounts| {
-        [counts.times.count(), counts.classes[4], counts.times.sum.as_micros() as u64]
+        let [.., redirects, client_errors, errors] = counts.classes;
+        [counts.times.count(), redirects, client_errors, errors, counts.times.sum.as_micros() as u64]
     };
     let samples = now.iter().map(|(&(service, version), counts)| {
         let now = numbers(counts);
@@ -61,8 +62,9 @@ pub fn samples(before: &ResponsesByVersion, now: &ResponsesByVersion) -> Vec<Req
             .map(numbers)
             .filter(|before| before[0] <= now[0])
             .unwrap_or_default();
-        let [requests, errors, time_us] = [0, 1, 2].map(|index| now[index].saturating_sub(before[index]));
-        RequestSample { service, version, requests, errors, time_us }
+        let [requests, redirects, client_errors, errors, time_us] =
+            std::array::from_fn(|index| now[index].saturating_sub(before[index]));
+        RequestSample { service, version, requests, redirects, client_errors, errors, time_us }
     });
     samples.filter(|sample| sample.requests > 0).take(LOAD_REPORT_TASKS_MAX).collect()
 }
