@@ -9,7 +9,7 @@ use cluster_state::http::orders::OrderFailure;
 use common::identity::domain::AcmeKey;
 use common::object::http::AcmeAccount;
 use http_body_util::Full;
-use hyper::{Method, Request, Response, Uri, header};
+use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use serde_json::{Value, json};
 
 use crate::api::HttpClient;
@@ -55,11 +55,8 @@ impl AcmeSession {
             if response.status().is_success() {
                 return Ok(response);
             }
-            let problem = document(&response);
-            if problem["type"] != "urn:ietf:params:acme:error:badNonce" {
-                let seconds = header_text(&response, "retry-after").and_then(|seconds| seconds.parse().ok());
-                let reason = format!("status {}: {}", response.status().as_u16(), detail(&problem));
-                return Err(OrderFailure { reason, retry_after: Duration::from_secs(seconds.unwrap_or(0)) });
+            if document(&response)["type"] != "urn:ietf:params:acme:error:badNonce" {
+                return Err(rejection(&response));
             }
         }
         Err("the server rejects all nonces".into())
@@ -102,8 +99,18 @@ impl AcmeSession {
         let response = self.client.send(&url, request, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| format!("{host} did not respond: {error}"))?;
         self.nonce = header_text(&response, "replay-nonce");
+        // A rate limit can also apply to the directory and to nonces.
+        if matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            return Err(rejection(&response));
+        }
         Ok(response)
     }
+}
+
+fn rejection(response: &Response<Bytes>) -> OrderFailure {
+    let seconds = header_text(response, "retry-after").and_then(|seconds| seconds.parse().ok());
+    let reason = format!("status {}: {}", response.status().as_u16(), detail(&document(response)));
+    OrderFailure { reason, retry_after: Duration::from_secs(seconds.unwrap_or(0)) }
 }
 
 /// Returns `null` if the response is not JSON.

@@ -10,16 +10,19 @@ use tokio::process::Child;
 
 use super::*;
 
+/// Longer than the pause after a first failure.
+const RETRY_AFTER_SECONDS: u32 = 20;
+
 /// An ACME server, and a DNS server that resolves every name to one node.
-struct Pebble {
+pub(super) struct Pebble {
     address: IpAddr,
     folder: PathBuf,
     /// The root of the certificates that the server issues.
-    root: PathBuf,
+    pub root: PathBuf,
     _servers: [Child; 2],
 }
 
-fn is_installed(test: &str) -> bool {
+pub(super) fn is_installed(test: &str) -> bool {
     let is_installed = Command::new("pebble").arg("-h").output().is_ok();
     if !is_installed {
         skipped(test, "pebble", "the program is not installed");
@@ -28,7 +31,7 @@ fn is_installed(test: &str) -> bool {
 }
 
 impl Pebble {
-    async fn start(cluster: &TestCluster, node: usize, validity_seconds: u64) -> Self {
+    pub async fn start(cluster: &TestCluster, node: usize, validity_seconds: u64) -> Self {
         let (address, folder) = (run::address().ip(), run::folder());
         let (chain, key) = certificate(&address.to_string());
         let config = json!({ "pebble": {
@@ -69,7 +72,7 @@ impl Pebble {
         Self { address, folder, root, _servers: servers }
     }
 
-    async fn accept_terms(&self, node: &TestDaemon, options: &str) {
+    pub async fn accept_terms(&self, node: &TestDaemon, options: &str) {
         let server = format!(
             "--directory https://{}:28140/dir --ca-file {}/server.pem",
             self.address,
@@ -80,6 +83,36 @@ impl Pebble {
 
     fn count(&self, event: &str) -> usize {
         std::fs::read_to_string(self.folder.join("pebble.log")).unwrap().matches(event).count()
+    }
+
+    /// Starts nginx in front of the server, and returns the URL of its directory. While the file `limit/PATH` exists,
+    /// nginx responds to this path like a server with a rate limit. It writes the time of each request to `proxy.log`.
+    async fn start_proxy(&self, cluster: &TestCluster) -> (Child, String) {
+        let (address, folder) = (self.address, self.folder.display());
+        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+            .map(|kind| format!("{kind}_temp_path {kind};"));
+        let config = format!(
+            r#"daemon off; master_process off; pid nginx.pid; events {{}}
+            http {{ {} log_format short '$msec $uri $status'; access_log proxy.log short;
+              server {{ listen {address}:28141 ssl; ssl_certificate server.pem; ssl_certificate_key server.key;
+                location / {{
+                  if (-f {folder}/limit$uri) {{
+                    add_header Retry-After {RETRY_AFTER_SECONDS} always;
+                    return 429 '{{"type": "urn:ietf:params:acme:error:rateLimited", "detail": "too many orders"}}';
+                  }}
+                  proxy_pass https://{address}:28140; proxy_set_header Host $http_host;
+            }} }} }}"#,
+            temporary.concat()
+        );
+        std::fs::write(self.folder.join("nginx.conf"), config).unwrap();
+        let mut nginx = tokio::process::Command::new("nginx");
+        nginx.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(&self.folder).kill_on_drop(true);
+        let (nginx, directory) = (nginx.spawn().unwrap(), format!("https://{address}:28141/dir"));
+        cluster
+            .wait_until("nginx has started", SOON, async || curl(&["-k", &directory]).await)
+            .await
+            .unwrap();
+        (nginx, directory)
     }
 
     /// Writes a DNS program that hangs at its first call, and returns its path.
@@ -207,4 +240,37 @@ async fn certificates_are_renewed_before_they_expire() {
         if pebble.count("Issued certificate") >= 3 { Ok(()) } else { Err("not yet".into()) }
     };
     cluster.wait_until("the certificate is renewed twice", LATER, renewed).await.unwrap();
+}
+
+#[tokio::test]
+async fn rate_limit_is_shown_and_no_request_is_sent_until_it_ends() {
+    let test = "rate_limit_is_shown_and_no_request_is_sent_until_it_ends";
+    if is_left_out(test) || !is_installed(test) {
+        return;
+    }
+    if Command::new("nginx").arg("-v").output().is_err() {
+        return skipped(test, "nginx", "the program is not installed");
+    }
+    let cluster = start(1, 1).await;
+    let pebble = Pebble::start(&cluster, 1, 90 * 24 * 3600).await;
+    let (_proxy, directory) = pebble.start_proxy(&cluster).await;
+    let server = format!("--directory {directory} --ca-file {}/server.pem", pebble.folder.display());
+    swarm(&cluster.nodes[0], &format!("http acme --email admin@example.com {server}"), "").await;
+    std::fs::create_dir(pebble.folder.join("limit")).unwrap();
+    // The request for a nonce has the method HEAD, so its response contains no reason.
+    for (name, path, reason) in [("shop", "order-plz", "too many orders"), ("blog", "nonce-plz", "")] {
+        let (limit, domain) = (pebble.folder.join("limit").join(path), format!("{name}.example.com"));
+        std::fs::write(&limit, "").unwrap();
+        create(&cluster, name, &domain).await;
+        wait_for_route(&cluster, &[name, "status 429", reason, "Next attempt"]).await;
+        std::fs::remove_file(limit).unwrap();
+        wait_until_trusted(&cluster, &domain, &pebble.root).await;
+    }
+    let log = std::fs::read_to_string(pebble.folder.join("proxy.log")).unwrap();
+    let time = |line: &str| line.split(' ').next().unwrap().parse::<f64>().unwrap();
+    let limited = log.lines().zip(log.lines().skip(1)).filter(|(line, _)| line.ends_with(" 429"));
+    let pauses: Vec<f64> = limited.map(|(line, next)| time(next) - time(line)).collect();
+    let is_obeyed = |pause: &f64| *pause > f64::from(RETRY_AFTER_SECONDS - 1);
+    assert!(pauses.len() >= 2 && pauses.iter().all(is_obeyed), "{log}");
+    assert_eq!(pebble.count("Added order"), 2);
 }
