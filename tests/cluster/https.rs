@@ -1,8 +1,10 @@
-//! Routes by domain in real clusters. `acme` orders certificates from a test server.
+//! Routes by domain in real clusters. `acme` orders certificates from a test server. `examples` uses published
+//! labels for Traefik.
 //!
 //! Not here: the rules of single requests (`worker/src/mesh/http_test.rs`).
 
 mod acme;
+mod examples;
 
 use std::net::SocketAddr;
 use std::path::Path;
