@@ -18,6 +18,7 @@ use harness::run;
 use harness::sample::is_left_out;
 use harness::services::{TestRuntime, TestSpec};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::mesh::load::{MeshLoad, PEER};
@@ -158,6 +159,38 @@ async fn routes_work_on_every_node_and_lose_no_request_during_an_update() {
 }
 
 #[tokio::test]
+async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
+    if is_left_out("invalid_certificates_are_reported_and_affect_no_other_domain") {
+        return;
+    }
+    let cluster = start(1, 0).await;
+    let (root, (chain, key)) = (run::folder().join("root.pem"), certificate("good"));
+    std::fs::write(&root, &chain).unwrap();
+    let mut expired = rcgen::CertificateParams::new(["expired".to_owned()]).unwrap();
+    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let expired = expired.self_signed(&rcgen::KeyPair::from_pem(&key).unwrap()).unwrap().pem();
+    let cases = [
+        ("text", "hunter2".to_owned(), "contains no certificate"),
+        ("keyless", chain.clone(), "no unencrypted private key"),
+        ("mixed", certificate("mixed").0 + &key, "does not belong"),
+        ("stranger", chain.clone() + &key, "is for other domains"),
+        ("expired", expired + &key, "has expired"),
+        ("good", chain + &key, "ready"),
+    ];
+    for (name, pem, shown) in cases {
+        swarm(&cluster.nodes[0], &format!("secret create {name} -"), &pem).await;
+        let labels = json!({ "swarm.http.host": name, "swarm.http.tls": format!("secret:{name}") });
+        cluster.client(0).create_service(&web_service(name, 1, labels)).await.unwrap();
+        wait_for_route(&cluster, &[name, shown]).await;
+    }
+    wait_until_trusted(&cluster, "good", &root).await;
+    // The node must not present the certificate of another domain, or fall back to HTTP.
+    let error =
+        get(published_address(&cluster, 0, HTTPS), "mixed", &["--cacert", root.to_str().unwrap()]).await;
+    assert!(error.as_ref().is_err_and(|error| error.contains("certificate problem")), "{error:?}");
+}
+
+#[tokio::test]
 async fn traefik_route_is_served_next_to_ten_thousand_idle_connections() {
     if is_left_out("traefik_route_is_served_next_to_ten_thousand_idle_connections") {
         return;
@@ -188,6 +221,11 @@ async fn traefik_route_is_served_next_to_ten_thousand_idle_connections() {
         idle.push(socket.connect(published_address(&cluster, 0, HTTP)).await.unwrap());
     }
     get(published_address(&cluster, 0, HTTPS), "web.example", &["-k"]).await.unwrap();
+    let last = idle.last_mut().unwrap();
+    last.write_all(b"GET / HTTP/1.1\r\nHost: web.example\r\n\r\n").await.unwrap();
+    let mut start = [0; 12];
+    last.read_exact(&mut start).await.unwrap();
+    assert_eq!(&start, b"HTTP/1.1 308", "the node has accepted the idle connections");
     let status =
         std::fs::read_to_string(format!("/proc/{}/status", cluster.nodes[0].traffic_processes()[0])).unwrap();
     eprintln!(
