@@ -5,6 +5,7 @@ use common::engine_api::node::Platform;
 use common::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
 use common::engine_api::stack::StackService;
 use common::engine_api::task::{Placement, Preference, Spread, TaskSpec};
+use common::object::http_labels::HTTP_PREFIX;
 use common::object::job_policy::SCHEDULE_LABEL;
 use common::object::stack::STACK_IMAGE_LABEL;
 
@@ -34,6 +35,10 @@ fn spec(stack: &StackContext<'_>, key: &str, service: StackValue<'_>, is_awaited
     labels.insert(STACK_IMAGE_LABEL.to_owned(), image.clone());
     labels.extend(ports::host_ip_labels(service));
     labels.extend(dependencies::label(stack, service));
+    if let Some(label) = service.pairs("labels").keys().find(|label| label.starts_with(HTTP_PREFIX)) {
+        service
+            .warning("labels", format!("the label {label} has no effect here: move it to `deploy.labels`"));
+    }
 
     let restart_policy = policy::restart_policy(service);
     // If other services wait for the completion of this service, Docker Compose runs its container once. This requires

@@ -230,6 +230,14 @@ fn no_value_of_any_key_panics() {
 }
 
 #[test]
+fn labels_for_routes_outside_of_deploy_cause_a_warning() {
+    let file = "services: {web: {image: a, labels: {swarm.http.host: a.example}}}";
+    let converted = TestFiles::new(file).convert("shop").unwrap_or_else(|error| panic!("{error}"));
+    let [warning] = &converted.warnings[..] else { panic!("{:?}", converted.warnings) };
+    assert!(warning.contains("swarm.http.host has no effect here"), "{warning}");
+}
+
+#[test]
 fn links_without_a_common_network_cause_a_warning() {
     let file = "services: {web: {image: a, network_mode: bridge, links: [db]}, db: {image: b}}";
     let converted = TestFiles::new(file).convert("shop").unwrap_or_else(|error| panic!("{error}"));
