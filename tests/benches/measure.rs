@@ -15,6 +15,7 @@ mod dns;
 mod failover;
 mod gossip;
 mod group;
+mod https;
 mod idle;
 mod join;
 mod machine;
@@ -95,6 +96,7 @@ async fn run(section: BenchmarkSection, options: &BenchmarkOptions) -> anyhow::R
         BenchmarkSection::Standing => services::standing::measure(options).await,
         BenchmarkSection::Dns => dns::measure(options).await,
         BenchmarkSection::Mesh => mesh::measure(options).await,
+        BenchmarkSection::Https => https::measure(options).await,
         BenchmarkSection::Dashboard => dashboard::measure(options).await,
         BenchmarkSection::Compare => compare::measure(options).await,
         BenchmarkSection::Soak => soak::measure(options).await,

@@ -12,6 +12,7 @@ Sections that only run if you name them:
   scale         100 to 10,000 nodes, in about ten minutes
   gossip        100 and 1,000 nodes, in a few minutes
   compare       comparison with Docker Swarm mode, in about 15 minutes
+  https         comparison of routes with nginx, in about a minute; needs h2load
   soak          creates and removes services for an hour
 
   --out FOLDER  also write each table to this folder, as JSON and as an image
@@ -40,6 +41,7 @@ pub enum BenchmarkSection {
     Standing,
     Dns,
     Mesh,
+    Https,
     Dashboard,
     Compare,
     Soak,
@@ -47,7 +49,7 @@ pub enum BenchmarkSection {
     Gossip,
 }
 
-const KNOWN: [(&str, BenchmarkSection); 21] = [
+const KNOWN: [(&str, BenchmarkSection); 22] = [
     ("writes", BenchmarkSection::Writes),
     ("failover", BenchmarkSection::Failover),
     ("silent", BenchmarkSection::Silent),
@@ -64,6 +66,7 @@ const KNOWN: [(&str, BenchmarkSection); 21] = [
     ("standing", BenchmarkSection::Standing),
     ("dns", BenchmarkSection::Dns),
     ("mesh", BenchmarkSection::Mesh),
+    ("https", BenchmarkSection::Https),
     ("dashboard", BenchmarkSection::Dashboard),
     ("compare", BenchmarkSection::Compare),
     ("soak", BenchmarkSection::Soak),
@@ -110,7 +113,7 @@ impl BenchmarkOptions {
         }
         if options.sections.is_empty() {
             let is_long = |section: &BenchmarkSection| match section {
-                BenchmarkSection::Compare | BenchmarkSection::Soak => true,
+                BenchmarkSection::Compare | BenchmarkSection::Https | BenchmarkSection::Soak => true,
                 BenchmarkSection::Scale | BenchmarkSection::Gossip => !options.short,
                 _ => false,
             };

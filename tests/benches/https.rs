@@ -1,0 +1,164 @@
+//! Compares routes by domain with nginx as a reverse proxy, with HTTPS and the load generator `h2load`.
+//!
+//! One node runs both proxies and the server, which is another nginx. The proxy nginx has the best conditions: it has one
+//! worker for each processor, and keeps its connections to the address of the task. It is measured behind a published
+//! port, as a stack would use it, and at its own address.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use harness::cluster::{SOON, TestCluster};
+use harness::commands::run_swarm;
+use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
+use harness::run;
+use harness::services::{TestRuntime, TestSpec};
+use serde_json::json;
+
+use crate::machine::{self, ProcessUsage};
+use crate::options::BenchmarkOptions;
+
+const DOMAIN: &str = "bench.example.com";
+const TARGET: u16 = 28_810;
+const PUBLISHED: u16 = 28_811;
+const ROUTE_HTTP: u16 = 28_812;
+const ROUTE_HTTPS: u16 = 28_813;
+/// The options of `h2load` for each protocol. Both have 64 requests in progress.
+const PROTOCOLS: [(&str, &[&str]); 2] =
+    [("HTTP/1.1", &["--h1", "--clients=64"]), ("HTTP/2", &["--clients=8", "--max-concurrent-streams=8"])];
+const FIGURES: [(&str, &str); 3] =
+    [("requests", "1/s"), ("99th percentile", "ms"), ("memory of the proxy", "MiB")];
+
+struct MeasuredProxy {
+    name: &'static str,
+    address: SocketAddr,
+    /// The memory of the proxy is that of this process and its children.
+    process: u32,
+}
+
+pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTable> {
+    let (cluster, folder) = (machine::cluster(1, 0).await?, run::folder());
+    let (proxies, log) = (start_proxies(&cluster).await?, folder.join("requests.log"));
+    let mut rows = Vec::new();
+    for (protocol, arguments) in PROTOCOLS {
+        for proxy in &proxies {
+            let responds = async || {
+                let result = load(proxy, arguments, Duration::from_millis(300), &log).await;
+                result.map_err(|error| format!("{error:#}"))
+            };
+            cluster.wait_until(proxy.name, SOON, responds).await?;
+        }
+        let mut rounds = vec![Vec::new(); proxies.len()];
+        for _ in 0..options.times(3) {
+            for (proxy, rounds) in proxies.iter().zip(&mut rounds) {
+                rounds.push(load(proxy, arguments, options.seconds(3.0), &log).await.context(proxy.name)?);
+            }
+        }
+        for (index, (figure, unit)) in FIGURES.into_iter().enumerate() {
+            for (proxy, rounds) in proxies.iter().zip(&rounds) {
+                let figures = Measurements::from_values(rounds.iter().map(|round| round[index]).collect());
+                let (what, figures) =
+                    (format!("{protocol}, {figure}, {}", proxy.name), figures.context("no rounds")?);
+                rows.push(MeasurementRow { what, unit, figures, limits: Vec::new() });
+            }
+        }
+    }
+    Ok(MeasurementTable(rows))
+}
+
+async fn start_proxies(cluster: &TestCluster) -> anyhow::Result<[MeasuredProxy; 3]> {
+    let (node, certificate) = (&cluster.nodes[0], rcgen::generate_simple_self_signed([DOMAIN.to_owned()])?);
+    let pem = certificate.cert.pem() + &certificate.signing_key.serialize_pem();
+    let ports = format!("http --http-port {ROUTE_HTTP} --https-port {ROUTE_HTTPS}");
+    for line in [&ports, "secret create site -"] {
+        let output = run_swarm(node, &Vec::from_iter(line.split(' ')), &pem).await?;
+        ensure!(output.code == Some(0), "swarm {line}: {}", output.stderr);
+    }
+    let labels = json!({ "swarm.http.host": DOMAIN, "swarm.http.port": TARGET.to_string(), "swarm.http.tls": "secret:site" });
+    let page = format!("server {{ listen $SWARM_TASK_ADDRESS:{TARGET}; return 200 {}; }}", "x".repeat(1_000));
+    let (server, _) = start(cluster, nginx("server", "1", &page).with("Labels", labels)).await?;
+    let config = format!(
+        r"upstream tasks {{ server {server}; keepalive 128; keepalive_requests 100000000; }}
+        server {{
+          listen $SWARM_TASK_ADDRESS:{TARGET} ssl http2; ssl_protocols TLSv1.3;
+          ssl_certificate site.pem; ssl_certificate_key site.pem;
+          location / {{
+            proxy_pass http://tasks; proxy_http_version 1.1; proxy_set_header Connection '';
+            proxy_set_header Host \$host; proxy_set_header X-Forwarded-For \$remote_addr;
+            proxy_set_header X-Forwarded-Proto \$scheme;
+        }} }}"
+    );
+    let published = json!({ "Ports": [{ "TargetPort": TARGET, "PublishedPort": PUBLISHED }] });
+    let proxy = nginx("proxy", "auto", &config).env(&[&format!("PEM={pem}")]);
+    let (direct, master) = start(cluster, proxy.with("EndpointSpec", published)).await?;
+    let traffic = node.traffic_processes().first().context("the node has no traffic process")?.unsigned_abs();
+    let door = |port| SocketAddr::new(node.addr().ip(), port);
+    Ok([
+        MeasuredProxy { name: "route", address: door(ROUTE_HTTPS), process: traffic },
+        MeasuredProxy { name: "nginx, published port", address: door(PUBLISHED), process: master },
+        MeasuredProxy { name: "nginx, direct", address: direct, process: master },
+    ])
+}
+
+fn nginx(name: &str, workers: &str, servers: &str) -> TestSpec {
+    let temporary =
+        ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map(|kind| format!("{kind}_temp_path {kind};"));
+    let script = format!(
+        r#"echo "$PEM" >site.pem
+cat >nginx.conf <<END
+daemon off; worker_processes {workers}; pid nginx.pid; events {{ worker_connections 1000; }}
+http {{ access_log off; keepalive_requests 100000000; {} {servers} }}
+END
+exec nginx -e stderr -p "$PWD" -c nginx.conf"#,
+        temporary.concat()
+    );
+    let spec = TestRuntime::Process.service(name, 1).shell(&script);
+    spec.with("TaskTemplate.ContainerSpec.ReadyCheck", json!({ "Tcp": { "Port": TARGET } }))
+}
+
+/// Returns the address and the process of the task. The address is read from its configuration, because nginx
+/// overwrites its environment.
+async fn start(cluster: &TestCluster, spec: TestSpec) -> anyhow::Result<(SocketAddr, u32)> {
+    cluster.client(0).create_service(&spec).await?;
+    let name = spec.0["Name"].as_str().unwrap_or_default();
+    cluster.wait_for_ready(name, 1, SOON).await?;
+    let task = cluster.wait_for_running(name, 1, SOON).await?.remove(0);
+    let config = std::fs::read_to_string(format!("/proc/{}/cwd/nginx.conf", task.pid))?;
+    let address = config.split_once("listen ").and_then(|(_, rest)| rest.split([' ', ';']).next());
+    Ok((address.context("the task has no address")?.parse()?, task.pid.try_into()?))
+}
+
+/// Sends requests for `time`, and returns the `FIGURES`. Fails unless all responses have the status 200.
+async fn load(
+    proxy: &MeasuredProxy,
+    arguments: &[&str],
+    time: Duration,
+    log: &Path,
+) -> anyhow::Result<[f64; 3]> {
+    std::fs::write(log, "")?; // h2load appends to the file
+    let mut command = tokio::process::Command::new("h2load");
+    command.args(arguments).args([
+        format!("--duration={}ms", time.as_millis()),
+        format!("--connect-to={}", proxy.address),
+        format!("--log-file={}", log.display()),
+        format!("https://{DOMAIN}/"),
+    ]);
+    let output = command.kill_on_drop(true).output().await.context("run h2load (package nghttp2-client)")?;
+    let summary = String::from_utf8_lossy(&output.stdout);
+    let mut times_ms = Vec::new();
+    // Each line contains the start of a request, its status, and its duration in microseconds.
+    for line in std::fs::read_to_string(log)?.lines() {
+        let [_, "200", time_us] = line.split('\t').collect::<Vec<_>>()[..] else {
+            anyhow::bail!("a request has failed: {line}\n{summary}");
+        };
+        times_ms.push(time_us.parse::<f64>()? / 1e3);
+    }
+    let times_ms = Measurements::from_values(times_ms).with_context(|| format!("no response: {summary}"))?;
+    let children = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", proxy.process))?;
+    let processes = children.split_whitespace().flat_map(str::parse::<u32>).chain([proxy.process]);
+    let memory = processes.map(|process| ProcessUsage::of(process).map(|usage| usage.memory));
+    let memory = memory.sum::<anyhow::Result<f64>>()?;
+    let count = times_ms.count();
+    Ok([count as f64 / time.as_secs_f64(), times_ms.values()[count * 99 / 100], memory])
+}
