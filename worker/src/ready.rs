@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(checked(ReadyProbe::Tcp { port: good }).await, Err(no_address.into()));
 
         let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-        runtime.set_addresses(TaskAddresses { addresses, host_process: None });
+        runtime.set_addresses(TaskAddresses { addresses, host_process: None, ..Default::default() });
         assert_eq!(checked(ReadyProbe::Tcp { port: good }).await, Ok(()));
         assert_eq!(checked(http(good, "/healthz")).await, Ok(()));
         let busy = format!("GET /healthz on port {bad} returned status 503");
@@ -216,7 +216,11 @@ mod tests {
         let mut task = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
         let runtime = FakeRuntime::new(Arc::new(SystemClock));
         let addresses = vec![Ipv4Addr::LOCALHOST.into()];
-        runtime.set_addresses(TaskAddresses { addresses, host_process: Some(task.id() as i32) });
+        runtime.set_addresses(TaskAddresses {
+            addresses,
+            host_process: Some(task.id() as i32),
+            ..Default::default()
+        });
         let probe = ReadyProbe::Http { port, path: "/".into() };
         let probe = ReadyCheck { probe, interval: Duration::ZERO, timeout: Duration::from_secs(60) };
         let error = check(&runtime, &PortOwners::default(), TaskId(1), &probe).await.unwrap_err();

@@ -189,7 +189,11 @@ impl MeshFixture {
 
     /// Runs task 1 of service 1 on this node. `ports` are the ports that its spec publishes.
     async fn run_task(&mut self, host_process: Option<i32>, ports: Vec<PortConfig>, labels: &[(&str, &str)]) {
-        self.world.engine.set_addresses(TaskAddresses { addresses: vec![HERE.into()], host_process });
+        self.world.engine.set_addresses(TaskAddresses {
+            addresses: vec![HERE.into()],
+            host_process,
+            ..Default::default()
+        });
         self.world.set_desired(1, TaskState::Running);
         let mut update =
             self.world.update(0, self.world.assigned_tasks.values().cloned().collect(), Vec::new());

@@ -106,13 +106,17 @@ fn ports(
     (protocol, port): (PortProtocol, u16),
 ) -> Vec<TaskPort> {
     let host_process = addresses.host_process;
-    let at = |address: &IpAddr| TaskPort {
+    let at = |address: &IpAddr, port| TaskPort {
         task,
         protocol,
         address: SocketAddr::new(*address, port),
         host_process,
     };
-    let mut ports: Vec<TaskPort> = addresses.addresses.iter().map(at).collect();
+    let moved = addresses.host_ports.iter().filter(|one| (one.protocol, one.target) == (protocol, port));
+    let mut ports = Vec::new();
+    for number in moved.map(|one| one.published).filter(|number| *number != port).chain([port]) {
+        ports.extend(addresses.addresses.iter().map(|address| at(address, number)));
+    }
     if host_process.is_some() {
         ports.sort_by_key(|port| !owners.is_confirmed(port));
     }
@@ -160,7 +164,11 @@ mod tests {
         let listener = TcpListener::bind((local, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
         let server = TaskServer::new(listener);
-        let addresses = TaskAddresses { addresses: vec![own, local], host_process: Some(server.pid()) };
+        let addresses = TaskAddresses {
+            addresses: vec![own, local],
+            host_process: Some(server.pid()),
+            ..Default::default()
+        };
         let owners = PortOwners::default();
         let first = |owners: &PortOwners| {
             ports(owners, TaskId(1), &addresses, (PortProtocol::Tcp, port))[0].address.ip()
@@ -172,5 +180,21 @@ mod tests {
         drop(server);
         assert!(connect(&owners, TaskId(1), &addresses, port).await.is_err());
         assert_eq!(first(&owners), own);
+    }
+
+    #[tokio::test]
+    async fn process_is_reached_at_the_port_that_it_publishes_in_host_mode() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = TaskServer::new(listener);
+        let port =
+            common::object::ports::PortConfig { target: 80, published: address.port(), ..Default::default() };
+        let addresses = TaskAddresses {
+            addresses: vec![address.ip()],
+            host_process: Some(server.pid()),
+            host_ports: vec![port],
+        };
+        let stream = connect(&PortOwners::default(), TaskId(1), &addresses, 80).await.unwrap();
+        assert_eq!(stream.peer_addr().unwrap(), address);
     }
 }

@@ -129,6 +129,10 @@ pub struct TaskAddresses {
     /// ID of the process from which all processes of the task descend. Only set if the task uses the network of its
     /// node. Other programs can then listen at the same addresses, and this ID distinguishes the task from them.
     pub host_process: Option<i32>,
+    /// The ports that a process publishes in host mode. It listens on the published number (`SWARM_PORT_80`), because
+    /// nothing translates this number to the target.
+    #[serde(default)]
+    pub host_ports: Vec<PortConfig>,
 }
 
 /// How a task ended.

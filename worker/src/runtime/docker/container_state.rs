@@ -83,7 +83,7 @@ pub fn addresses(found: &ContainerInspectResponse) -> Result<TaskAddresses, RunE
         let pid =
             found.state.as_ref().and_then(|state| i32::try_from(state.pid?).ok()).filter(|pid| *pid > 0);
         let addresses = pid.map(|_| Ipv4Addr::LOCALHOST.into()).into_iter().collect();
-        return Ok(TaskAddresses { addresses, host_process: pid });
+        return Ok(TaskAddresses { addresses, host_process: pid, ..Default::default() });
     }
     let networks = found.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
     let mut networks: Vec<_> = networks.into_iter().flatten().collect();
@@ -91,7 +91,7 @@ pub fn addresses(found: &ContainerInspectResponse) -> Result<TaskAddresses, RunE
     let addresses =
         networks.iter().flat_map(|(_, network)| [&network.ip_address, &network.global_ipv6_address]);
     let addresses = addresses.flatten().filter_map(|text| text.parse().ok()).collect();
-    Ok(TaskAddresses { addresses, host_process: None })
+    Ok(TaskAddresses { addresses, host_process: None, ..Default::default() })
 }
 
 fn reason(state: &ContainerState) -> TaskError {
@@ -247,7 +247,10 @@ mod tests {
         };
         assert_eq!(ports, [port("tcp", 80, 8080), port("udp", 53, 49153)]);
         let address: IpAddr = "172.17.0.2".parse().unwrap();
-        assert_eq!(addresses(&running), Ok(TaskAddresses { addresses: vec![address], host_process: None }));
+        assert_eq!(
+            addresses(&running),
+            Ok(TaskAddresses { addresses: vec![address], host_process: None, ..Default::default() })
+        );
         assert_eq!(address_in(&running, "bridge"), Ok(Some(address)));
         assert_eq!(address_in(&running, "other"), Ok(None));
 
@@ -255,7 +258,11 @@ mod tests {
             "State": {"Status": "running", "Pid": 812}, "HostConfig": {"NetworkMode": "host"},
             "NetworkSettings": {"Networks": {"host": {"IPAddress": ""}}},
         }));
-        let shared = TaskAddresses { addresses: vec![Ipv4Addr::LOCALHOST.into()], host_process: Some(812) };
+        let shared = TaskAddresses {
+            addresses: vec![Ipv4Addr::LOCALHOST.into()],
+            host_process: Some(812),
+            ..Default::default()
+        };
         assert_eq!(addresses(&on_host), Ok(shared));
         assert_eq!(address_in(&on_host, "host"), Ok(None));
         let alone = found(serde_json::json!({

@@ -664,7 +664,8 @@ impl TaskRuntime for ProcessRuntime {
             let addresses = task_address(&launch).into_iter().chain([Ipv4Addr::LOCALHOST]).map(IpAddr::V4);
             // `host_process` must be an ancestor of all processes that the task's program starts. The supervisor always
             // is, because it adopts orphaned processes.
-            Ok(TaskAddresses { addresses: addresses.collect(), host_process: Some(running.supervisor.pid) })
+            let (addresses, host_process) = (addresses.collect(), Some(running.supervisor.pid));
+            Ok(TaskAddresses { addresses, host_process, host_ports: launch.ports })
         }
         .boxed()
     }
