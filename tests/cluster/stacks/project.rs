@@ -72,6 +72,7 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
     test.swarm("stack deploy --detach FILE", true).await;
     test.wait_for_output("web", 2, script, &site("two")).await;
     test.swarm("stack rollback --detach shop", true).await;
+    assert!(test.swarm("stack diff FILE", true).await.contains("./conf/site changed"));
     test.wait_for_output("web", 2, script, &site("one")).await;
 
     // A task changes a project file, and is replaced at once.

@@ -72,7 +72,7 @@ impl StackDraft<'_> {
         let (old, new) = (payload.newest().number, next.newest().number);
         if old != new {
             fields.push(format!("Version {old} -> {new}"));
-            fields.extend(project::file_changes(&payload, &next));
+            fields.extend(project::file_changes(&next, payload.newest(), next.newest()));
         }
         if payload.spec.labels != next.spec.labels {
             fields.push("Labels changed".into());

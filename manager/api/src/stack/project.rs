@@ -48,11 +48,27 @@ pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(),
     Ok(())
 }
 
-/// Describes the files that differ between the newest versions of a config, if it contains project files.
-pub fn file_changes(before: &Payload, after: &Payload) -> Vec<String> {
-    let Some(path) = after.spec.labels.get(PROJECT_LABEL) else { return Vec::new() };
+/// Describes the project files that change for a service, unless the deployment also lists them for their config. This
+/// happens after a rollback, when the config already has the version that the service gets.
+pub fn known_file_changes(tables: &Tables, before: &ServiceSpec, after: &ServiceSpec) -> Vec<String> {
+    let changes = after.task.container.configs.iter().filter_map(|new| {
+        let old = before
+            .task
+            .container
+            .configs
+            .iter()
+            .find(|old| old.id == new.id && old.version != new.version)?;
+        let config = tables.payloads.get(new.payload()?)?;
+        Some(file_changes(config, config.version(old.version)?, config.version(new.version)?))
+    });
+    changes.flatten().collect()
+}
+
+/// Describes the files that differ between two versions of a config, if it contains project files.
+pub fn file_changes(config: &Payload, before: &PayloadVersion, after: &PayloadVersion) -> Vec<String> {
+    let Some(path) = config.spec.labels.get(PROJECT_LABEL) else { return Vec::new() };
     let decode = |version: &PayloadVersion| ProjectArchive::decode(version.data.reveal());
-    let (Ok(before), Ok(after)) = (decode(before.newest()), decode(after.newest())) else {
+    let (Ok(before), Ok(after)) = (decode(before), decode(after)) else {
         return Vec::new();
     };
     let differences = before.differences(&after);
