@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::fixed_address::FIXED_ADDRESS_LABEL;
 use super::labels::{ConfigLabel, parses};
 use super::ports::EndpointMode;
 use super::schedule::CronSchedule;
@@ -240,6 +241,8 @@ pub fn check_scaling(spec: &ServiceSpec) -> Result<(), String> {
         spec.publishes_in_ingress() || has_address || has_domain || has(QUERY_LABEL) || has(SCHEDULE_LABEL);
     let reason = if let Some(data) = local_data(&spec.task.container).first().filter(|_| range.max > 1) {
         format!("new replicas would not have the {data}. Use 0..1, or move the data to another service")
+    } else if range.max > 1 && has(FIXED_ADDRESS_LABEL) {
+        "a fixed address belongs to one task. Use 0..1, or remove the address".into()
     } else if range.min == 0 && !can_wake {
         "nothing could start the service again. Publish a port, or use a network with the endpoint mode vip"
             .into()
