@@ -22,8 +22,8 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::MeshState;
-use super::dns::client_config::PROCESS_PORT;
-use super::dns::{self, RESOLV_CONF, RESOLVER_PORT, TaskDirectory};
+use super::dns::client_config::NODE_DNS_PORT;
+use super::dns::{self, RESOLV_CONF, TaskDirectory};
 use super::redirect::ping::PingTargets;
 use super::redirect::rules::{ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
 use super::redirect::{nft, rules};
@@ -136,7 +136,10 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         });
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
-        problems.extend(done.await.err());
+        let problem = done.await.err();
+        // Without the rules, containers cannot reach the DNS server, and must keep the DNS servers of the engine.
+        let lacks_rules = problem.is_some() && applied.containers.is_none();
+        problems.extend(problem);
         let wanted = isolated.process_rules(&places);
         let wanted = if is_known { wanted } else { wanted.and(applied.processes.clone()) };
         let table_name = process_table(inner.node);
@@ -150,7 +153,9 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             let there = open.iter().filter(move |((_, task), _)| task.is_some() == of_processes);
             there.map(|((at, _), open)| (*at, open.has_dns_server))
         };
-        attached.containers.set_served(served(false));
+        attached
+            .containers
+            .set_served(served(false).map(|(at, has_server)| (at, has_server && !lacks_rules)));
         attached.processes.set_served(served(true));
         let pause = if problems.is_empty() { ATTACH_CHECK_PERIOD } else { ATTACH_RETRY };
         inner.problems.set_tasks(problems);
@@ -248,11 +253,8 @@ async fn take_connections(inner: &MeshState, place: ServedAddress) -> Result<u16
 /// Starts the DNS server for the tasks at this address. Without it, the tasks cannot resolve service names, but can
 /// still connect to IP addresses on their networks.
 async fn start_dns_server(inner: &MeshState, place: ServedAddress) -> Result<(), String> {
-    let (who, port) = match place.1 {
-        Some(_) => ("processes", PROCESS_PORT),
-        None => ("containers", RESOLVER_PORT),
-    };
-    let address = SocketAddr::new(place.0, port);
+    let who = if place.1.is_some() { "processes" } else { "containers" };
+    let address = SocketAddr::new(place.0, NODE_DNS_PORT);
     let listening = inner.listeners.open_pair(ListenerId::Dns(place), address);
     listening.await.map(drop).map_err(|error| dns_problem_text(who, address, &error))
 }
@@ -353,7 +355,7 @@ mod tests {
 
     #[test]
     fn a_dns_server_that_cannot_start_is_explained() {
-        let address = SocketAddr::from(([172, 18, 0, 1], 53));
+        let address = SocketAddr::from(([172, 18, 0, 1], NODE_DNS_PORT));
         for (kind, next) in [
             (io::ErrorKind::PermissionDenied, ". Run the daemon as root"),
             (io::ErrorKind::AddrInUse, ". Stop the program that uses this address"),

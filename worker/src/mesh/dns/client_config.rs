@@ -22,9 +22,10 @@ use crate::mesh::names::DnsClient;
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// Environment variable with the address (`address:port`) of the DNS server for a process task.
 pub const RESOLVER_VARIABLE: &str = "SWARM_DNS";
-/// Port of the DNS servers for process tasks. It never changes, because processes keep running when the daemon
-/// restarts. It is below the range from which the kernel selects ports, and does not require root privileges.
-pub const PROCESS_PORT: u16 = 1053;
+/// Port of the node's DNS servers. Kernel rules redirect the queries of tasks to it, so that services can publish port
+/// 53. It never changes, because tasks keep running when the daemon restarts. It is below the range from which the
+/// kernel selects ports, and does not require root privileges.
+pub const NODE_DNS_PORT: u16 = 1053;
 
 /// Returns the DNS settings of a container: those of its service, but with `server` as the only DNS server, and without
 /// the option `ndots`. `server` is `None` if the mesh has no DNS server for the container. The settings then stay
@@ -40,7 +41,7 @@ pub fn container_dns(own: Option<&DnsConfig>, server: Option<IpAddr>) -> DnsConf
 
 /// Returns the environment variable that tells a process task the address of its DNS server.
 pub fn resolver_variable(own: IpAddr) -> (String, String) {
-    (RESOLVER_VARIABLE.into(), SocketAddr::new(own, PROCESS_PORT).to_string())
+    (RESOLVER_VARIABLE.into(), SocketAddr::new(own, NODE_DNS_PORT).to_string())
 }
 
 /// Returns the properties of a task that its DNS responses depend on: its cluster networks in the order of the spec,

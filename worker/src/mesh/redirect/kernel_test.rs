@@ -10,6 +10,7 @@ use tokio::process::Command;
 
 use super::rules::{ContainerRules, PingGroup, replace_container_rules};
 use super::{nft, socket};
+use crate::mesh::dns::client_config::NODE_DNS_PORT;
 
 /// Address of this machine at the container, and the address of the container. This range is reserved for tests.
 const NODE: Ipv4Addr = Ipv4Addr::new(198, 18, 97, 1);
@@ -111,6 +112,9 @@ async fn container_reaches_only_sockets_of_the_mesh() {
     container.apply(port, &[CONTAINER]).await;
     assert_eq!(container.connect(SERVICE, 80, Some(&mesh)).await, "hello");
     assert_eq!(container.connect(NODE, other, Some(&program)).await, "hello");
+    let dns = TcpListener::bind((NODE, NODE_DNS_PORT)).await.unwrap();
+    socket::mark(&dns);
+    assert_eq!(container.connect(NODE, 53, Some(&dns)).await, "hello");
     // A container that is only on internal networks reaches the ports of the mesh, but no other ports of the node.
     container.apply(port, &[]).await;
     assert_eq!(container.connect(SERVICE, 80, Some(&mesh)).await, "hello");

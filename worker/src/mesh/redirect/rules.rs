@@ -16,7 +16,7 @@ use common::object::cidr::Cidr;
 
 use super::caller::ALIASES;
 use super::nft;
-use crate::mesh::dns::client_config::PROCESS_PORT;
+use crate::mesh::dns::client_config::NODE_DNS_PORT;
 
 /// Priority of the rules that redirect connections. They must run before the NAT rules of Docker and other programs
 /// (priority -100), which do not know the addresses of cluster networks.
@@ -107,6 +107,9 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("iifname \"{interface}\" {subnet} {others} {CARRIED} redirect to :{port}"));
     }
+    script.rule(format!(
+        "iifname \"{interface}\" ip daddr {node} {CARRIED} th dport 53 redirect to :{NODE_DNS_PORT}"
+    ));
     for (index, ping) in pings.clone().enumerate() {
         script.rule(format!("iifname \"{interface}\" {ping} ip daddr @ping{index} redirect"));
     }
@@ -119,6 +122,7 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
     for (index, ping) in pings.enumerate() {
         script.rule(format!("{ping} ct original ip daddr @ping{index} accept"));
     }
+    script.rule(format!("ip daddr {node} {CARRIED} th dport {NODE_DNS_PORT} goto only_mesh"));
     script.rule("ct original ip daddr @networks goto only_mesh");
     if let Some((subnet, others)) = &neighbours {
         script.rule(format!("ct original {subnet} ct original {others} goto only_mesh"));
@@ -171,7 +175,7 @@ pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
         }
         if *has_dns_server && !resolvers.is_empty() {
             script.rule(format!(
-                "{own} ip daddr {{ {resolvers} }} {CARRIED} th dport 53 dnat ip to {address}:{PROCESS_PORT}"
+                "{own} ip daddr {{ {resolvers} }} {CARRIED} th dport 53 dnat ip to {address}:{NODE_DNS_PORT}"
             ));
         }
     }
@@ -186,7 +190,7 @@ pub fn replace_process_rules(table: &str, wanted: &ProcessRules) -> String {
         }
         script.rule(format!("ip daddr {address} ct original ip daddr @networks goto only_mesh"));
         if *has_dns_server {
-            script.rule(format!("ip daddr {address} {CARRIED} th dport {PROCESS_PORT} goto only_mesh"));
+            script.rule(format!("ip daddr {address} {CARRIED} th dport {NODE_DNS_PORT} goto only_mesh"));
         }
     }
     script.end();

@@ -48,12 +48,14 @@ table inet t {
  chain to_mesh { type nat hook prerouting priority -110; policy accept;
   iifname "swarm0" ip daddr @networks meta l4proto { tcp, udp } redirect to :30000
   iifname "swarm0" ip daddr 172.18.0.0/16 ip daddr != 172.18.0.1 meta l4proto { tcp, udp } redirect to :30000
+  iifname "swarm0" ip daddr 172.18.0.1 meta l4proto { tcp, udp } th dport 53 redirect to :1053
   iifname "swarm0" icmp type echo-request ip saddr { 172.18.0.2 } ip daddr @ping0 redirect
  }
  chain to_node { type filter hook input priority -10; policy accept;
   iifname != "swarm0" accept
   ct direction reply accept
   icmp type echo-request ip saddr { 172.18.0.2 } ct original ip daddr @ping0 accept
+  ip daddr 172.18.0.1 meta l4proto { tcp, udp } th dport 1053 goto only_mesh
   ct original ip daddr @networks goto only_mesh
   ct original ip daddr 172.18.0.0/16 ct original ip daddr != 172.18.0.1 goto only_mesh
  }
