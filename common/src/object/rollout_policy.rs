@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::http_labels::is_route_path;
 use super::labels::ConfigLabel;
 use super::ports::{EndpointMode, PublishMode};
 use super::slot_order::SlotOrder;
@@ -51,9 +52,9 @@ pub const ROLLOUT_LABELS: [ConfigLabel; 5] = [
     ConfigLabel {
         name: GATE_LABEL,
         has_port_suffix: false,
-        values: "limits such as failures<1%,http5xx<1%,latency<500ms,restarts=0",
+        values: "limits such as failures<1%,http5xx<1%,latency<500ms,restarts=0, and at most one path=8080/check",
         help: "withdraws new tasks that exceed a limit and are clearly worse than the old tasks",
-        is_valid: |value| list(value, RolloutGate::parse).is_some(),
+        is_valid: |value| parse_gates(value).is_some(),
     },
     ConfigLabel {
         name: KEEP_LABEL,
@@ -78,8 +79,8 @@ pub struct RolloutPolicy {
     pub keep: Duration,
 }
 
-/// A limit for the new tasks. They only fail it if they are also clearly worse than the old tasks.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// A limit for the new tasks. Except for `Path`, they only fail it if they are also clearly worse than the old tasks.
+#[derive(Clone, Debug, PartialEq)]
 pub enum RolloutGate {
     /// Percentage of the connections that tasks refuse.
     Failures(f64),
@@ -89,6 +90,8 @@ pub enum RolloutGate {
     Latency(Duration),
     /// Number of tasks that may end. Without this gate, the number is 0.
     Restarts(u64),
+    /// The leader requests this path from the new tasks, and expects a status below 400.
+    Path { port: u16, path: String },
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -121,7 +124,7 @@ impl RolloutPolicy {
             canaries,
             weights,
             hold: label(HOLD_LABEL).and_then(parse_hold).unwrap_or(hold),
-            gates: label(GATE_LABEL).and_then(|value| list(value, RolloutGate::parse)),
+            gates: label(GATE_LABEL).and_then(parse_gates),
             keep: label(KEEP_LABEL).and_then(parse_duration).unwrap_or(keep),
         })
     }
@@ -148,6 +151,11 @@ impl RolloutGate {
         let percent = |text: &str| {
             text.strip_suffix('%')?.parse::<f64>().ok().filter(|percent| (0.0..=100.0).contains(percent))
         };
+        if let Some(target) = text.strip_prefix("path=") {
+            let (port, path) = target.split_at(target.find('/')?);
+            let port = port.parse::<u16>().ok().filter(|port| *port != 0 && is_route_path(path))?;
+            return Some(Self::Path { port, path: path.into() });
+        }
         match text.split_once('<') {
             Some(("failures", limit)) => percent(limit).map(Self::Failures),
             Some(("http5xx", limit)) => percent(limit).map(Self::Http5xx),
@@ -165,6 +173,7 @@ impl fmt::Display for RolloutGate {
             Self::Http5xx(percent) => write!(f, "http5xx<{percent}%"),
             Self::Latency(time) => write!(f, "latency<{}", humantime::format_duration(*time)),
             Self::Restarts(max) => write!(f, "restarts={max}"),
+            Self::Path { port, path } => write!(f, "path={port}{path}"),
         }
     }
 }
@@ -212,6 +221,12 @@ fn list<T>(value: &str, parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
     items.collect::<Option<Vec<T>>>().filter(|items| items.len() <= LIST_ITEMS_MAX)
 }
 
+fn parse_gates(value: &str) -> Option<Vec<RolloutGate>> {
+    let gates = list(value, RolloutGate::parse)?;
+    let paths = gates.iter().filter(|gate| matches!(gate, RolloutGate::Path { .. })).count();
+    (paths <= 1).then_some(gates)
+}
+
 fn parse_weights(value: &str) -> Option<Vec<u8>> {
     let weights = list(value, |item| item.strip_suffix('%')?.parse::<u8>().ok().filter(|n| *n < 100));
     weights.filter(|weights| weights.is_sorted())
@@ -239,11 +254,12 @@ mod tests {
     #[test]
     fn values_are_checked() {
         #[rustfmt::skip]
-        let cases: [(&str, &[&str], &[&str]); 6] = [ // label, valid values, invalid values
+        let cases: [(&str, &[&str], &[&str]); 7] = [ // label, valid values, invalid values
             ("canary", &["1", "10%", "100%", "off"],                  &["", "0", "0%", "101%", "-1"]),
             ("weight", &["0%", "5%, 25%"],                            &["", "5", "100%", "25%,5%"]),
             ("hold",   &["manual", "90s"],                            &["90", "8days"]),
             ("gate",   &["http5xx<0.5%, latency<1s", "restarts=2"],   &["", "failures<1", "failures<NaN%", "p95<1s"]),
+            ("gate",   &["path=80/", "path=8080/a/b"],                &["path=/a", "path=80", "path=80/a b", "path=1/,path=2/"]),
             ("keep",   &["0s", "10m"],                                &["manual"]),
             ("split",  &[],                                           &["2:100"]),
         ];

@@ -93,6 +93,14 @@ async fn rollouts_divide_the_traffic_and_withdraw_a_failing_version() {
     let results = load.finish().await.unwrap();
     results.expect_no_failure();
     assert_eq!(responses(&results, " 2") + responses(&results, " 3"), results.requests, "{results:?}");
+
+    // The gate for a path needs no traffic.
+    let update =
+        format!("service update --blue-green --rollout-gate path={TARGET}/ --rollout-keep 0s --env-add");
+    let output = swarm(&cluster, &format!("{update} FAILS=1 --rollout-hold 1m web"), 2).await;
+    assert!(output.contains(&format!("path={TARGET}/ failed")), "{output}");
+    swarm(&cluster, &format!("{update} VERSION=4 --rollout-hold 20s web"), 0).await;
+    wait_for_version(&cluster, " 4").await;
     let events = swarm(&cluster, "events --since 1h --until 0s --filter type=service", 0).await;
     assert!(events.contains("rollout=stopped due to the gate http5xx"), "{events}");
 }

@@ -87,7 +87,7 @@ async fn connect(context: &ApiContext, mut call: ApiCall, tables: &Tables, tasks
 
 /// Requests a connection to the task from its node. After an error, the caller can try another task, because this task
 /// has received no data.
-async fn open(
+pub async fn open(
     control: &dyn ClusterControl,
     task: &Task,
     target: u16,

@@ -14,6 +14,10 @@ const WORSE_FACTOR: f64 = 2.0;
 /// Number of standard errors by which two failure rates must differ. Gates are checked every few seconds, so a smaller
 /// difference would occur by chance.
 const STANDARD_ERRORS_MIN: f64 = 4.0;
+/// Number of requests for a path that must have been sent before its gate passes, or have failed before it fails.
+const CHECKS_MIN: f64 = 3.0;
+/// Share of the requests for a path that may fail, for example because a node is briefly unreachable.
+const FAILED_CHECKS_SHARE_MAX: f64 = 0.1;
 
 /// The best result comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +43,8 @@ pub struct VersionTraffic {
     pub requests: EventSum,
     pub response_ms: EventSum,
     pub first_byte_ms: EventSum,
+    /// Requests of the leader for the path of a gate, and the failed ones.
+    pub checks: EventSum,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -65,6 +71,7 @@ impl VersionTraffic {
             requests: add(self.requests, other.requests),
             response_ms: add(self.response_ms, other.response_ms),
             first_byte_ms: add(self.first_byte_ms, other.first_byte_ms),
+            checks: add(self.checks, other.checks),
         }
     }
 
@@ -82,10 +89,10 @@ impl ComparedTraffic {
 
 /// Returns the verdict of a gate and a sentence with its numbers. Returns `None` if the gate does not depend on traffic.
 pub fn judge(
-    gate: RolloutGate,
+    gate: &RolloutGate,
     ComparedTraffic { old, new }: ComparedTraffic,
 ) -> Option<(GateVerdict, String)> {
-    let (verdict, numbers) = match gate {
+    let (verdict, numbers) = match *gate {
         RolloutGate::Failures(limit) => failures(old.attempts(), new.attempts(), limit, "connections"),
         RolloutGate::Http5xx(limit) => failures(old.requests, new.requests, limit, "requests"),
         RolloutGate::Latency(limit) => {
@@ -93,6 +100,7 @@ pub fn judge(
             let times = |of: VersionTraffic| if has_requests { of.response_ms } else { of.first_byte_ms };
             latency(times(old), times(new), limit.as_secs_f64() * 1e3)
         }
+        RolloutGate::Path { .. } => checks(new.checks),
         RolloutGate::Restarts(_) => return None,
     };
     let word = match verdict {
@@ -107,7 +115,7 @@ pub fn judge(
 ///
 /// The gate also fails if it fails without the reports of any one node. A compromised node therefore cannot hide the
 /// failures that other nodes report.
-pub fn judge_nodes(gate: RolloutGate, nodes: &[ComparedTraffic]) -> Option<(GateVerdict, String)> {
+pub fn judge_nodes(gate: &RolloutGate, nodes: &[ComparedTraffic]) -> Option<(GateVerdict, String)> {
     // The sums are built from both ends, because subtracting a huge number would erase the other numbers.
     let mut sums_after = vec![ComparedTraffic::default()];
     for node in nodes.iter().rev() {
@@ -145,6 +153,16 @@ fn failures(old: EventSum, new: EventSum, percent_max: f64, unit: &str) -> (Gate
     (verdict, numbers)
 }
 
+/// Ignores the old tasks, because only the new version may have the path.
+fn checks(new: EventSum) -> (GateVerdict, String) {
+    let verdict = match new.mean() > FAILED_CHECKS_SHARE_MAX {
+        true if new.sum >= CHECKS_MIN => GateVerdict::Failed,
+        false if new.count >= CHECKS_MIN => GateVerdict::Good,
+        true | false => GateVerdict::Unknown,
+    };
+    (verdict, format!("new: {:.0} of {:.0} requests failed", new.sum, new.count))
+}
+
 fn latency(old: EventSum, new: EventSum, limit_ms: f64) -> (GateVerdict, String) {
     let verdict = match new.mean() > limit_ms.max(WORSE_FACTOR * old.mean()) {
         _ if old.count.min(new.count) < SAMPLES_MIN => GateVerdict::Unknown,
@@ -170,6 +188,7 @@ mod tests {
         let version = |(sum, count): (f64, f64)| VersionTraffic {
             connections: EventSum { count, sum },
             requests: EventSum { count, sum },
+            checks: EventSum { count, sum },
             first_byte_ms: EventSum { count, sum: sum * count },
             ..VersionTraffic::default()
         };
@@ -178,8 +197,9 @@ mod tests {
 
     #[test]
     fn new_tasks_fail_if_they_exceed_the_limit_and_are_clearly_worse() {
-        let (errors, refused) = (RolloutGate::Http5xx(1.0), RolloutGate::Failures(1.0));
-        let latency = RolloutGate::Latency(Duration::from_millis(500));
+        let (errors, refused) = (&RolloutGate::Http5xx(1.0), &RolloutGate::Failures(1.0));
+        let path = &RolloutGate::Path { port: 80, path: "/".into() };
+        let latency = &RolloutGate::Latency(Duration::from_millis(500));
         #[rustfmt::skip]
         let cases = [ // gate, failures or milliseconds and samples of old tasks, of new tasks, verdict
             (errors,  (0.0, 900.0),   (0.0, 100.0),   Good),
@@ -191,6 +211,10 @@ mod tests {
             (errors,  (0.0, 900.0),   (0.0, 99.0),    Unknown),
             (errors,  (0.0, 99.0),    (0.0, 900.0),   Unknown),
             (refused, (0.0, 0.0),     (0.0, 0.0),     Unknown),
+            (path,    (0.0, 0.0),     (0.0, 3.0),     Good),
+            (path,    (0.0, 0.0),     (2.0, 3.0),     Unknown),
+            (path,    (0.0, 0.0),     (3.0, 3.0),     Failed),
+            (path,    (0.0, 0.0),     (3.0, 60.0),    Good),
             (latency, (800.0, 900.0), (900.0, 100.0), Good),    // the old tasks are slow, too
             (latency, (100.0, 900.0), (900.0, 100.0), Failed),
             (latency, (100.0, 900.0), (400.0, 100.0), Good),
@@ -207,7 +231,7 @@ mod tests {
         let honest = traffic((0.0, 900.0), (5.0, 100.0));
         for lie in [traffic((0.0, 0.0), (0.0, 1e19)), traffic((1e19, 1e19), (0.0, 0.0))] {
             for nodes in [[lie, honest], [honest, lie]] {
-                assert_eq!(judge_nodes(RolloutGate::Http5xx(1.0), &nodes).unwrap().0, Failed);
+                assert_eq!(judge_nodes(&RolloutGate::Http5xx(1.0), &nodes).unwrap().0, Failed);
             }
         }
     }
@@ -222,7 +246,7 @@ mod tests {
             };
             (0..24).any(|_| {
                 sum = sum.plus(traffic(draw(90), draw(10)), 1.0);
-                judge(RolloutGate::Http5xx(1.0), sum).unwrap().0 == Failed
+                judge(&RolloutGate::Http5xx(1.0), sum).unwrap().0 == Failed
             })
         };
         let withdrawn = (0..200).filter(withdraws).count();

@@ -16,10 +16,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::object::ports::PortProtocol;
 use common::object::rollout::{RolloutPhase, RolloutStatus};
 use common::object::rollout_policy::{RolloutGate, RolloutPolicy};
 use common::object::service::UpdateState;
-use common::object::{NodeId, Service, ServiceId};
+use common::object::{NodeId, Service, ServiceId, Task};
 use common::time::{Monotonic, Timestamp};
 
 pub use self::gate::{ComparedTraffic, EventSum, VersionTraffic};
@@ -58,6 +59,44 @@ pub fn services_in_steps(tables: &Tables) -> impl Iterator<Item = (&Arc<Service>
         (matches!(status.phase, RolloutPhase::Step(_)) && is_forward && !service.removed)
             .then_some((service, status))
     })
+}
+
+/// A request that the leader sends for the gate `path`.
+pub struct PathCheck {
+    pub task: Arc<Task>,
+    pub port: u16,
+    pub path: String,
+}
+
+/// Returns one request for each rollout with the gate `path`. Consecutive rounds select the new tasks in turn.
+pub fn path_checks(tables: &Tables, round: usize) -> Vec<PathCheck> {
+    let checks = services_in_steps(tables).filter_map(|(service, status)| {
+        let mut gates = RolloutPolicy::of(service.spec())?.gates?.into_iter();
+        let RolloutGate::Path { port, path } = gates.find(|gate| matches!(gate, RolloutGate::Path { .. }))?
+        else {
+            return None;
+        };
+        let is_new = |task: &Task| task.should_run() && task.is_serving() && status.split.is_new(task.spec);
+        let tasks: Vec<&Arc<Task>> =
+            tables.tasks_of_service(service.id).filter(|task| is_new(task)).collect();
+        let task = Arc::clone(tasks.get(round.checked_rem(tasks.len())?)?);
+        // Operators can change labels, but must not reach unpublished ports of tasks with privileges.
+        let version = service.version_at(task.spec)?;
+        let mut ports = version.spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+        let is_published =
+            ports.any(|published| (published.protocol, published.target) == (PortProtocol::Tcp, port));
+        (is_published || !version.privileged).then_some(PathCheck { task, port, path })
+    });
+    checks.collect()
+}
+
+impl PathCheck {
+    pub fn record(&self, is_good: bool, traffic: &mut ReportedTraffic) {
+        let Some(node) = self.task.node else { return };
+        let checks = &mut traffic.entry((self.task.service, node)).or_default().new.checks;
+        checks.count += 1.0;
+        checks.sum += if is_good { 0.0 } else { 1.0 };
+    }
 }
 
 impl RolloutWatch {
@@ -104,13 +143,11 @@ impl StepWindow {
     ) -> Option<Service> {
         let (policy, status) = (RolloutPolicy::of(service.spec())?, service.rollout.as_deref()?);
         let update = service.update.as_ref()?;
-        let gates = match &policy.gates {
-            _ if status.split.percent == 0 => Vec::new(),
-            Some(gates) => gates.clone(),
-            None => RolloutGate::defaults(is_routed(tables, service)),
-        };
+        let mut gates =
+            policy.gates.clone().unwrap_or_else(|| RolloutGate::defaults(is_routed(tables, service)));
+        gates.retain(|gate| status.split.percent > 0 || matches!(gate, RolloutGate::Path { .. }));
         let nodes: Vec<ComparedTraffic> = self.nodes.values().copied().collect();
-        let results: Vec<_> = gates.into_iter().filter_map(|gate| judge_nodes(gate, &nodes)).collect();
+        let results: Vec<_> = gates.iter().filter_map(|gate| judge_nodes(gate, &nodes)).collect();
         let worst = results.iter().min_by_key(|(verdict, _)| std::cmp::Reverse(*verdict));
         let (verdict, numbers) = worst.cloned().unwrap_or((GateVerdict::Good, String::new()));
         // The time of a step starts again when a user resumes the update.

@@ -22,7 +22,7 @@ pub struct RolloutFlags {
     #[arg(long, value_name = "DURATION")]
     pub rollout_hold: Option<String>,
 
-    /// Limits for new tasks [default: failures<1%,http5xx<1%,latency<500ms,restarts=0]
+    /// Limits for new tasks, and a path=PORT/PATH that must work [default: failures<1%,http5xx<1%,latency<500ms,restarts=0]
     #[arg(long, value_name = "GATES")]
     pub rollout_gate: Option<String>,
 
