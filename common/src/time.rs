@@ -69,6 +69,14 @@ impl Monotonic {
     }
 }
 
+/// Parses a duration in a label, such as `1h30m`. Rejects long texts and numbers, because `humantime` panics for some
+/// sums near the limit of `Duration`.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    let mut numbers = text.split(char::is_alphabetic).map(|number| number.bytes().filter(u8::is_ascii_digit));
+    let is_short = text.len() <= 64 && numbers.all(|digits| digits.count() <= 9);
+    is_short.then(|| humantime::parse_duration(text).ok()).flatten()
+}
+
 /// A source of the current time.
 pub trait Clock: Send + Sync + 'static {
     /// Returns the wall clock time. It can jump, so it is only displayed or compared across nodes, never used to

@@ -110,7 +110,7 @@ pub fn parse_size(value: &str) -> Option<u64> {
 }
 
 pub fn parse_duration(value: &str) -> Option<Duration> {
-    humantime::parse_duration(value).ok().filter(|time| !time.is_zero() && time.as_secs() <= 24 * 3600)
+    crate::time::parse_duration(value).filter(|time| !time.is_zero() && time.as_secs() <= 24 * 3600)
 }
 
 /// Parses `Name: value`, separated by `|` or line breaks.

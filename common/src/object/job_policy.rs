@@ -72,7 +72,7 @@ impl FromStr for MissedPolicy {
             "run" => Ok(Self::RUN),
             "skip" => Ok(Self::SKIP),
             _ => {
-                let delay = humantime::parse_duration(text).ok().filter(|delay| delay.as_secs() > 0);
+                let delay = crate::time::parse_duration(text).filter(|delay| delay.as_secs() > 0);
                 delay.map(|delay_max| Self { delay_max }).ok_or(())
             }
         }

@@ -188,7 +188,7 @@ pub const SERVICE_LABELS: [ConfigLabel; 24] = [
         has_port_suffix: false,
         values: "a duration, such as 30s or 5m",
         help: "limits how long tasks with an order wait for a task that runs but is not ready",
-        is_valid: parses::<humantime::Duration>,
+        is_valid: |value| crate::time::parse_duration(value).is_some(),
     },
     ConfigLabel {
         name: PROXY_PROTOCOL_LABEL,

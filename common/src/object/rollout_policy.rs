@@ -237,7 +237,7 @@ fn parse_hold(value: &str) -> Option<Option<Duration>> {
 }
 
 fn parse_duration(value: &str) -> Option<Duration> {
-    humantime::parse_duration(value).ok().filter(|duration| *duration <= DURATION_MAX)
+    crate::time::parse_duration(value).filter(|duration| *duration <= DURATION_MAX)
 }
 
 #[cfg(test)]

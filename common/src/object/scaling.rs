@@ -271,7 +271,7 @@ fn parse_percent(text: &str) -> Option<f64> {
 }
 
 fn parse_duration(text: &str) -> Option<Duration> {
-    humantime::parse_duration(text).ok().filter(|duration| DURATIONS.contains(duration))
+    crate::time::parse_duration(text).filter(|duration| DURATIONS.contains(duration))
 }
 
 fn parse_schedule(text: &str) -> Option<Vec<(CronSchedule, ReplicaRange)>> {

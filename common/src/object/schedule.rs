@@ -107,7 +107,7 @@ impl FromStr for CronSchedule {
 }
 
 fn interval_seconds(text: &str) -> Option<i64> {
-    let interval = humantime::parse_duration(text).ok().filter(|interval| interval.subsec_nanos() == 0)?;
+    let interval = crate::time::parse_duration(text).filter(|interval| interval.subsec_nanos() == 0)?;
     i64::try_from(interval.as_secs()).ok().filter(|seconds| *seconds > 0)
 }
 
@@ -139,6 +139,7 @@ mod tests {
             ("*/0 * * * *",    None),
             ("@every 0s",      None),
             ("@every 1500ms",  None),
+            ("@every 18446744073709551615s 1000000000ns", None),
             ("daily",          None),
             ("",               None),
         ];

@@ -26,7 +26,7 @@ impl SlotOrder {
     /// Returns the settings of a replicated service with the label `swarm.order=slots`, and `None` for other services.
     pub fn of(spec: &ServiceSpec) -> Option<Self> {
         let is_ordered = matches!(spec.mode, ServiceMode::Replicated { .. }) && Self::is_requested(spec);
-        let wait = || humantime::parse_duration(spec.labels.get(ORDER_WAIT_LABEL)?).ok();
+        let wait = || crate::time::parse_duration(spec.labels.get(ORDER_WAIT_LABEL)?);
         is_ordered.then(|| Self { wait: wait().unwrap_or(ORDER_WAIT_DEFAULT) })
     }
 

@@ -130,5 +130,5 @@ impl VolumeJob {
 
 /// Parses the value of `COPY_LABEL`.
 pub fn parse_copy_interval(text: &str) -> Option<Duration> {
-    humantime::parse_duration(text).ok().filter(|interval| *interval >= COPY_INTERVAL_MIN)
+    crate::time::parse_duration(text).filter(|interval| *interval >= COPY_INTERVAL_MIN)
 }
