@@ -125,6 +125,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             // Without a control group, kernel rules cannot redirect the connections and DNS queries of a task.
             problems.push(UNKNOWN_PROCESSES.into());
         }
+        problems
+            .extend(behind.as_ref().and_then(|bridge| overlap_problem(bridge.subnet?, &subnets(&networks))));
         let pings = PingTargets::of(&table.borrow());
         let isolated = IsolatedTasks { networks: &networks, open: &open, attached: &attached, pings: &pings };
         // If the journal was lost, the agent does not know the running tasks until a manager responds. Their rules then
@@ -269,6 +271,15 @@ fn dns_problem_text(who: &str, address: SocketAddr, error: &io::Error) -> String
     format!("{who} on this node cannot resolve service names: cannot listen on {address}: {error}. {next}")
 }
 
+/// Returns the problem to report if a cluster network uses addresses of the bridge, which the engine has selected.
+fn overlap_problem(bridge: Cidr, networks: &BTreeSet<Cidr>) -> Option<String> {
+    let subnet = networks.iter().find(|subnet| subnet.overlaps(&bridge))?;
+    Some(format!(
+        "connections of containers on this node can fail: the subnet {subnet} of a network overlaps with {bridge}, \
+         which the Docker Engine uses. Choose another subnet, or change `default-address-pools` of the engine"
+    ))
+}
+
 /// The tasks of this node, with everything that their rules depend on.
 struct IsolatedTasks<'a> {
     networks: &'a TaskNetworks,
@@ -362,6 +373,15 @@ mod tests {
         ] {
             let problem = dns_problem_text("containers", address, &kind.into());
             assert!(problem.contains("cannot resolve service names") && problem.ends_with(next), "{problem}");
+        }
+    }
+
+    #[test]
+    fn a_network_with_addresses_of_the_bridge_is_reported() {
+        for (subnet, is_reported) in [("172.18.5.0/24", true), ("172.19.0.0/24", false)] {
+            let problem =
+                overlap_problem("172.18.0.0/16".parse().unwrap(), &[subnet.parse().unwrap()].into());
+            assert_eq!(problem.is_some(), is_reported, "{subnet}");
         }
     }
 
