@@ -6,6 +6,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::fixed_address::FIXED_ADDRESS_LABEL;
 use super::http_labels::is_route_path;
 use super::labels::ConfigLabel;
 use super::ports::{EndpointMode, PublishMode};
@@ -19,6 +20,9 @@ pub const WEIGHT_LABEL: &str = "swarm.rollout.weight";
 pub const HOLD_LABEL: &str = "swarm.rollout.hold";
 pub const GATE_LABEL: &str = "swarm.rollout.gate";
 pub const KEEP_LABEL: &str = "swarm.rollout.keep";
+pub const QUERY_LABEL: &str = "swarm.rollout.query";
+/// Text in a query that stands for a regular expression with the IDs of the old tasks, or of the new tasks.
+pub const QUERY_TASKS: &str = "@tasks";
 
 /// Maximum number of steps, and of gates, in one label.
 const LIST_ITEMS_MAX: usize = 16;
@@ -27,7 +31,7 @@ const HOLD_DEFAULT: Duration = Duration::from_secs(120);
 /// Only applies to blue-green rollouts. A canary would need room for a second task in every slot to keep the old tasks.
 const KEEP_DEFAULT: Duration = Duration::from_secs(300);
 
-pub const ROLLOUT_LABELS: [ConfigLabel; 5] = [
+pub const ROLLOUT_LABELS: [ConfigLabel; 6] = [
     ConfigLabel {
         name: CANARY_LABEL,
         has_port_suffix: false,
@@ -63,6 +67,13 @@ pub const ROLLOUT_LABELS: [ConfigLabel; 5] = [
         help: "keeps the old tasks running without traffic after the last step, for a fast rollback",
         is_valid: |value| parse_duration(value).is_some(),
     },
+    ConfigLabel {
+        name: QUERY_LABEL,
+        has_port_suffix: false,
+        values: "a PromQL query, in which @tasks stands for the IDs of tasks",
+        help: "provides the number for a gate such as query<0.01",
+        is_valid: |value| !value.trim().is_empty(),
+    },
 ];
 
 #[derive(Clone, Debug, PartialEq)]
@@ -92,6 +103,8 @@ pub enum RolloutGate {
     Restarts(u64),
     /// The leader requests this path from the new tasks, and expects a status below 400.
     Path { port: u16, path: String },
+    /// Result of the PromQL query in the label `swarm.rollout.query`.
+    Query(f64),
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -160,6 +173,9 @@ impl RolloutGate {
             Some(("failures", limit)) => percent(limit).map(Self::Failures),
             Some(("http5xx", limit)) => percent(limit).map(Self::Http5xx),
             Some(("latency", limit)) => parse_duration(limit).map(Self::Latency),
+            Some(("query", limit)) => {
+                limit.parse().ok().filter(|limit: &f64| limit.is_finite() && *limit >= 0.0).map(Self::Query)
+            }
             Some(_) => None,
             None => text.strip_prefix("restarts=")?.parse().ok().map(Self::Restarts),
         }
@@ -173,6 +189,7 @@ impl fmt::Display for RolloutGate {
             Self::Http5xx(percent) => write!(f, "http5xx<{percent}%"),
             Self::Latency(time) => write!(f, "latency<{}", humantime::format_duration(*time)),
             Self::Restarts(max) => write!(f, "restarts={max}"),
+            Self::Query(limit) => write!(f, "query<{limit}"),
             Self::Path { port, path } => write!(f, "path={port}{path}"),
         }
     }
@@ -192,11 +209,21 @@ pub fn check_rollout(spec: &ServiceSpec) -> Result<(), String> {
     if spec.labels.get(CANARY_LABEL).is_none_or(|value| value == "off") {
         return Ok(());
     }
+    let gates = spec.labels.get(GATE_LABEL).and_then(|value| parse_gates(value)).unwrap_or_default();
+    if gates.iter().any(|gate| matches!(gate, RolloutGate::Query(_))) != spec.labels.contains_key(QUERY_LABEL)
+    {
+        return Err(format!(
+            "service {}: a gate such as query<0.01 and the label {QUERY_LABEL} only work together. Set both or neither",
+            spec.name
+        ));
+    }
     let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let reason = if !matches!(spec.mode, ServiceMode::Replicated { .. }) {
         "it is not a replicated service"
     } else if !local_data(&spec.task.container).is_empty() || has_single_writer(spec) {
         "old and new tasks would write to the same data"
+    } else if spec.labels.contains_key(FIXED_ADDRESS_LABEL) {
+        "old and new tasks would have the same fixed address"
     } else if SlotOrder::is_requested(spec) {
         "its tasks are replaced in the order of their slots"
     } else if spec.endpoint_mode() != EndpointMode::Vip || ports.any(|port| port.mode == PublishMode::Host) {

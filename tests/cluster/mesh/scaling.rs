@@ -1,4 +1,5 @@
-//! Automatic scaling with real load: to zero and back, by requests, and by a query to Prometheus.
+//! Automatic scaling with real load: to zero and back, by requests, and by a query to Prometheus. Also the gate of
+//! rollouts that uses such a query.
 //!
 //! Not here: the rules (`manager/state/src/scaling`), and a database (`volumes::postgres`).
 
@@ -60,8 +61,8 @@ async fn service_scales_to_zero_and_back_and_follows_its_requests() {
 }
 
 #[tokio::test]
-async fn service_follows_a_query_to_prometheus() {
-    const TEST: &str = "service_follows_a_query_to_prometheus";
+async fn scaling_and_rollouts_follow_queries_to_prometheus() {
+    const TEST: &str = "scaling_and_rollouts_follow_queries_to_prometheus";
     if is_left_out(TEST) {
         return;
     }
@@ -80,4 +81,20 @@ async fn service_follows_a_query_to_prometheus() {
     cluster.wait_until("the missing server is reported", SOON, explains).await.unwrap();
     swarm(&cluster, &format!("update --prometheus http://{address}"), 0).await;
     cluster.wait_for_ready("web", 3, LATER).await.unwrap();
+    // Both results are 1. The first query fails the gate, because it has no result for old tasks that is just as bad.
+    let tasks = r#"count(label_replace(vector(1),"ids","@tasks","",""))"#;
+    let update = "service update --canary 1 --rollout-gate query<0.5 --update-monitor 1s";
+    let failed = swarm(
+        &cluster,
+        &format!("{update} --env-add VERSION=2 --rollout-hold 10m --rollout-query vector(1) web"),
+        2,
+    )
+    .await;
+    assert!(failed.contains("query<0.5 failed (new: 1.0000"), "{failed}");
+    swarm(
+        &cluster,
+        &format!("{update} --env-add VERSION=3 --rollout-hold 20s --rollout-query {tasks} web"),
+        0,
+    )
+    .await;
 }

@@ -45,6 +45,8 @@ pub struct VersionTraffic {
     pub first_byte_ms: EventSum,
     /// Requests of the leader for the path of a gate, and the failed ones.
     pub checks: EventSum,
+    /// Recent results of the PromQL query.
+    pub query: EventSum,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -72,6 +74,7 @@ impl VersionTraffic {
             response_ms: add(self.response_ms, other.response_ms),
             first_byte_ms: add(self.first_byte_ms, other.first_byte_ms),
             checks: add(self.checks, other.checks),
+            query: add(self.query, other.query),
         }
     }
 
@@ -101,6 +104,7 @@ pub fn judge(
             latency(times(old), times(new), limit.as_secs_f64() * 1e3)
         }
         RolloutGate::Path { .. } => checks(new.checks),
+        RolloutGate::Query(limit) => query(old.query, new.query, limit),
         RolloutGate::Restarts(_) => return None,
     };
     let word = match verdict {
@@ -163,6 +167,17 @@ fn checks(new: EventSum) -> (GateVerdict, String) {
     (verdict, format!("new: {:.0} of {:.0} requests failed", new.sum, new.count))
 }
 
+fn query(old: EventSum, new: EventSum, limit: f64) -> (GateVerdict, String) {
+    let verdict = match new.mean() > limit.max(WORSE_FACTOR * old.mean()) {
+        _ if new.count < CHECKS_MIN => {
+            return (GateVerdict::Unknown, "too few results from Prometheus".into());
+        }
+        true => GateVerdict::Failed,
+        false => GateVerdict::Good,
+    };
+    (verdict, format!("new: {:.4}, old: {:.4}", new.mean(), old.mean()))
+}
+
 fn latency(old: EventSum, new: EventSum, limit_ms: f64) -> (GateVerdict, String) {
     let verdict = match new.mean() > limit_ms.max(WORSE_FACTOR * old.mean()) {
         _ if old.count.min(new.count) < SAMPLES_MIN => GateVerdict::Unknown,
@@ -190,6 +205,7 @@ mod tests {
             requests: EventSum { count, sum },
             checks: EventSum { count, sum },
             first_byte_ms: EventSum { count, sum: sum * count },
+            query: EventSum { count, sum: sum * count },
             ..VersionTraffic::default()
         };
         ComparedTraffic { old: version(old), new: version(new) }
@@ -200,6 +216,7 @@ mod tests {
         let (errors, refused) = (&RolloutGate::Http5xx(1.0), &RolloutGate::Failures(1.0));
         let path = &RolloutGate::Path { port: 80, path: "/".into() };
         let latency = &RolloutGate::Latency(Duration::from_millis(500));
+        let query = &RolloutGate::Query(0.1);
         #[rustfmt::skip]
         let cases = [ // gate, failures or milliseconds and samples of old tasks, of new tasks, verdict
             (errors,  (0.0, 900.0),   (0.0, 100.0),   Good),
@@ -219,6 +236,9 @@ mod tests {
             (latency, (100.0, 900.0), (900.0, 100.0), Failed),
             (latency, (100.0, 900.0), (400.0, 100.0), Good),
             (latency, (100.0, 900.0), (900.0, 10.0),  Unknown),
+            (query,   (0.0, 3.0),     (0.2, 3.0),     Failed),
+            (query,   (0.15, 3.0),    (0.2, 3.0),     Good),
+            (query,   (0.0, 2.0),     (0.0, 2.0),     Unknown),
         ];
         for (gate, old, new, expected) in cases {
             let (verdict, text) = judge(gate, traffic(old, new)).unwrap();

@@ -5,12 +5,14 @@
 //! own measurements are good, and only pauses a rollout after it has measured for the duration of a step.
 //!
 //! - `gate`: compares old and new tasks.
+//! - `query`: the gate with a PromQL query.
 //! - `phase`: moves a rollout to another phase.
 //!
 //! Not here: starting and stopping tasks (`decide::rollout`).
 
 mod gate;
 pub(crate) mod phase;
+mod query;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use common::time::{Monotonic, Timestamp};
 pub use self::gate::{ComparedTraffic, EventSum, VersionTraffic};
 use self::gate::{GateVerdict, judge_nodes};
 pub use self::phase::promote;
+pub use self::query::{QueryCheck, query_checks, record_query};
 use crate::http::is_routed;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -131,6 +134,7 @@ impl StepWindow {
     fn add(&mut self, node: NodeId, reported: ComparedTraffic) {
         let sum = self.nodes.entry(node).or_default();
         let weight = if sum.new.attempts().count > NODE_SAMPLES_MAX { 0.5 } else { 1.0 };
+        let weight = if node == query::QUERY_SOURCE { query::EARLIER_RESULTS_WEIGHT } else { weight };
         *sum = reported.plus(*sum, weight);
     }
 
@@ -145,7 +149,9 @@ impl StepWindow {
         let update = service.update.as_ref()?;
         let mut gates =
             policy.gates.clone().unwrap_or_else(|| RolloutGate::defaults(is_routed(tables, service)));
-        gates.retain(|gate| status.split.percent > 0 || matches!(gate, RolloutGate::Path { .. }));
+        gates.retain(|gate| {
+            status.split.percent > 0 || matches!(gate, RolloutGate::Path { .. } | RolloutGate::Query(_))
+        });
         let nodes: Vec<ComparedTraffic> = self.nodes.values().copied().collect();
         let results: Vec<_> = gates.iter().filter_map(|gate| judge_nodes(gate, &nodes)).collect();
         let worst = results.iter().min_by_key(|(verdict, _)| std::cmp::Reverse(*verdict));

@@ -1,7 +1,9 @@
 //! Options for canary and blue-green rollouts. They set the labels `swarm.rollout.*`, which the managers check.
 
 use common::engine_api::service::ServiceSpec;
-use common::object::rollout_policy::{CANARY_LABEL, GATE_LABEL, HOLD_LABEL, KEEP_LABEL, WEIGHT_LABEL};
+use common::object::rollout_policy::{
+    CANARY_LABEL, GATE_LABEL, HOLD_LABEL, KEEP_LABEL, QUERY_LABEL, WEIGHT_LABEL,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Rollouts")]
@@ -26,6 +28,10 @@ pub struct RolloutFlags {
     #[arg(long, value_name = "GATES")]
     pub rollout_gate: Option<String>,
 
+    /// PromQL query for a gate such as query<0.01. @tasks stands for the IDs of the old or the new tasks
+    #[arg(long, value_name = "PROMQL")]
+    pub rollout_query: Option<String>,
+
     /// Time for which old tasks keep running after the last step [default: 0s; blue-green: 5m]
     #[arg(long, value_name = "DURATION")]
     pub rollout_keep: Option<String>,
@@ -39,6 +45,7 @@ impl RolloutFlags {
             (WEIGHT_LABEL, &self.rollout_weight),
             (HOLD_LABEL, &self.rollout_hold),
             (GATE_LABEL, &self.rollout_gate),
+            (QUERY_LABEL, &self.rollout_query),
             (KEEP_LABEL, &self.rollout_keep),
         ];
         spec.labels
