@@ -110,7 +110,7 @@ document! {
         when_set:
         /// Number of the earlier revision that was restored, if a rollback created this revision.
         pub restored: Option<u64>,
-        /// `true` if the deployment has failed and was rolled back automatically.
-        pub rolled_back: bool,
+        /// `true` if the deployment has failed, or if one of its services was rolled back.
+        pub failed: bool,
     }
 }

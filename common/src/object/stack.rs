@@ -38,7 +38,7 @@ pub struct StackRevision {
     /// Services that the deployment has created or changed. They are rolled back together.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deployed: Vec<DeployedSpec>,
-    /// `true` if the revision before this one has failed and was rolled back automatically. A revision is never written
+    /// `true` if the revision before this one has failed. A revision is never written
     /// again, so its successor records this.
     #[serde(default, skip_serializing_if = "is_default")]
     pub follows_failure: bool,

@@ -64,7 +64,7 @@ fn age(revision: &StackRevision, now: Timestamp) -> String {
 fn rollback(data: &StackPageData, context: &PageContext) -> Option<Action> {
     const CHANGES_MAX: usize = 3;
     let (current, earlier) = data.revisions.split_first()?;
-    let previous = earlier.iter().find(|revision| !revision.rolled_back)?;
+    let previous = earlier.iter().find(|revision| !revision.failed)?;
     if context.role < AccessRole::Operator || !is_safe_in_shell(&data.name) {
         return None;
     }

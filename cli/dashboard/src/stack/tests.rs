@@ -31,7 +31,7 @@ fn revision(number: u64, changes: &[&str]) -> StackRevision {
         services: 2,
         changes: changes.iter().map(|change| (*change).to_owned()).collect(),
         restored: None,
-        rolled_back: false,
+        failed: false,
     }
 }
 

@@ -57,8 +57,8 @@ fn row(revision: &StackRevision, now: Timestamp) -> Value {
     let changes: Vec<String> = restored.into_iter().chain(revision.changes.iter().cloned()).collect();
     json!({
         "Number": revision.number,
-        "State": match (revision.rolled_back, revision.current) {
-            (true, _) => "rolled back",
+        "State": match (revision.failed, revision.current) {
+            (true, _) => "failed",
             (false, true) => "current",
             (false, false) => "",
         },
@@ -82,7 +82,7 @@ mod tests {
             restored,
             created_at: Timestamp(number * 60_000_000_000).to_rfc3339(),
             current: number == 3,
-            rolled_back: number == 2,
+            failed: number == 2,
             author: "ann".into(),
             services: 2,
             changes: changes.iter().map(|change| (*change).to_owned()).collect(),
@@ -94,9 +94,9 @@ mod tests {
         let flags = ListFlags { format: ListFormat::Table, no_trunc: true };
         let shown = LISTING.show(&flags, false, &rows).expect("format the list");
         let expected = "\
-NUMBER    STATE         SINCE                AUTHOR    SERVICES   CHANGES
-3         current       About a minute ago   ann       2          revision 1 restored; network shop_a removed
-2         rolled back   2 minutes ago        ann       2          service shop_web: Image nginx:1 -> nginx:2
+NUMBER    STATE     SINCE                AUTHOR    SERVICES   CHANGES
+3         current   About a minute ago   ann       2          revision 1 restored; network shop_a removed
+2         failed    2 minutes ago        ann       2          service shop_web: Image nginx:1 -> nginx:2
 ";
         assert_eq!(shown, expected);
     }

@@ -12,7 +12,7 @@ use crate::progress::WaitPurpose;
 ///
 /// Restores the services and networks of the revision, and the versions of its secrets and configs. Without --to, the
 /// stack returns to the revision before the current one, and a second rollback reverts the first one. Revisions that
-/// have failed and were rolled back automatically are skipped. Use `swarm stack history` to list the revisions.
+/// have failed are skipped. Use `swarm stack history` to list the revisions.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::decide::was_rolled_back;
+use cluster_state::decide::is_failed_revision;
 use cluster_state::store::Tables;
 use common::engine_api::stack::StackRevision as Row;
 use common::object::container::MountKind;
@@ -31,7 +31,7 @@ pub fn rows(tables: &Tables, stack: &str, role: AccessRole) -> Result<Vec<Row>, 
             None => Vec::new(),
         },
         restored: revision.restored,
-        rolled_back: was_rolled_back(tables, revision),
+        failed: is_failed_revision(tables, revision),
     };
     Ok(revisions.iter().enumerate().map(row).rev().collect())
 }

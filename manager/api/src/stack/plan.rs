@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster_state::decide::is_failed_revision;
 use cluster_state::decide::place::FreeResources;
-use cluster_state::decide::was_rolled_back;
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use common::engine_api::stack::StackResult;
@@ -72,7 +72,7 @@ pub fn deploy(
 }
 
 /// Returns the changes that restore the revision `number` of a stack. Without a number, restores the last revision
-/// before the newest one that was not rolled back.
+/// before the newest one that has not failed.
 pub fn roll_back(
     tables: &Tables,
     stack: &str,
@@ -95,7 +95,7 @@ fn revision_to_restore<'a>(
     let revisions = tables.revisions_of_stack(stack);
     let found = match number {
         Some(number) => revisions.iter().find(|revision| revision.number == number),
-        None => revisions.iter().rev().skip(1).find(|revision| !was_rolled_back(tables, revision)),
+        None => revisions.iter().rev().skip(1).find(|revision| !is_failed_revision(tables, revision)),
     };
     if let Some(found) = found {
         return Ok(found);
@@ -213,7 +213,7 @@ impl StackDraft<'_> {
         });
         let newest = self.before.revisions_of_stack(self.stack).pop();
         StackRevision {
-            follows_failure: newest.is_some_and(|newest| was_rolled_back(self.before, newest)),
+            follows_failure: newest.is_some_and(|newest| is_failed_revision(self.before, newest)),
             deployed: deployed.collect(),
             id: StackRevisionId::generate(self.context.random),
             meta: ObjectMeta::default(),

@@ -17,13 +17,28 @@ use super::up_to_date::{ServiceContext, SpecComparison, compare};
 use super::update;
 use crate::store::Tables;
 
-/// Returns `true` if the deployment of a revision has failed and was rolled back automatically.
-pub fn was_rolled_back(tables: &Tables, revision: &StackRevision) -> bool {
+/// Returns `true` if the deployment of a revision has failed, or if one of its services was rolled back.
+pub fn is_failed_revision(tables: &Tables, revision: &StackRevision) -> bool {
     let mut revisions = tables.revisions_of_stack(&revision.stack).into_iter();
     match revisions.find(|next| next.number > revision.number) {
         Some(next) => next.follows_failure,
-        None => revision.deployed.iter().any(|deployed| failed_service(tables, deployed).is_some()),
+        None => revision.deployed.iter().any(|deployed| has_failed(tables, deployed)),
     }
+}
+
+fn has_failed(tables: &Tables, deployed: &DeployedSpec) -> bool {
+    let Some(service) = tables.services.get(deployed.service) else { return false };
+    let update = service.update.as_ref();
+    if !is_version(&service.current, deployed) {
+        let is_last = service.earlier.values().next_back().is_some_and(|newest| is_version(newest, deployed));
+        return is_last && update.is_some_and(|update| update.state.is_rollback());
+    }
+    let run = service.job.filter(|_| service.schedule.is_none()).map(|job| job.iteration);
+    let tasks =
+        || tables.tasks_of_service(service.id).filter(|task| run.is_some() && task.job_iteration == run);
+    let is_failed_job = tasks().next().is_some()
+        && tasks().all(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
+    is_failed_job || update.is_some_and(|update| update.state.is_paused() && update.failed > 0)
 }
 
 /// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of

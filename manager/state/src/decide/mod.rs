@@ -64,7 +64,7 @@ pub mod upgrade;
 pub mod volume_jobs;
 mod volumes;
 
-pub use deployment::was_rolled_back;
+pub use deployment::is_failed_revision;
 pub use mode::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
 pub use planner::{Decision, Planner};

@@ -80,6 +80,8 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
             fixture.deploy(correction).unwrap();
             fixture.settle();
             assert_eq!(image(&fixture, "shop_web"), "web:3");
+            fixture.roll_back(None).unwrap();
+            assert_eq!(image(&fixture, "shop_web"), "web:1", "a user's rollback skips the paused revision");
             continue;
         }
         assert!(fixture.service("shop_other").update.unwrap().message.contains("failed update of shop_web"));
@@ -91,7 +93,7 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         fixture.deploy(stack("4", &other)).unwrap();
         fixture.settle();
         let rows = history::rows(&fixture.store.snapshot(), "shop", AccessRole::Admin).unwrap();
-        assert_eq!(rows.iter().map(|row| row.rolled_back).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(rows.iter().map(|row| row.failed).collect::<Vec<_>>(), [false, true, false]);
         fixture.roll_back(None).unwrap();
         assert_eq!(image(&fixture, "shop_web"), "web:1");
     }
