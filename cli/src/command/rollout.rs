@@ -25,7 +25,7 @@ pub enum Command {
 /// Show the progress of an update
 ///
 /// For a canary or blue-green rollout, also shows the old and the new tasks, and the numbers of the gates. These numbers
-/// can be 30 seconds old.
+/// can be 15 seconds old.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Example:

@@ -84,6 +84,13 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "network" => networks::create(world, name()?, rest.get(1).copied())?,
         "addresses" => return Ok(Some(networks::addresses(world, name()?)?)),
         "versions" => return Ok(Some(secrets::versions(world, name()?))),
+        // Like automatic scaling, which creates no new version of the spec.
+        "autoscale" => {
+            let mode = ServiceMode::Replicated { replicas: rest.get(1).context("no number given")?.parse()? };
+            world.edit_service(name()?, |service| {
+                std::sync::Arc::make_mut(&mut service.current.spec).mode = mode
+            });
+        }
         "rebalance" => world.edit_service(name()?, |service| service.rebalance_requests += 1),
         "remove" => world.edit_service(name()?, |service| service.removed = true),
         "drain" => world.edit_node(name()?, |node| node.spec.availability = NodeAvailability::Drain),

@@ -68,7 +68,7 @@ pub use deployment::is_failed_revision;
 pub use mode::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
 pub use planner::{Decision, Planner};
-pub use up_to_date::{has_same_tasks, is_up_to_date};
+pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 
 use std::fmt;
 

@@ -18,7 +18,7 @@ use common::object::{Task, TaskId, TaskSlot, TaskState};
 use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
 use super::place::FreeResources;
 use super::up_to_date::{ServiceContext, SpecComparison};
-use super::{roll, update};
+use super::{restart, roll, update};
 use crate::rollout::phase;
 use crate::store::Tables;
 
@@ -158,7 +158,11 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
     if split(context).is_none() {
         return pass.wake(now, WakeTarget::Service(id)); // `prepare` ends the rollout
     }
-    let Some(policy) = RolloutPolicy::of(context.service.spec()).filter(|policy| policy.replicas > 0) else {
+    // Without replicas, there is nothing to compare. This must not promote a version that has failed or is paused.
+    let is_stopped = context.is_paused() || matches!(status.phase, RolloutPhase::Failed(_));
+    let Some(policy) =
+        RolloutPolicy::of(context.service.spec()).filter(|policy| policy.replicas > 0 || is_stopped)
+    else {
         pass.draft.edit_service(id, |service| {
             service.rollout.iter_mut().for_each(|status| status.phase = RolloutPhase::Finishing);
             let update = service.update.as_mut().filter(|update| update.state == UpdateState::Updating);
@@ -279,7 +283,7 @@ fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext) {
 }
 
 /// Counts a task that has ended. Fails the rollout if too many new tasks have ended, and at more than twice the rate of
-/// the old tasks.
+/// the old tasks, or if the restart policy does not replace a new task.
 pub(super) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
     let (Some(split), Some(policy)) = (split(context), RolloutPolicy::of(context.service.spec())) else {
         return;
@@ -295,7 +299,8 @@ pub(super) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, ta
     let (new, old, limit) = (status.ended_new, status.ended_old, policy.restarts_max());
     let new_tasks =
         pairs(pass.tables(), context, split).values().filter(|pair| pair.new.is_some()).count() as u64;
-    if new > limit && new.saturating_mul(policy.replicas) > old.saturating_mul(2 * new_tasks) {
+    let is_worse = new > limit && new.saturating_mul(policy.replicas) > old.saturating_mul(2 * new_tasks);
+    if is_worse || restart::is_over(context, task, pass.now) {
         let ended = UpdateCause::FailedTask { task: task.id, error: task.status.error.clone() };
         let gate = RolloutGate::Restarts(limit);
         fail(pass, context, format!("the gate {gate} failed (new: {new}, old: {old}) after the {ended}"));

@@ -28,6 +28,11 @@ pub fn has_same_tasks(earlier: &ServiceSpec, current: &ServiceSpec) -> bool {
     compare(earlier, current) == SpecComparison::Same
 }
 
+/// Like `has_same_tasks`, but ignores the placement.
+pub fn has_same_program(earlier: &ServiceSpec, current: &ServiceSpec) -> bool {
+    compare(earlier, current) != SpecComparison::Different
+}
+
 /// Result of comparing an earlier spec with the current one. Only differences that affect running tasks count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SpecComparison {

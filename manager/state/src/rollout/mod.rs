@@ -33,7 +33,7 @@ use crate::http::is_routed;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Interval in which the numbers of the gates are stored for users, while their verdict stays the same.
-const NUMBERS_PERIOD: Duration = Duration::from_secs(30);
+const NUMBERS_PERIOD: Duration = Duration::from_secs(10);
 /// When a node has reported this number of attempts for the new tasks, its earlier reports lose half of their weight.
 /// Otherwise, a long step would dilute new failures.
 const NODE_SAMPLES_MAX: f64 = 10_000.0;

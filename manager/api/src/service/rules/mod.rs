@@ -26,7 +26,7 @@ mod table_test;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::{has_same_tasks, schedule};
+use cluster_state::decide::{has_same_program, has_same_tasks, schedule};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
 use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
@@ -90,8 +90,8 @@ pub fn update(
             references::resolve(tables, &mut Arc::make_mut(&mut spec).task, Some(&service.spec().task))?;
             check_version(service, read_at)?;
             keep_replicas_in_range(Arc::make_mut(&mut spec), Some(service.spec()));
-            let continues = (is_paused_by_user(service) || service.rollout.is_some())
-                && has_same_tasks(service.spec(), &spec);
+            let continues = is_paused_by_user(service) && has_same_tasks(service.spec(), &spec)
+                || service.rollout.is_some() && has_same_program(service.spec(), &spec);
             value.replace_spec(spec, now);
             if continues {
                 // A user has paused the update in progress, and the new spec replaces no tasks, for example because it

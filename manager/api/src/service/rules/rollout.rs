@@ -85,6 +85,9 @@ mod tests {
     use common::object::service::UpdateState::*;
     use common::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
 
+    use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+
+    use super::super::{RequestedSpec, update};
     use super::*;
 
     const NOW: Timestamp = Timestamp(9);
@@ -99,6 +102,30 @@ mod tests {
             ..UpdateStatus::new(state, "before", Timestamp(2))
         });
         service
+    }
+
+    #[test]
+    fn new_placement_during_a_rollout_keeps_the_target_of_an_abort() {
+        let mut service = service(Some(Updating));
+        let mut spec = ServiceSpec::clone(service.spec());
+        spec.task.container.image = "web:2".into();
+        service.replace_spec(Arc::new(spec.clone()), NOW);
+        service.rollout = Some(Box::new(RolloutStatus {
+            old_version: 1,
+            split: TrafficSplit { new_version: 2, percent: 10 },
+            phase: RolloutPhase::Step(0),
+            since: NOW,
+            message: String::new(),
+            gates: Vec::new(),
+            ended_old: 0,
+            ended_new: 0,
+        }));
+        spec.task.placement.constraints.push("node.role==worker".into());
+        let change = update(&Tables::default(), &service, None, RequestedSpec::New(Arc::new(spec)), NOW);
+        let Ok(ProposedChange::Service(ObjectWrite::Update { value, .. })) = change else {
+            panic!("{change:?}")
+        };
+        assert_eq!(value.previous, Some(1));
     }
 
     /// Returns the update status that `change` writes, or the message of the error.
