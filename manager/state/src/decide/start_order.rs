@@ -46,12 +46,13 @@ pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     }
     let (id, spec) = (context.service.id, context.service.current.number);
     let needs_tasks = needs_new_tasks(pass.tables(), context);
-    let unmet = first_unmet(pass.tables(), context.service.spec()).filter(|_| needs_tasks);
+    let unmet = first_unmet(pass.tables(), context.service.spec())
+        .filter(|unmet| needs_tasks && !is_rolled_back_from(pass.tables(), &context.service, unmet));
     let waiting = unmet.as_ref().map(|unmet| unmet.reason.as_str().into());
     pass.draft.edit_service(id, |service| {
         service.waiting.clone_from(&waiting);
         // The waiting tasks get the newest spec below. If old tasks exist, their update begins after the wait.
-        service.update.take_if(|_| needs_tasks);
+        service.update.take_if(|update| needs_tasks && update.paused_by().is_none());
     });
     context.refresh(&pass.draft);
     let tasks: Vec<_> = pass.tables().tasks_of_service(id).filter(|task| is_held(task)).cloned().collect();
@@ -90,6 +91,13 @@ fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
         && ServiceDependency::from_labels(labels).any(is_awaited)
         && !tables.tasks_of_service(service.id).any(|task| task.spec == service.current.number)
         && needs_new_tasks(tables, context)
+}
+
+/// Returns `true` if a user has rolled the service back while it waits for a changed job, which only the newer spec needs.
+fn is_rolled_back_from(tables: &Tables, service: &Service, unmet: &UnmetDependency) -> bool {
+    let awaited = unmet.service.and_then(|id| tables.services.get(id));
+    service.update.as_ref().is_some_and(|update| update.state.is_rollback())
+        && awaited.is_some_and(|job| job.job.is_some() && job.previous.is_some())
 }
 
 /// Returns `false` if tasks have started and none of them must be replaced, for example after a rollback.
