@@ -10,6 +10,8 @@
 //! - `scaling`: how many replicas the load of a service needs.
 //! - `root_ca`: validates a request to replace the root CA, and starts and completes the replacement.
 
+#[cfg(test)]
+mod cost_test;
 pub mod decide;
 pub mod http;
 pub mod load;

@@ -4,15 +4,11 @@ use std::time::Duration;
 
 use common::engine_api::load::Load;
 use common::limits::LOAD_PERIOD;
+use common::object::ServiceSpec;
 use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{NodeId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
-use common::time::{Clock, SystemClock};
-use common::wire::load::{LoadReport, LoadSample};
 use proptest::prelude::*;
 
 use super::*;
-use crate::load::LeaderLoad;
-use crate::problems::testing::TestView;
 
 /// Friday, 2026-11-20, 08:00 UTC.
 const START: Timestamp = Timestamp(1_795_161_600_000_000_000);
@@ -156,55 +152,6 @@ fn schedule_changes_the_range_in_its_time_zone() {
     let schedule = "CRON_TZ=Europe/Berlin 10 9 * * 1-5 4..10; CRON_TZ=Europe/Berlin 30 9 * * * 1..10";
     let mut world = ScalingWorld::new(&format!("=1..10 | .schedule={schedule}"), 1);
     assert_eq!([9, 2, 18, 2].map(|minutes| world.run(minutes, 0.0)), [1, 4, 4, 1]);
-}
-
-/// Run it with `--ignored --nocapture`.
-#[test]
-#[ignore = "prints measurements and checks nothing"]
-fn cost_of_1_000_nodes_and_100_000_tasks() {
-    let (mut view, load) = (TestView::new(0, 1_000), LeaderLoad::default());
-    let mut spec = ServiceSpec::clone(ScalingWorld::new("=2..100 | .cpu=70%", 20).service().spec());
-    spec.task.resources.reservations.memory_bytes = 1 << 30;
-    for id in (1..=5_000).map(ServiceId) {
-        view.tables.set(id, Some(Arc::new(Service::new(id, spec.clone(), START))));
-    }
-    for node in 1..=1_000 {
-        view.node(node, |node| {
-            let description = node.description.get_or_insert_default();
-            (description.resources.memory_bytes, description.runtimes) = (101 << 30, vec!["docker".into()]);
-        });
-        let ids = (node * 100..node * 100 + 100).map(TaskId);
-        for id in ids.clone() {
-            let mut task = Task::new(
-                id,
-                ServiceId(id.0 % 5_000 + 1),
-                TaskSlot::Number(id.0 as u64),
-                1,
-                TaskState::Running,
-            );
-            (task.node, task.status.state, task.status.ready) =
-                (Some(NodeId(node)), TaskState::Running, true);
-            view.tables.set(id, Some(Arc::new(task)));
-        }
-        let tasks =
-            ids.map(|id| (id, LoadSample { cpu_millis: Some(700), ..LoadSample::default() })).collect();
-        load.record(
-            NodeId(node),
-            LoadReport { tasks, ..LoadReport::default() },
-            &view.tables,
-            Monotonic::default(),
-        );
-    }
-    let (mut scaler, tables, now) = (Autoscaler::default(), &view.tables, Monotonic::default());
-    for _ in 0..3 {
-        let start = SystemClock.monotonic();
-        scaler.observe(tables, load.usage(tables, now, START), now);
-        assert!(scaler.decide(tables, now, START).is_empty());
-        let middle = SystemClock.monotonic();
-        assert_eq!(crate::decide::place::worst_failure(tables), None);
-        let spare = SystemClock.monotonic().since(middle);
-        println!("scaling 5,000 services: {:.0?}, spare capacity: {spare:.0?}", middle.since(start));
-    }
 }
 
 proptest! {
