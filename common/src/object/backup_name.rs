@@ -27,7 +27,7 @@ pub struct BackupName {
     pub history: u64,
     /// `true` if the backup contains the output of a command instead of files.
     pub is_dump: bool,
-    /// `true` if a user has started the backup. Such a backup neither expires nor displaces others.
+    /// `true` if a user has started the backup. Retention never deletes such a backup, and does not count it.
     pub is_manual: bool,
 }
 

@@ -26,7 +26,7 @@ pub const DEFAULT_TARGET: &str = "default";
 /// How one volume is backed up. Labels of the volume take precedence over labels of the service.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BackupPolicy {
-    /// `None` if only users start backups.
+    /// When backups start automatically. `None` if they only start with `swarm volume backup`.
     pub schedule: Option<CronSchedule>,
     pub target: String,
     pub keep: Retention,

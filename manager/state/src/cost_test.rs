@@ -23,7 +23,7 @@ const SERVICES: u128 = 5_000;
 const REPORTED_AT: Monotonic = Monotonic(Duration::from_secs(1));
 
 #[test]
-#[ignore = "prints measurements"]
+#[ignore = "measures times, which only mean something in a release build"]
 fn cost_of_decisions() {
     let (mut tables, load) = cluster();
     let mut scaler = Autoscaler::default();

@@ -75,7 +75,7 @@ fn subnet(pool: StackValue<'_>) -> Option<Subnet> {
     Some(Subnet { subnet, range: None, gateway, reserved })
 }
 
-/// Returns an error if a service before the service `key` has the address.
+/// Returns an error if an earlier service in the file has the same address, so that a conflict is reported once.
 fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> Result<(), String> {
     let has_address = |service: &StackValue<'_>| {
         let networks = service.section("networks").members();

@@ -42,7 +42,7 @@ pub(super) struct HttpServer {
     pub(super) routes: watch::Sender<Arc<RouteIndex>>,
     pub(super) pool: ConnectionPool,
     pub(super) stats: HttpStats,
-    /// Lets passwords use only one processor.
+    /// Permits one password check at a time, so that hashing uses at most one processor.
     hashing: Arc<Semaphore>,
     connections: ClientQuota,
     requests: ClientQuota,
