@@ -6,6 +6,8 @@
 
 mod backup;
 mod transfer;
+#[cfg(test)]
+mod transfer_test;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

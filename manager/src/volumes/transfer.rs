@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{debug, info, warn};
 
 use super::{CHECK_PERIOD, copy_changed};
-use crate::api::{ClusterControl, NodeOrder};
+use crate::api::{ClusterControl, ControlError, NodeOrder};
 use crate::decide::volume_jobs::{self, JobStep, StoredJob};
 use crate::store::RaftLeaderTerm;
 
@@ -23,8 +23,8 @@ const STOP_WAIT: Duration = Duration::from_secs(15 * 60);
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(48 * 3_600);
 /// How long the error of the source waits for an error of the target, which is often its cause.
 const CAUSE_WAIT: Duration = Duration::from_secs(1);
-/// Number of attempts to store a step, which can conflict with writes of the planner. After that, the job fails.
-const WRITE_ATTEMPTS_MAX: usize = 20;
+/// Number of times that a step can be rejected, because it conflicts with writes of the planner. After that, the job fails.
+const REJECTIONS_MAX: usize = 20;
 
 pub(super) struct JobRunner {
     pub control: Arc<dyn ClusterControl>,
@@ -202,16 +202,22 @@ impl JobRunner {
         }
     }
 
-    /// Writes a step, and returns the job if it is still active afterwards.
+    /// Writes a step, and returns the job if it is still active afterwards. Waits for a majority until the term ends.
     pub(super) async fn record(&self, step: JobStep) -> Result<StoredJob, String> {
-        for _ in 0..WRITE_ATTEMPTS_MAX {
+        let mut rejections = 0;
+        while rejections < REJECTIONS_MAX {
             self.active()?;
             let (tables, now) = (self.control.local_tables(), self.control.now());
             let changes = volume_jobs::advance(&tables, self.id, step.clone(), now, &mut SystemRandom);
-            if !changes.is_empty()
-                && matches!(self.control.propose_in_term(self.lead, changes).await, Ok(Some(_)))
-            {
-                return self.active();
+            if changes.is_empty() {
+                return Err("the job has ended".into());
+            }
+            match self.control.propose_in_term(self.lead, changes).await {
+                Ok(Some(_)) => return self.active(),
+                Ok(None) | Err(ControlError::NoLeader | ControlError::OutcomeUnknown { .. }) => {}
+                Err(ControlError::NotReady | ControlError::Rejected(_) | ControlError::Failed { .. }) => {
+                    rejections += 1
+                }
             }
             tokio::time::sleep(CONTROL_RETRY).await;
         }
@@ -219,9 +225,10 @@ impl JobRunner {
     }
 
     fn active(&self) -> Result<StoredJob, String> {
-        let tables = self.control.tables_if_leader().filter(|(_, lead)| *lead == self.lead);
-        let (tables, _) = tables.ok_or("this manager is no longer the leader")?;
-        StoredJob::find(&tables, self.id)
+        if !self.control.leads_in(self.lead) {
+            return Err("this manager is no longer the leader".into());
+        }
+        StoredJob::find(&self.control.local_tables(), self.id)
             .filter(|stored| stored.job.is_active())
             .ok_or("the job has ended".into())
     }
