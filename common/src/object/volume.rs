@@ -15,7 +15,7 @@ use super::lease::leased_data;
 use super::node::{NodeDescription, Platform};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
-use super::volume_job::{BackupRecord, COPY_LABEL, VolumeJob, parse_copy_interval};
+use super::volume_job::{BackupRecord, COPY_LABEL, JobFailure, VolumeJob, parse_copy_interval};
 use super::words::words;
 use super::{NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId};
 use crate::time::Timestamp;
@@ -72,6 +72,9 @@ pub struct VolumeCopy {
     pub changed_files: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub backups: BackupRecord,
+    /// Set if the last transfer to a standby copy has failed. It outlives the job, which a backup can replace.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub standby_failure: Option<JobFailure>,
 }
 
 impl VolumeCopy {
@@ -91,6 +94,7 @@ impl VolumeCopy {
             job: None,
             changed_files: Vec::new(),
             backups: BackupRecord::default(),
+            standby_failure: None,
         }
     }
 

@@ -122,6 +122,13 @@ impl VolumeJob {
         matches!(self.phase, VolumeJobPhase::Copying | VolumeJobPhase::Finishing) || self.excludes_tasks()
     }
 
+    /// Returns the failures up to this job, which has ended at the time `at`, or `None` if it has succeeded.
+    pub fn failure(&self, before: Option<&JobFailure>, at: Timestamp) -> Option<JobFailure> {
+        let VolumeJobPhase::Failed { reason } = &self.phase else { return None };
+        let first_at = before.map_or(at, |before| before.first_at);
+        Some(JobFailure { first_at, last_at: at, reason: reason.clone(), output: self.output.clone() })
+    }
+
     /// Returns `true` if no task may use the volumes of the job.
     pub fn excludes_tasks(&self) -> bool {
         matches!(self.phase, VolumeJobPhase::Stopping | VolumeJobPhase::Stopped)

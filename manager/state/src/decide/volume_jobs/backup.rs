@@ -198,11 +198,6 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> R
 /// Records the result of a backup or a restore that has ended in its copies. `at` is the time of the backup or the failure.
 pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timestamp) {
     let job = &stored.job;
-    let failure = |before: &Option<JobFailure>| {
-        let VolumeJobPhase::Failed { reason } = &job.phase else { return None };
-        let first_at = before.as_ref().map_or(at, |before| before.first_at);
-        Some(JobFailure { first_at, last_at: at, reason: reason.clone(), output: job.output.clone() })
-    };
     for copy in &mut stored.copies {
         let planned = policy_or_default(tables, copy);
         let record = &mut Arc::make_mut(copy).backups;
@@ -211,10 +206,10 @@ pub(super) fn record_result(tables: &Tables, stored: &mut StoredJob, at: Timesta
             VolumeJobKind::Backup { target, mode, .. }
                 if planned.schedule.is_none() || (target, *mode) == (&planned.target, planned.mode) =>
             {
-                record.failure = failure(&record.failure);
+                record.failure = job.failure(record.failure.as_ref(), at);
                 record.last_at = if record.failure.is_none() { Some(at) } else { record.last_at };
             }
-            VolumeJobKind::Restore(_) => record.restore_failure = failure(&None),
+            VolumeJobKind::Restore(_) => record.restore_failure = job.failure(None, at),
             VolumeJobKind::Backup { .. }
             | VolumeJobKind::Move
             | VolumeJobKind::Clone { .. }

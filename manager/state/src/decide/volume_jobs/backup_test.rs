@@ -111,6 +111,33 @@ fn standby_copy_follows_a_scheduled_backup() {
 }
 
 #[test]
+fn failed_standby_copies_are_retried_with_growing_pauses() {
+    let mut view = cluster(&[("swarm.copy", "5m")]);
+    view.node(3, |node| node.description.as_mut().unwrap().runtimes = ["docker".into()].into());
+    #[rustfmt::skip]
+    let cases = [ // minutes since the previous job, whether the job succeeds
+        (1, false), (1, false), (2, false), (4, false), (8, false), (16, false), (32, false), (60, false), (60, true),
+        (5, false), (1, true),
+    ];
+    let first = super::start_due_standby(&view.tables, 0, view.now).unwrap();
+    write(&mut view, first);
+    step(&mut view, 0, JobStep::Fail("disk full".into()));
+    for (id, (minutes, succeeds)) in (1..).zip(cases) {
+        let early = view.now.plus(Duration::from_secs(minutes * 60 - 1));
+        assert!(super::start_due_standby(&view.tables, id, early).is_none(), "job {id}");
+        view.now = early.plus(Duration::from_secs(1));
+        let changes = super::start_due_standby(&view.tables, id, view.now).unwrap();
+        write(&mut view, changes);
+        let end = if succeeds {
+            JobStep::Finish { copied_at: view.now }
+        } else {
+            JobStep::Fail("disk full".into())
+        };
+        step(&mut view, id, end);
+    }
+}
+
+#[test]
 fn backup_to_a_missing_target_is_a_failure() {
     let mut view = cluster(&[("swarm.backup", "@hourly"), ("swarm.backup.target", "other")]);
     assert!(starts_at(&mut view, 60));

@@ -4,16 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::volume::copy_interval;
-use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use common::object::volume_job::{JobFailure, VolumeJobKind, VolumeJobPhase};
 use common::object::{LocalData, NodeState, VolumeCopy};
 use common::time::Timestamp;
 
+use super::StoredJob;
 use super::group::group;
 use super::steps::{JobRequest, new_job, start, write_job};
 use crate::store::{ProposedChange, Tables};
 
-/// Maximum pause after a failure, and after the job of a user, who needs time to read its result.
+/// Maximum pause after a job that could not start, and after the job of a user, who needs time to read its result.
 const RETRY_PAUSE: Duration = Duration::from_secs(60);
+/// Maximum pause after repeated failures of a transfer.
+const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// Maximum number of standby copies that one node sends at the same time. Further ones wait.
 const STANDBY_JOBS_PER_NODE_MAX: usize = 2;
 
@@ -33,6 +36,15 @@ pub fn start_due_standby(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec
     }))
 }
 
+/// Records the result of a standby job that has ended in its copies.
+pub(super) fn record_result(stored: &mut StoredJob, now: Timestamp) {
+    if stored.job.kind == VolumeJobKind::Standby && !stored.job.is_active() {
+        for copy in stored.copies.iter_mut().map(Arc::make_mut) {
+            copy.standby_failure = stored.job.failure(copy.standby_failure.as_ref(), now);
+        }
+    }
+}
+
 fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
     if copy.is_outdated || copy.active_job().is_some() || !matches!(copy.data, LocalData::Volume(_)) {
         return None;
@@ -42,7 +54,7 @@ fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
         .filter(|service| !service.removed)
         .filter_map(|service| copy_interval(service.spec(), &copy.data));
     let interval = intervals.min()?;
-    Some(match &copy.job {
+    let due = match &copy.job {
         Some(job) if job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done => {
             job.since.plus(interval)
         }
@@ -56,7 +68,15 @@ fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
         Some(job) => job.since.plus(interval.min(RETRY_PAUSE)),
         // The first task often initializes the volume.
         None => copy.meta.updated_at.plus(interval.min(RETRY_PAUSE)),
-    })
+    };
+    Some(copy.standby_failure.as_ref().map_or(due, |failure| due.max(retry_at(failure, interval))))
+}
+
+/// Each transfer can pause the service. The pause before the next one is therefore as long as the transfers have been
+/// failing, so that it doubles with each failure.
+fn retry_at(failure: &JobFailure, interval: Duration) -> Timestamp {
+    let failing_for = failure.last_at.since(failure.first_at);
+    failure.last_at.plus(failing_for.clamp(interval.min(RETRY_PAUSE), FAILURE_PAUSE_MAX))
 }
 
 fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>) -> bool {

@@ -9,7 +9,7 @@ use common::time::Timestamp;
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{StoredJob, backup, copy_on, restore};
+use super::{StoredJob, backup, copy_on, restore, standby};
 use crate::decide::place;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -144,6 +144,7 @@ pub fn advance(
             }
         }
     }
+    standby::record_result(&mut stored, now);
     changes.extend(write_job(&stored));
     changes
 }
