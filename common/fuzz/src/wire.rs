@@ -29,7 +29,7 @@ use common::wire::load::{LoadReport, LoadSample};
 use common::wire::logs::{LogLine, LogMessage, LogRequest, LogStream};
 use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, MeshUpdate};
 use common::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
-use common::wire::volumes::{VolumeOrder, VolumeRecord, VolumeReport};
+use common::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport};
 use common_fuzz::take_byte;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -53,6 +53,7 @@ const READERS: [fn(&[u8]); 21] = [
     read::<VolumeOrder>,
     read::<VolumeReport>,
     read::<VolumeRecord>,
+    read::<BaseRecord>,
     read::<BlobRequest>,
     read::<BlobResponse>,
     read_project_archive,

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! source ◀── VolumeOrder::Send ── leader ── VolumeOrder::Receive ──▶ target
-//!    └────────── VolumeTransferStart, VolumeRecords of each pass ───────┘
+//!    ├────────── VolumeTransferStart, VolumeRecords of each pass ──────▶┤
+//!    └◀───────── BaseRecords, confirmation of each pass ────────────────┘
 //! ```
 //!
 //! A node prepares an order, reports `Ready`, and waits for `Proceed` before each step that cannot be undone. If the
@@ -101,8 +102,8 @@ pub enum VolumeReport {
     Output(String),
 }
 
-/// First message of a transfer. Each pass then contains the records of all volumes, in this order. The target confirms
-/// each pass with one byte, as soon as the pass is on its disk.
+/// First message of a transfer. The target responds with the `BaseRecord`s of all volumes. Each pass then contains the
+/// records of all volumes, in this order. The target confirms each pass with one byte, as soon as the pass is on its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeTransferStart {
     pub ticket: u64,
@@ -110,6 +111,27 @@ pub struct VolumeTransferStart {
     pub total_bytes: u64,
     /// Docker's labels of each volume.
     pub labels: Vec<BTreeMap<String, String>>,
+    /// Maximum number of `BaseRecord`s for each volume, without `End`. Further ones end the transfer.
+    pub base_records_max: u64,
+}
+
+/// One step of a walk through the *base*: the files with which the target starts. The first pass only contains the
+/// differences to the base.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BaseRecord {
+    /// The following records describe the entries of this folder, until `Close`.
+    Folder(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// The following records describe the blocks of this regular file, until `Close`. All other blocks contain zeros.
+    File(#[serde(with = "serde_bytes")] Vec<u8>),
+    Block {
+        offset: u64,
+        digest: u128,
+    },
+    Close,
+    /// An entry of another kind, or a further name of a file. The first pass replaces it.
+    Other(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// Closes everything, and ends the base of this volume.
+    End,
 }
 
 /// One step of a walk through a folder. A `name` is a single component of a path, in the folder that was entered last.

@@ -153,18 +153,30 @@ impl JobRunner {
         stored: &StoredJob,
     ) -> Result<VolumeReport, String> {
         let (mut known_steps, mut changed_at, mut recorded_at) = (0, Instant::now(), None::<Instant>);
+        let mut unrecorded = None;
         loop {
             let report = timeout_at(changed_at + VOLUME_STALL_MAX, source.next()).await;
             match report.map_err(|_| "the transfer makes no progress")?? {
-                VolumeReport::Progress { sent_bytes, total_bytes, steps } if steps > known_steps => {
-                    (known_steps, changed_at) = (steps, Instant::now());
+                VolumeReport::Progress { sent_bytes, total_bytes, steps } => {
+                    let progress = JobStep::Progress { sent_bytes, total_bytes };
                     let is_due = recorded_at.is_none_or(|at| at.elapsed() >= CHECK_PERIOD / 2);
-                    if is_due && stored.job.kind != VolumeJobKind::Standby {
-                        self.record(JobStep::Progress { sent_bytes, total_bytes }).await?;
+                    // Standby copies are frequent, so only their result is recorded.
+                    if stored.job.kind == VolumeJobKind::Standby {
+                        unrecorded = Some(progress);
+                    } else if is_due && steps > known_steps {
+                        self.record(progress).await?;
                         recorded_at = Some(Instant::now());
                     }
+                    if steps > known_steps {
+                        (known_steps, changed_at) = (steps, Instant::now());
+                    }
                 }
-                VolumeReport::Progress { .. } => {}
+                VolumeReport::Done => {
+                    if let Some(progress) = unrecorded {
+                        self.record(progress).await?;
+                    }
+                    return Ok(VolumeReport::Done);
+                }
                 VolumeReport::Output(output) => {
                     self.record(JobStep::Output(output)).await?;
                     return source.next_in_time().await;

@@ -1,6 +1,7 @@
 //! Moves, clones and standby copies of volumes, and faults during a move.
 
 use std::fs;
+use std::os::unix::fs::FileExt;
 
 use harness::commands::run_swarm;
 use harness::disk::{self, SmallDisk};
@@ -44,6 +45,30 @@ async fn volumes_move_back_and_forth_and_changed_copies_are_kept() {
     test.swarm("volume clone data test", true).await;
     assert!(test.folder(first, "test").join("rows").exists());
     assert_eq!(test.counts().await, first);
+}
+
+#[tokio::test]
+async fn standby_update_only_transfers_the_changed_block() {
+    const TEST: &str = "standby_update_only_transfers_the_changed_block";
+    if is_left_out(TEST) {
+        return;
+    }
+    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let service = test.service("head -c 8000000 /dev/urandom >/data/table; exec sleep 1000", vec![]);
+    test.cluster
+        .client(0)
+        .create_service(&service.with("Labels", json!({ "swarm.copy": "5s" })))
+        .await
+        .unwrap();
+    let source = test.node_of_task().await;
+    let has_sent =
+        |bytes: u64| move |copy: &Value| copy["Job"]["Phase"] == "done" && copy["Job"]["SentBytes"] == bytes;
+    test.wait_for_copy("an update without changes", has_sent(0)).await;
+    let [table, standby] =
+        [source, test.other_worker(source)].map(|node| test.folder(node, "data").join("table"));
+    fs::File::options().write(true).open(&table).unwrap().write_all_at(b"row", 4_000_000).unwrap();
+    test.wait_for_copy("an update with one block", has_sent(64 << 10)).await;
+    assert!(fs::read(standby).unwrap() == fs::read(table).unwrap());
 }
 
 #[tokio::test]

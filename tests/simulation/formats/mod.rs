@@ -29,7 +29,7 @@ use common::wire::lease::{LeaseRequest, LeaseResponse};
 use common::wire::logs::{LogMessage, LogRequest};
 use common::wire::mesh::{MeshRequest, MeshResponse};
 use common::wire::session::{ManagerMessage, NodeMessage};
-use common::wire::volumes::{VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
+use common::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use manager::forward::{ManagerRequest, ManagerResponse};
 use manager::raft::message::{
     AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
@@ -77,7 +77,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         ManagerRequest ManagerResponse
         RaftRequest SnapshotOffer AppendReply StreamAppendReply VoteReply TransferLeaderReply SnapshotReply
         TrialRecord TrialMessage LeaseRequest LeaseResponse
-        VolumeOrder VolumeReport VolumeTransferStart VolumeRecord
+        VolumeOrder VolumeReport VolumeTransferStart VolumeRecord BaseRecord
         ProjectArchive BlobRequest BlobResponse
         HttpTable
     }

@@ -1,7 +1,7 @@
 //! Copies volumes between nodes, and writes and restores their backups.
 //!
 //! - `pack`, `unpack`: convert a folder to a stream of records and back. Later passes only contain changes. Records flow
-//!   in one direction, so they can also be written to a file.
+//!   in one direction, so they can also be written to a file. `base`: lets the first pass reuse an earlier copy.
 //! - `handle`: access to files without following links. `attributes`: owners, modes, times and extended attributes.
 //!   `survey`: the size of a folder, and digests of its entries.
 //! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `folder`: the files next
@@ -17,6 +17,7 @@ mod archive_test;
 mod attributes;
 mod backup;
 mod backup_folder;
+mod base;
 mod exchange;
 mod folder;
 pub(crate) mod handle;

@@ -20,7 +20,7 @@ use super::handle::{FileHandle, check_depth, invalid};
 use super::survey::survey;
 
 /// Files are compared in blocks of this size. Databases overwrite data in place, so fixed boundaries are sufficient.
-const BLOCK_BYTES: u64 = 64 << 10;
+pub const BLOCK_BYTES: u64 = 64 << 10;
 static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 pub trait RecordSink {
@@ -48,17 +48,17 @@ pub struct FolderPacker {
     checks_itself: bool,
 }
 
-type SentEntries = BTreeMap<Vec<u8>, SentEntry>;
+pub type SentEntries = BTreeMap<Vec<u8>, SentEntry>;
 /// Digests of the blocks of a file, by their offset. All other blocks contain zeros.
-type SentBlocks = BTreeMap<u64, [u8; 16]>;
+pub type SentBlocks = BTreeMap<u64, u128>;
 
-struct SentEntry {
+pub struct SentEntry {
     /// `None` if the entry can change without getting another stamp.
     stamp: Option<ChangeStamp>,
     content: SentContent,
 }
 
-enum SentContent {
+pub enum SentContent {
     Folder(SentEntries),
     File(SentBlocks),
     HardLink(Vec<u8>),
@@ -82,6 +82,11 @@ struct PackWalk<'a> {
 impl FolderPacker {
     pub fn new(folder: &Path) -> Self {
         Self { folder: folder.into(), sent: SentEntries::new(), checks_itself: false }
+    }
+
+    /// Creates a packer for a target that already has these entries.
+    pub fn with_base(folder: &Path, base: SentEntries) -> Self {
+        Self { sent: base, ..Self::new(folder) }
     }
 
     /// Creates a packer for records that are only unpacked much later, when a mismatch can no longer be corrected.
@@ -113,6 +118,17 @@ impl FolderPacker {
         let listing = after.map(|found| found.listing);
         walk.send(VolumeRecord::End { attributes: attributes::read(&top, &top.metadata()?)?, listing })
     }
+}
+
+impl SentEntry {
+    /// Creates an entry whose content the next pass must compare.
+    pub fn unconfirmed(content: SentContent) -> Self {
+        Self { stamp: None, content }
+    }
+}
+
+pub fn block_digest(bytes: &[u8]) -> u128 {
+    u128::from_be_bytes(*digest(&SHA256, bytes).as_ref().first_chunk().expect("a digest has 32 bytes"))
 }
 
 impl PackWalk<'_> {
@@ -220,7 +236,7 @@ impl PackWalk<'_> {
                 read => read?,
             }
             if bytes != ZEROS[..bytes.len()] {
-                let hash = *digest(&SHA256, &bytes).as_ref().first_chunk().expect("a digest has 32 bytes");
+                let hash = block_digest(&bytes);
                 sent.insert(offset, hash);
                 if before.remove(&offset) != Some(hash) {
                     self.send(VolumeRecord::Data { offset, bytes })?;

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use common::random::{Random, SeededRandom};
 use common::time::{Clock, SystemClock};
-use common::wire::volumes::{FileAttributes, VolumeRecord};
+use common::wire::volumes::{BaseRecord, FileAttributes, VolumeRecord};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 use tempfile::TempDir;
 
 use super::attributes;
+use super::base::{self, BaseReader};
 use super::handle::{FileHandle, remove};
 use super::pack::{FolderPacker, PackPass, RecordSink};
 use super::unpack::{FolderUnpacker, UnpackState};
@@ -64,6 +65,18 @@ impl TestCopy {
     fn pass(&mut self, pass: PackPass, on_step: &mut dyn FnMut()) -> io::Result<Vec<VolumeRecord>> {
         let mut sink = TestSink { unpacker: &mut self.unpacker, records: Vec::new(), on_step };
         self.packer.pass(pass, &mut sink).map(|()| sink.records)
+    }
+
+    /// Starts another transfer, whose base is the result of the previous one.
+    fn start_again(&mut self, records_max: u64) {
+        let [earlier, to] = ["earlier", "to"].map(|name| self.top.path().join(name));
+        remove(&earlier).unwrap();
+        fs::rename(&to, &earlier).unwrap();
+        self.unpacker = FolderUnpacker::create(&to).unwrap();
+        let mut reader = BaseReader::new(records_max);
+        base::copy(&earlier, &mut self.unpacker, records_max, &mut |record| reader.apply(record).map(drop))
+            .unwrap();
+        self.packer = FolderPacker::with_base(&self.at(""), reader.apply(BaseRecord::End).unwrap().unwrap());
     }
 
     fn finish(&mut self) -> Vec<VolumeRecord> {
@@ -168,6 +181,49 @@ fn last_pass_corrects_all_changes_during_earlier_passes() {
             copy.pass(live(), &mut change).unwrap();
         }
         copy.finish();
+    }
+}
+
+#[test]
+fn transfer_with_a_base_only_contains_the_changed_blocks() {
+    let mut copy = TestCopy::new();
+    fs::write(copy.at("table"), vec![1; 1 << 20]).unwrap();
+    copy.finish();
+    File::options().write(true).open(copy.at("table")).unwrap().write_all_at(b"row", 1 << 19).unwrap();
+    copy.start_again(100);
+    let mut records = copy.finish();
+    records.retain(|record| matches!(record, VolumeRecord::Data { .. }));
+    assert!(matches!(&records[..], [VolumeRecord::Data { offset: 0x8_0000, .. }]));
+    assert!(fs::read(copy.top.path().join("earlier/table")).unwrap() == vec![1; 1 << 20]);
+}
+
+#[test]
+fn transfer_corrects_all_differences_to_a_complete_or_partial_base() {
+    for seed in 0..60 {
+        let mut copy = TestCopy::new();
+        let mut random = SeededRandom::new(seed, "files");
+        for records_max in [1_000, 1_000, seed % 12, 1_000] {
+            (0..15).for_each(|_| change_something(&copy.at(""), &mut random));
+            copy.finish();
+            copy.start_again(records_max);
+        }
+    }
+}
+
+#[test]
+fn malicious_base_is_refused() {
+    use BaseRecord::{Block, File, Folder, Other};
+    let block = |offset| Block { offset, digest: 0 };
+    let cases = [
+        vec![Other(vec![b'a']); 1_001],
+        vec![Folder(vec![b'a']); 300],
+        vec![File(vec![b'a'; 256])],
+        vec![File(vec![b'a']), block(1)],
+        vec![block(0)],
+    ];
+    for records in cases {
+        let mut reader = BaseReader::new(1_000);
+        assert!(records.iter().any(|record| reader.apply(record.clone()).is_err()), "{:?}", records.last());
     }
 }
 

@@ -8,13 +8,16 @@ use std::time::Duration;
 
 use common::transport::TransportStream;
 use common::wire::codec;
-use common::wire::frame::{MessageError, read_frame};
-use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeReport, VolumeTransfer};
+use common::wire::frame::{MessageError, read_frame, write_message};
+use common::wire::volumes::{
+    BaseRecord, VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeReport, VolumeTransfer, VolumeTransferStart,
+};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
+use super::base;
 use super::exchange::{
     IncomingTransfer, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
 };
@@ -33,6 +36,13 @@ struct TargetVolume {
     folder: VolumeFolder,
     /// `true` if the volume only exists for this transfer, so that it is removed after an error.
     is_new: bool,
+}
+
+/// Message from the thread that unpacks a transfer.
+enum UnpackEvent {
+    Base(BaseRecord),
+    PassEnded,
+    Ended(io::Result<()>),
 }
 
 impl VolumeExchange {
@@ -112,7 +122,7 @@ impl VolumeExchange {
                     is_new,
                 });
             }
-            unpack_stream(stream, volumes, start.total_bytes, unpacking).await
+            unpack_stream(stream, volumes, start, unpacking).await
         };
         // The stream stays open, so that the source receives the confirmation of the last pass.
         let _stream = tokio::select! {
@@ -152,19 +162,19 @@ async fn is_named(superseded: &mut broadcast::Receiver<String>, names: &BTreeSet
     while !superseded.recv().await.is_ok_and(|name| names.contains(&name)) {}
 }
 
-/// Passes the records of a stream to a thread that unpacks them, and confirms each pass.
+/// Passes the records of a stream to a thread that unpacks them. Sends the base, and confirms each pass.
 async fn unpack_stream(
     mut stream: TransportStream,
     volumes: &[TargetVolume],
-    total_bytes: u64,
+    start: VolumeTransferStart,
     unpacking: &mut Option<tokio::task::JoinHandle<()>>,
 ) -> OrderResult<TransportStream> {
     let folders: Vec<_> = volumes.iter().map(|volume| (volume.folder.clone(), volume.history)).collect();
     let (records, queue) = mpsc::channel(RECORDS_WAITING_MAX);
-    let (passes, mut ended) = mpsc::channel(1);
+    let (sender, mut events) = mpsc::channel(RECORDS_WAITING_MAX);
     *unpacking = Some(tokio::task::spawn_blocking(move || {
-        let result = unpack(&folders, total_bytes, queue, || drop(passes.blocking_send(Ok(false))));
-        let _ = passes.blocking_send(result.map(|()| true));
+        let send = |event| sender.blocking_send(event).map_err(|_| io::ErrorKind::BrokenPipe.into());
+        let _ = send(UnpackEvent::Ended(unpack(&folders, &start, queue, send))); // the order may have ended
     }));
     let reading = async {
         while let Some(record) = read_frame(&mut stream.recv, VOLUME_MESSAGE_BYTES_MAX).await? {
@@ -176,10 +186,13 @@ async fn unpack_stream(
     };
     let confirming = async {
         loop {
-            let is_last = ended.recv().await.ok_or_else(|| refused("unpacking has failed"))??;
-            stream.send.write_u8(0).await?;
-            if is_last {
-                return OrderResult::Ok(());
+            match events.recv().await.ok_or_else(|| refused("unpacking has failed"))? {
+                UnpackEvent::Base(record) => write_message(&mut stream.send, &record).await?,
+                UnpackEvent::PassEnded => stream.send.write_u8(0).await?,
+                UnpackEvent::Ended(result) => {
+                    result?;
+                    return OrderResult::Ok(stream.send.write_u8(0).await?);
+                }
             }
         }
     };
@@ -190,18 +203,24 @@ async fn unpack_stream(
     Ok(stream)
 }
 
-/// Unpacks all passes, and seals the result. Calls `pass_ended` after each pass except for the last one.
+/// Builds the base, unpacks all passes, and seals the result. Sends `PassEnded` after each pass except for the last one.
 fn unpack(
     folders: &[(VolumeFolder, u64)],
-    total_bytes: u64,
+    start: &VolumeTransferStart,
     mut records: mpsc::Receiver<Vec<u8>>,
-    pass_ended: impl Fn(),
+    send: impl Fn(UnpackEvent) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut unpackers = Vec::new();
-    for (folder, _) in folders {
+    for (folder, history) in folders {
         folder.remove_incoming()?;
-        let unpacker = FolderUnpacker::create(&folder.incoming())?;
-        unpacker.check_space(total_bytes)?;
+        let mut unpacker = FolderUnpacker::create(&folder.incoming())?;
+        unpacker.check_space(start.total_bytes)?;
+        let mut send_base = |record| send(UnpackEvent::Base(record));
+        // The source only gets names and digests of an earlier state of its own data.
+        if folder.is_sealed(*history)? {
+            base::copy(&folder.data, &mut unpacker, start.base_records_max, &mut send_base)?;
+        }
+        send_base(BaseRecord::End)?;
         unpackers.push(unpacker);
     }
     loop {
@@ -221,6 +240,6 @@ fn unpack(
         if complete == folders.len() {
             return Ok(());
         }
-        pass_ended();
+        send(UnpackEvent::PassEnded)?;
     }
 }

@@ -12,7 +12,7 @@ use common::limits::ENGINE_RETRY_MAX;
 use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
 use common::wire::codec;
-use common::wire::frame::{MessageError, write_frame, write_message};
+use common::wire::frame::{MessageError, expect_message, write_frame, write_message};
 use common::wire::volumes::{
     VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer,
     VolumeTransferStart,
@@ -22,12 +22,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::warn;
 
+use super::base::{self, BaseReader};
 use super::exchange::{
     MESSAGE_WAIT, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
 };
 use super::folder::VolumeFolder;
 use super::handle::{invalid, remove};
-use super::pack::{FolderPacker, PackPass, RecordSink};
+use super::pack::{FolderPacker, PackPass, RecordSink, SentEntries};
 use super::survey::survey;
 use crate::runtime::docker::NamedVolumes;
 
@@ -84,10 +85,11 @@ impl VolumeExchange {
             outgoing.confirmed().await
         };
         tokio::select! {
-            sent = last => sent,
-            error = cancelled(&mut order.recv) => Err(error),
-            failed = progress.report(&mut order.send) => failed,
+            sent = last => sent?,
+            error = cancelled(&mut order.recv) => return Err(error),
+            failed = progress.report(&mut order.send) => return failed,
         }
+        report(&mut order.send, &progress.current()).await
     }
 
     async fn send_live(
@@ -96,7 +98,12 @@ impl VolumeExchange {
         is_move: bool,
         progress: Arc<SendProgress>,
     ) -> OrderResult<(OutgoingTransfer, Vec<VolumeFolder>)> {
-        let mut start = VolumeTransferStart { ticket: transfer.ticket, total_bytes: 0, labels: Vec::new() };
+        let mut start = VolumeTransferStart {
+            ticket: transfer.ticket,
+            total_bytes: 0,
+            labels: Vec::new(),
+            base_records_max: 0,
+        };
         let mut folders = Vec::new();
         for (name, _) in &transfer.volumes {
             let volume = self.engine.find(name).await?;
@@ -105,13 +112,19 @@ impl VolumeExchange {
             if is_move {
                 self.check_anonymous(name).await?;
             }
-            start.total_bytes += blocking(move || survey(&volume.folder)).await?.disk_bytes;
+            let found = blocking(move || survey(&volume.folder)).await?;
+            start.total_bytes += found.disk_bytes;
+            start.base_records_max = start.base_records_max.max(base::records_max(&found));
             start.labels.push(volume.labels);
         }
         progress.total_bytes.store(start.total_bytes, Relaxed);
         let mut stream = timeout(MESSAGE_WAIT, self.open_transfer(transfer)).await??;
         timeout(MESSAGE_WAIT, write_message(&mut stream.send, &start)).await??;
-        let packers = folders.iter().map(|folder| FolderPacker::new(&folder.data)).collect();
+        let mut packers = Vec::new();
+        for folder in &folders {
+            let base = read_base(&mut stream, start.base_records_max, &progress).await?;
+            packers.push(FolderPacker::with_base(&folder.data, base));
+        }
         let mut outgoing = OutgoingTransfer { stream, packers, progress };
         outgoing.live_passes().await?;
         Ok((outgoing, folders))
@@ -206,6 +219,22 @@ impl VolumeExchange {
     }
 }
 
+async fn read_base(
+    stream: &mut TransportStream,
+    records_max: u64,
+    progress: &SendProgress,
+) -> OrderResult<SentEntries> {
+    let mut reader = BaseReader::new(records_max);
+    loop {
+        let record =
+            timeout(VOLUME_STALL_MAX, expect_message(&mut stream.recv, VOLUME_MESSAGE_BYTES_MAX)).await??;
+        progress.steps.fetch_add(1, Relaxed);
+        if let Some(base) = reader.apply(record)? {
+            return Ok(base);
+        }
+    }
+}
+
 /// Pauses the containers until `resumed` is closed. The markers let the next daemon continue the containers after a crash.
 async fn pause(
     engine: NamedVolumes,
@@ -283,9 +312,15 @@ impl SendProgress {
     pub async fn report(&self, order: &mut (impl AsyncWrite + Unpin)) -> OrderResult {
         loop {
             tokio::time::sleep(PROGRESS_PERIOD).await;
-            let [sent_bytes, total_bytes, steps] =
-                [&self.sent_bytes, &self.total_bytes, &self.steps].map(|number| number.load(Relaxed));
-            report(order, &VolumeReport::Progress { sent_bytes, total_bytes, steps }).await?;
+            report(order, &self.current()).await?;
+        }
+    }
+
+    fn current(&self) -> VolumeReport {
+        VolumeReport::Progress {
+            sent_bytes: self.sent_bytes.load(Relaxed),
+            total_bytes: self.total_bytes.load(Relaxed),
+            steps: self.steps.load(Relaxed),
         }
     }
 }

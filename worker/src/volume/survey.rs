@@ -12,6 +12,7 @@ use super::handle::{FileHandle, check_depth};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FolderSurvey {
     pub disk_bytes: u64,
+    pub entries: u64,
     /// Digest that is equal for a folder and its copy.
     pub listing: u64,
     /// Digest that changes with each change of an entry. It includes the ctime, which programs cannot set.
@@ -20,6 +21,7 @@ pub struct FolderSurvey {
 
 struct SurveyWalk {
     disk_bytes: u64,
+    entries: u64,
     listing: Context,
     fingerprint: Context,
     /// Files with several names, which only count once.
@@ -28,13 +30,14 @@ struct SurveyWalk {
 
 pub fn survey(folder: &Path) -> io::Result<FolderSurvey> {
     let (listing, fingerprint) = (Context::new(&SHA256), Context::new(&SHA256));
-    let mut walk = SurveyWalk { disk_bytes: 0, listing, fingerprint, linked: HashSet::new() };
+    let mut walk = SurveyWalk { disk_bytes: 0, entries: 0, listing, fingerprint, linked: HashSet::new() };
     walk.folder(&FileHandle::open(folder)?, 0)?;
     let short = |digest: Context| {
         u64::from_be_bytes(*digest.finish().as_ref().first_chunk().expect("a digest has 32 bytes"))
     };
     Ok(FolderSurvey {
         disk_bytes: walk.disk_bytes,
+        entries: walk.entries,
         listing: short(walk.listing),
         fingerprint: short(walk.fingerprint),
     })
@@ -46,6 +49,7 @@ impl SurveyWalk {
         for name in folder.names()? {
             let Some(entry) = folder.child(&name)? else { continue };
             let found = entry.metadata()?;
+            self.entries += 1;
             if found.nlink() == 1 || found.is_dir() || self.linked.insert((found.dev(), found.ino())) {
                 self.disk_bytes += found.blocks() * 512;
             }

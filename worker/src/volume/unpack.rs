@@ -78,6 +78,12 @@ impl FolderUnpacker {
         Ok(UnpackState::InPass)
     }
 
+    /// Returns to the top of the folder, so that a new pass can follow an incomplete one.
+    pub fn abandon_pass(&mut self) {
+        self.open = None;
+        self.entered.clear();
+    }
+
     /// Returns an error if the disk has no room for `bytes` in addition to the reserve.
     pub fn check_space(&self, bytes: u64) -> io::Result<()> {
         check_space(&self.top.path(), bytes)
