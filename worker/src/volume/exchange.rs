@@ -223,7 +223,7 @@ impl VolumeExchange {
         }
     }
 
-    /// Continues the containers that a transfer has paused, and removes incomplete copies.
+    /// Continues the containers that a transfer has paused, completes replacements, and removes incomplete copies.
     async fn clean_up(&self) -> OrderResult {
         let mut markers = Vec::new();
         for container in self.engine.paused_containers().await? {
@@ -235,6 +235,13 @@ impl VolumeExchange {
             }
         }
         markers.iter().try_for_each(|marker| remove(marker))?;
+        for volume in self.engine.list_all().await?.into_iter().filter(|volume| volume.is_plain) {
+            let folder = VolumeFolder { data: volume.folder };
+            if folder.is_being_replaced() {
+                let _guard = self.locks.get(volume.name).lock_owned().await;
+                blocking(move || folder.complete_replacement()).await?;
+            }
+        }
         for volume in self.engine.list().await?.into_iter().filter(|volume| volume.is_plain) {
             let (lock, folder) = (self.locks.get(volume.name), VolumeFolder { data: volume.folder });
             if let (true, Ok(_guard)) = (folder.incoming().exists(), lock.try_lock()) {

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use rustix::fs::{CWD, RenameFlags};
 
-use super::handle::{FileHandle, remove, unless_missing};
+use super::handle::{remove, unless_missing};
 use super::survey::survey;
 
 #[derive(Clone, Debug)]
@@ -61,21 +61,15 @@ impl VolumeFolder {
         Ok(rustix::fs::renameat_with(CWD, self.incoming(), CWD, &self.data, RenameFlags::EXCHANGE)?)
     }
 
-    /// Replaces all volumes or none, because they belong together.
-    pub fn replace_all(folders: &[Self]) -> io::Result<()> {
-        for (replaced, folder) in folders.iter().enumerate() {
-            if let Err(error) = folder.replace() {
-                return folders[..replaced].iter().try_for_each(Self::replace).and(Err(error));
-            }
-        }
-        folders.iter().try_for_each(Self::sync)
-    }
-
+    /// Writes the names of the data and of the files next to it to the disk.
     pub fn sync(&self) -> io::Result<()> {
-        FileHandle::open(&self.data)?.sync_file_system()
+        File::open(self.data.with_file_name("."))?.sync_all()
     }
 
     pub fn remove_incoming(&self) -> io::Result<()> {
+        if self.is_being_replaced() {
+            return Err(io::Error::other("an interrupted replacement of the volume is not complete yet"));
+        }
         remove(&self.incoming())
     }
 

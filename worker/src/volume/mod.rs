@@ -5,7 +5,7 @@
 //! - `handle`: access to files without following links. `attributes`: owners, modes, times and extended attributes.
 //!   `survey`: the size of a folder, and digests of its entries.
 //! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `folder`: the files next
-//!   to the data of a volume.
+//!   to the data of a volume. `replace`: gives several volumes their new content together.
 //! - `backup`, `restore`: the orders for backups. `archive`: their compressed and encrypted files. `backup_folder`: a target
 //!   on this node.
 //!
@@ -25,6 +25,7 @@ mod pack;
 #[cfg(test)]
 mod pack_test;
 mod receive;
+mod replace;
 mod restore;
 mod send;
 mod survey;

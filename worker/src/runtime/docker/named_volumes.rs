@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, Volume, VolumeCreateRequest};
 use bollard::query_parameters::{
-    ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
+    ListVolumesOptions, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
 use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use common::object::NodeId;
@@ -69,6 +69,13 @@ impl NamedVolumes {
     pub async fn list(&self) -> Result<Vec<EngineVolume>, EngineCallError> {
         let options = ListVolumesOptionsBuilder::default().filters(&names::filter(self.node, None)).build();
         let list = async |client: bollard::Docker| client.list_volumes(Some(options)).await;
+        let listed = self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, list).await?;
+        Ok(listed.volumes.into_iter().flatten().map(volume).collect())
+    }
+
+    /// Returns all volumes, also those that a user has created.
+    pub async fn list_all(&self) -> Result<Vec<EngineVolume>, EngineCallError> {
+        let list = async |client: bollard::Docker| client.list_volumes(None::<ListVolumesOptions>).await;
         let listed = self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, list).await?;
         Ok(listed.volumes.into_iter().flatten().map(volume).collect())
     }

@@ -99,7 +99,7 @@ pub(super) fn may_have_changed_data(job: &VolumeJob) -> bool {
 pub(super) fn state_after_failure(job: &VolumeJob) -> &'static str {
     match may_have_changed_data(job) {
         true if uses_command(&job.kind) => ". The command may have changed the data",
-        true => ". Each volume has either its old content or the complete backup",
+        true => ". All volumes have either their old content or the complete backup",
         false if matches!(job.kind, VolumeJobKind::Restore(_)) => ". The data is unchanged",
         false => "",
     }

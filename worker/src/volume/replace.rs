@@ -1,0 +1,147 @@
+//! Replaces the data of several volumes with their incoming content: all of them or none, also after a crash.
+//!
+//! Each volume first gets a file with the plan. The replacement is decided as soon as all of these files exist. Each
+//! further step can be repeated, so the next daemon completes it. The caller must hold the locks of the volumes.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use super::folder::VolumeFolder;
+use super::handle::{remove, unless_missing};
+
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct PlannedVolume {
+    data: PathBuf,
+    /// Inode of the folder with the new content, which shows whether the exchange has happened.
+    new_inode: u64,
+}
+
+impl VolumeFolder {
+    /// Returns `true` if a replacement has begun and not ended. No task may start with the volume meanwhile.
+    pub fn is_being_replaced(&self) -> bool {
+        self.plan_file().exists()
+    }
+
+    /// Replaces all volumes or none, because they belong together. The old content becomes the incoming one.
+    pub fn replace_all(folders: &[Self]) -> io::Result<()> {
+        let plan = folders.iter().map(PlannedVolume::new).collect::<io::Result<Vec<_>>>()?;
+        match folders.iter().try_for_each(|folder| folder.write_plan(&plan)) {
+            Ok(()) => carry_out(&plan),
+            Err(error) => remove_plan(&plan).and(Err(error)),
+        }
+    }
+
+    /// Completes the replacement that a killed daemon has left, or discards it if it was not decided yet.
+    pub fn complete_replacement(&self) -> io::Result<()> {
+        let Some(plan) = self.read_plan()? else { return Ok(()) };
+        for volume in &plan {
+            if volume.folder().read_plan()?.as_ref() != Some(&plan) {
+                return remove(&self.plan_file());
+            }
+        }
+        carry_out(&plan)
+    }
+
+    fn plan_file(&self) -> PathBuf {
+        self.data.with_file_name("swarm-replacing")
+    }
+
+    fn read_plan(&self) -> io::Result<Option<Vec<PlannedVolume>>> {
+        let bytes = unless_missing(fs::read(self.plan_file()))?;
+        Ok(bytes.map(|bytes| serde_json::from_slice(&bytes)).transpose()?)
+    }
+
+    fn write_plan(&self, plan: &[PlannedVolume]) -> io::Result<()> {
+        let next = self.plan_file().with_extension("new");
+        let mut file = File::create(&next)?;
+        file.write_all(&serde_json::to_vec(plan)?)?;
+        file.sync_all()?;
+        fs::rename(next, self.plan_file())?;
+        self.sync()
+    }
+}
+
+impl PlannedVolume {
+    fn new(folder: &VolumeFolder) -> io::Result<Self> {
+        Ok(Self { data: folder.data.clone(), new_inode: fs::metadata(folder.incoming())?.ino() })
+    }
+
+    fn folder(&self) -> VolumeFolder {
+        VolumeFolder { data: self.data.clone() }
+    }
+
+    /// Makes either the new or the old content the data of the volume.
+    fn select(&self, wants_new: bool) -> io::Result<()> {
+        let is_new = fs::metadata(&self.data)?.ino() == self.new_inode;
+        if is_new != wants_new {
+            self.folder().replace()?;
+        }
+        self.folder().sync()
+    }
+}
+
+fn carry_out(plan: &[PlannedVolume]) -> io::Result<()> {
+    let replaced = plan.iter().try_for_each(|volume| volume.select(true));
+    if replaced.is_err() {
+        plan.iter().try_for_each(|volume| volume.select(false))?;
+    }
+    remove_plan(plan).and(replaced)
+}
+
+fn remove_plan(plan: &[PlannedVolume]) -> io::Result<()> {
+    for folder in plan.iter().map(PlannedVolume::folder) {
+        remove(&folder.plan_file())?;
+        folder.sync()?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    fn volume(top: &Path, name: &str) -> VolumeFolder {
+        let folder = VolumeFolder { data: top.join(name).join("_data") };
+        for (path, text) in [(folder.data.clone(), "old"), (folder.incoming(), "new")] {
+            fs::create_dir_all(&path).unwrap();
+            fs::write(path.join("rows"), text).unwrap();
+        }
+        folder
+    }
+
+    fn rows(folder: &VolumeFolder) -> String {
+        fs::read_to_string(folder.data.join("rows")).unwrap()
+    }
+
+    #[test]
+    fn all_volumes_or_none_are_replaced_after_a_crash() {
+        #[rustfmt::skip]
+        let cases = [ // volumes with a plan, exchanged volumes, content after the restart
+            (0..1, 0, "old"),
+            (0..2, 0, "new"),
+            (0..2, 1, "new"),
+            (0..2, 2, "new"),
+            (1..2, 2, "new"),
+        ];
+        for (planned, exchanged, expected) in cases {
+            let top = tempfile::tempdir_in("/dev/shm").unwrap();
+            let folders = ["data", "log"].map(|name| volume(top.path(), name));
+            let plan = folders.each_ref().map(|folder| PlannedVolume::new(folder).unwrap());
+            for folder in &folders[planned.clone()] {
+                folder.write_plan(&plan).unwrap();
+                assert!(folder.is_being_replaced() && folder.remove_incoming().is_err());
+            }
+            folders[..exchanged].iter().for_each(|folder| folder.replace().unwrap());
+
+            folders.iter().for_each(|folder| folder.complete_replacement().unwrap());
+            assert_eq!(folders.each_ref().map(rows), [expected; 2], "{planned:?} {exchanged}");
+            assert!(!folders.iter().any(VolumeFolder::is_being_replaced));
+        }
+    }
+}
