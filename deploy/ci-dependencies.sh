@@ -10,6 +10,7 @@
 # docker-registry  local registry for tests that pull images
 # nginx, postgresql, redis  servers that tests run as services, with their clients; curl and wrk are clients of nginx
 # etcd       database cluster that tests deploy from a Compose file
+# age, zstd  read backups of volumes without Swarm
 # pebble     ACME server for tests of certificates
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
@@ -43,6 +44,8 @@ need nginx nginx-light
 need etcd etcd-server
 need curl curl
 need wrk wrk
+need age age
+need zstd zstd
 need pebble pebble
 need redis-server redis-server
 need redis-cli redis-tools

@@ -4,6 +4,7 @@
 //!   file.
 //! - `file`: reads and writes the encrypted pieces as a stream. `meta`: describes the content of the backup.
 //! - `age_key`: the keys and the encryption of backups of volumes, which nodes write without a secret.
+//! - `volume_file`: the file of such a backup. `tar_writer`, `tar_reader`: the archive in a backup of files.
 //!
 //! Not here: the format of the cluster state (`store::format` of the manager), and creating and restoring a backup.
 
@@ -12,6 +13,9 @@ mod file;
 mod header;
 mod key;
 mod meta;
+pub mod tar_reader;
+pub mod tar_writer;
+pub mod volume_file;
 
 pub use file::{BackupError, BackupReader, BackupWriter, EncryptedBackup};
 pub use header::{BackupHeader, KeySource};

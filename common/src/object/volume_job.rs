@@ -99,7 +99,7 @@ pub enum VolumeJobPhase {
     Stopping,
     /// No task uses the volumes, and the last changes are copied.
     Stopped,
-    /// A backup is uploaded, or a command reads a restored backup. Tasks can run.
+    /// A backup is compressed and uploaded, or a command reads a restored backup. Tasks can run.
     Finishing,
     Done,
     Failed {

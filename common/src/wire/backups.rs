@@ -1,11 +1,10 @@
-//! Orders for the backups of volumes, and the content of a backup.
+//! Orders for the backups of volumes.
 //!
 //! ```text
 //! node of the volume ◀── encrypted chunks ──▶ leader ◀──▶ S3, or the node with the folder of the target
 //! ```
 //!
-//! After decryption and decompression, a backup consists of a frame with its name, and then either the output of a
-//! command, or frames with the `VolumeRecord`s of one or more passes. Each pass contains all volumes in the name.
+//! Not here: the content of a backup (`backup::volume_file`).
 
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +19,8 @@ pub const BACKUPS_LISTED_MAX: usize = 100_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BackupOrder {
-    /// Write a backup to a local file. Report `Ready` before the last pass, and wait for `Proceed`. Then report the `Size`
-    /// of the file, and send it.
+    /// Write a backup to a local file. In the mode `Stop`, report `Ready` before the last pass, and wait for `Proceed`.
+    /// Report `Ready` when the tasks are no longer affected. Then report the `Size` of the file, and send it.
     Create { backup: String, public_key: String, mode: BackupMode, command: Option<TaskCommand> },
     /// Report the `Key` for `RestoreJob::sealed_key`.
     Key,

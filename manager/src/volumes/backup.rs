@@ -34,11 +34,14 @@ impl JobRunner {
         let (public_key, command) = (target.public_key.clone(), backup::command(&tables, stored)?);
         let create = BackupOrder::Create { backup: name.to_string(), public_key, mode, command };
         let mut node = NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Backup(create)).await?;
-        self.follow(&mut node, VolumeReport::Ready, stored).await?;
         if mode == BackupMode::Stop {
+            self.follow(&mut node, VolumeReport::Ready, stored).await?;
             self.stop_tasks().await?;
+            node.proceed().await?;
         }
-        node.proceed().await?;
+        self.follow(&mut node, VolumeReport::Ready, stored).await?;
+        // Stopped tasks start again while the node compresses its copy.
+        self.record(JobStep::Finishing { total_bytes: 0 }).await?;
         let VolumeReport::Size(Some(total_bytes)) = self.next_result(&mut node, stored).await? else {
             return Err("unexpected response from the source".into());
         };

@@ -13,7 +13,7 @@ use harness::wait::wait_until;
 use serde_json::{Value, json};
 
 use super::s3_server::{ACCESS_KEY, SECRET_KEY, TestS3Server};
-use super::setup::VolumeCluster;
+use super::setup::{VolumeCluster, shell};
 use super::{LATER, running};
 
 const IDLE: &str = "trap exit INT; while :; do sleep 0.1; done";
@@ -41,6 +41,8 @@ async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete()
     assert!(test.backups().await.is_empty());
     write("first");
     test.swarm("volume backup data", true).await;
+    let dump = target.join(&test.backups().await[0]);
+    assert_eq!(shell(&format!("age -d -i {key} {} | zstd -d", dump.display())).await, "start\nfirst");
     test.swarm(&format!("volume restore data --key-file {key}"), true).await;
     assert_eq!(fs::read_to_string(rows.with_file_name("imported")).unwrap(), "start\nfirst");
 

@@ -1,5 +1,5 @@
 //! Moves PostgreSQL under load, and compares the interruption with that of a stop, `tar` and a start. Also restores
-//! PostgreSQL from a backup, and scales it to zero and back.
+//! PostgreSQL from backups, and scales it to zero and back.
 //!
 //! `SWARM_VOLUME_MEGABYTES` sets the size of the table.
 
@@ -21,7 +21,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
 use super::LATER;
-use super::setup::VolumeCluster;
+use super::setup::{VolumeCluster, shell};
 
 /// IDs of the rows whose commit the server has confirmed, with the time of the confirmation.
 type Commits = RefCell<Vec<(String, Monotonic)>>;
@@ -92,6 +92,58 @@ async fn postgres_under_load_loses_no_committed_row_in_a_move() {
         "{megabytes} MB, {} rows: a move interrupts for {moved:.1?}, stop and tar for {archived:.1?}",
         commits.len()
     );
+}
+
+/// Uses the commands of the guide on a backup that was made under load.
+#[tokio::test]
+async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
+    const TEST: &str = "postgres_is_restored_without_swarm_and_passes_amcheck";
+    if is_left_out(TEST) {
+        return;
+    }
+    if !Path::new("/usr/lib/postgresql").exists() {
+        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
+    }
+    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    test.cluster.client(0).create_service(&postgres(&test)).await.unwrap();
+    let node = test.node_of_task().await;
+    let (target, key) = test.add_folder_target(node).await;
+    wait_until("the database responds", LATER, async || sql(&test, "select").await).await.unwrap();
+    sql(&test, "create table rows (id serial primary key, text text)").await.unwrap();
+    let commits = Commits::default();
+    let mut committed = 0;
+    let back_up = interruption(&commits, async {
+        committed = commits.borrow().len();
+        test.swarm("volume backup data", true).await;
+    });
+    tokio::select! {
+        paused = back_up => println!("a backup interrupts for {paused:.1?}"),
+        () = insert_rows(&test, &commits) => unreachable!(),
+    }
+
+    test.cluster.client(0).scale("db", 0).await.unwrap();
+    let is_stopped = |tasks: &[TestTask]| !tasks.iter().any(TestTask::is_alive);
+    test.cluster.tasks_until("the database stops", "db", LATER, is_stopped).await.unwrap();
+    let (backup, data) = (target.join(&test.backups().await[0]), test.folder(node, "data"));
+    shell(&format!(
+        "cd {}; rm -r db; age -d -i {key} {} | zstd -d | tar x --strip-components=1",
+        data.display(),
+        backup.display()
+    ))
+    .await;
+    test.cluster.client(0).scale("db", 1).await.unwrap();
+    let rows =
+        wait_until("the database responds", LATER, async || sql(&test, "select count(*) from rows").await);
+    let rows: usize = rows.await.unwrap().trim().parse().unwrap();
+    assert!(
+        (committed..commits.borrow().len()).contains(&rows),
+        "{rows} rows, {committed} before the backup"
+    );
+    shell(&format!(
+        "$(ls -d /usr/lib/postgresql/*/bin | tail -1)/pg_amcheck -h {} -U postgres --all --install-missing --heapallindexed",
+        test.shared.display()
+    ))
+    .await;
 }
 
 /// Uses the commands of the guide, while another client is connected.

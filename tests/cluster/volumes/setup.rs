@@ -11,6 +11,7 @@ use harness::run;
 use harness::services::{TestRuntime, TestSpec};
 use harness::wait::wait_until;
 use serde_json::{Value, json};
+use tokio::process::Command;
 
 use super::{LATER, running};
 
@@ -118,4 +119,11 @@ impl VolumeCluster {
         };
         wait_until(what, LATER, find).await.unwrap()
     }
+}
+
+/// Runs a script in which all programs must succeed, and returns its output.
+pub async fn shell(script: &str) -> String {
+    let output = Command::new("bash").args(["-eo", "pipefail", "-c", script]).output().await.unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
 }

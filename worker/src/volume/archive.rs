@@ -1,22 +1,28 @@
-//! Writes and reads the file of a backup, which is compressed and then encrypted. All functions block.
+//! Writes the files of volumes as the archive of a backup. All functions block.
 //!
-//! Everyone with the public key can create a backup, so its content is not trusted. `common::wire::backups` describes it.
+//! Not here: the format of the archive (`common::backup::tar_writer`), and how it is restored (`extract`).
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::collections::HashMap;
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Seek, Write};
+use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use common::backup::age_key::{PublicBackupKey, decrypt};
-use common::object::sensitive::SensitiveBytes;
-use common::wire::codec;
-use common::wire::volumes::{FileAttributes, VOLUME_MESSAGE_BYTES_MAX, VolumeRecord};
-use rustix::fs::{FileType, Mode, OFlags};
+use common::backup::tar_writer::{TarEntry, TarEntryKind, write_end, write_entry, write_zeros};
+use rustix::fs::{FileType, Mode, OFlags, SeekFrom};
+use rustix::io::Errno;
 
-use super::handle::invalid;
-use super::unpack::{FolderUnpacker, UnpackState, check_space};
+use super::attributes;
+use super::handle::{FileHandle, check_depth};
+use super::unpack::check_space;
 
-/// The fastest level, because containers can be paused meanwhile.
-const COMPRESSION_LEVEL: i32 = 1;
+/// Smaller holes are stored as zeros, which every tar program can read. A restore converts zeros to holes again.
+const HOLE_BYTES_MIN: u64 = 32 << 20;
+/// Maximum number of parts of a file. Further holes are stored as zeros.
+const PARTS_MAX: usize = 10_000;
+/// Amount of a file after which the progress is reported.
+const STEP_BYTES: u64 = 1 << 20;
 
 /// A file that leaves a reserve of its disk free.
 pub struct BoundedFile {
@@ -46,103 +52,116 @@ impl Write for BoundedFile {
     }
 }
 
-pub fn write<W: Write>(
-    output: W,
-    key: &PublicBackupKey,
-    name: &str,
-    mut content: impl Read,
-) -> io::Result<W> {
-    let mut encoder = zstd::Encoder::new(key.encrypt(output)?, COMPRESSION_LEVEL)?;
-    encoder.write_all(&[&(name.len() as u32).to_be_bytes(), name.as_bytes()].concat())?;
-    io::copy(&mut content, &mut encoder)?;
-    encoder.finish()?.finish()
+struct ArchiveWalk<'a> {
+    output: &'a mut dyn Write,
+    step: &'a dyn Fn(u64) -> io::Result<()>,
+    /// The first path of each file with several names, by its device and inode.
+    linked: HashMap<(u64, u64), Vec<u8>>,
 }
 
-/// Returns the content of a backup. Reading only reaches its end if the backup is complete and unchanged.
-pub fn open<R: Read>(input: R, key: &SensitiveBytes, name: &str) -> io::Result<impl BufRead + use<R>> {
-    let mut content = BufReader::new(DamageReport(zstd::Decoder::new(decrypt(input, key)?)?));
-    if frame(&mut content)? != name.as_bytes() {
-        return Err(invalid("the file was renamed, and contains another backup"));
-    }
-    Ok(content)
-}
-
-/// Unpacks all passes of a backup into new folders. An error of `step`, which is called for each record, ends this.
-pub fn unpack(
-    mut content: impl BufRead,
+/// Writes each folder under the name of its volume. Files may change meanwhile, but are then not consistent. `step` gets
+/// the number of further bytes that were read, and its error ends the archive.
+pub fn write(
+    output: &mut dyn Write,
+    names: &[String],
     folders: &[PathBuf],
-    allows_privileged_files: bool,
-    mut step: impl FnMut() -> io::Result<()>,
+    step: &dyn Fn(u64) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut unpackers =
-        folders.iter().map(|folder| FolderUnpacker::create(folder)).collect::<io::Result<Vec<_>>>()?;
-    loop {
-        for unpacker in &mut unpackers {
-            let (mut state, mut is_file_open) = (UnpackState::InPass, false);
-            while state == UnpackState::InPass {
-                step()?;
-                let record =
-                    codec::decode(&frame(&mut content)?).map_err(|error| invalid(&error.to_string()))?;
-                if !allows_privileged_files && is_privileged(&record, is_file_open) {
-                    return Err(invalid(
-                        "the backup contains devices or programs that gain privileges. If you trust everyone who can \
-                         write to the target, use --allow-privileged-files",
-                    ));
-                }
-                is_file_open = matches!(record, VolumeRecord::Open { .. } | VolumeRecord::Data { .. });
-                state = unpacker.apply(record)?;
+    for (name, folder) in names.iter().zip(folders) {
+        let mut walk = ArchiveWalk { output, step, linked: HashMap::new() };
+        walk.entry(name.as_bytes(), &FileHandle::open(folder)?, 0)?;
+    }
+    write_end(output)
+}
+
+impl ArchiveWalk<'_> {
+    fn entry(&mut self, path: &[u8], handle: &FileHandle, depth: usize) -> io::Result<()> {
+        (self.step)(0)?;
+        let found = handle.metadata()?;
+        let Some(kind) = self.kind(path, handle, &found)? else { return Ok(()) };
+        let entry = TarEntry { path: path.into(), kind, attributes: attributes::read(handle, &found)? };
+        write_entry(self.output, &entry, |output| match &entry.kind {
+            TarEntryKind::File { parts, .. } => {
+                write_parts(output, File::open(handle.path())?, parts, self.step)
+            }
+            _ => Ok(()),
+        })?;
+        if found.is_dir() {
+            check_depth(depth)?;
+            for name in handle.names()? {
+                let Some(child) = handle.child(&name)? else { continue };
+                self.entry(&[path, b"/", &name].concat(), &child, depth + 1)?;
             }
         }
-        if content.fill_buf()?.is_empty() {
-            return Ok(());
-        }
+        Ok(())
+    }
+
+    /// Returns `None` for a socket, which an archive cannot contain. Its server creates it again.
+    fn kind(
+        &mut self,
+        path: &[u8],
+        handle: &FileHandle,
+        found: &Metadata,
+    ) -> io::Result<Option<TarEntryKind>> {
+        let (major, minor) = (rustix::fs::major(found.rdev()), rustix::fs::minor(found.rdev()));
+        Ok(Some(match FileType::from_raw_mode(found.mode()) {
+            FileType::Directory => TarEntryKind::Folder,
+            FileType::RegularFile => {
+                if found.nlink() > 1 {
+                    let first = self.linked.entry((found.dev(), found.ino())).or_insert_with(|| path.into());
+                    if first != path {
+                        return Ok(Some(TarEntryKind::HardLink(first.clone())));
+                    }
+                }
+                TarEntryKind::File {
+                    size: found.len(),
+                    parts: parts(&File::open(handle.path())?, found.len())?,
+                }
+            }
+            FileType::Symlink => TarEntryKind::SymbolicLink(handle.link_target()?),
+            FileType::Fifo => TarEntryKind::Pipe,
+            FileType::CharacterDevice => TarEntryKind::CharacterDevice { major, minor },
+            FileType::BlockDevice => TarEntryKind::BlockDevice { major, minor },
+            FileType::Socket | FileType::Unknown => return Ok(None),
+        }))
     }
 }
 
-fn is_privileged(record: &VolumeRecord, is_file_open: bool) -> bool {
-    let has_special_attribute = |attributes: &FileAttributes| {
-        attributes
-            .extended
-            .iter()
-            .any(|found| found.name == b"security.capability" || found.name.starts_with(b"trusted."))
+/// Returns the parts of a file between its large holes.
+fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
+    let seek = |from| match rustix::fs::seek(file, from) {
+        Err(Errno::NXIO) => Ok(size),
+        found => found.map(|offset| offset.min(size)),
     };
-    match record {
-        VolumeRecord::Close(attributes) => {
-            has_special_attribute(attributes) || is_file_open && attributes.mode & 0o6000 != 0
+    let mut parts = Vec::new();
+    let mut part = 0..0;
+    while part.end < size {
+        let data = seek(SeekFrom::Data(part.end))?;
+        if data - part.end >= HOLE_BYTES_MIN && parts.len() < PARTS_MAX {
+            parts.push(part);
+            part = data..data;
         }
-        VolumeRecord::Special { attributes, .. } => {
-            has_special_attribute(attributes)
-                || matches!(
-                    FileType::from_raw_mode(attributes.mode),
-                    FileType::CharacterDevice | FileType::BlockDevice
-                )
-        }
-        VolumeRecord::End { attributes, .. } => has_special_attribute(attributes),
-        VolumeRecord::Enter { .. }
-        | VolumeRecord::Open { .. }
-        | VolumeRecord::Data { .. }
-        | VolumeRecord::HardLink { .. }
-        | VolumeRecord::Remove { .. } => false,
+        part.end = seek(SeekFrom::Hole(data))?.max(data);
     }
+    parts.push(part);
+    parts.retain(|part| !part.is_empty());
+    Ok(parts)
 }
 
-fn frame(content: &mut impl Read) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    content.read_exact(&mut length)?;
-    let length = u32::from_be_bytes(length) as usize;
-    if length > VOLUME_MESSAGE_BYTES_MAX {
-        return Err(invalid("the backup contains a record that is too large"));
+fn write_parts(
+    output: &mut dyn Write,
+    mut file: File,
+    parts: &[Range<u64>],
+    step: &dyn Fn(u64) -> io::Result<()>,
+) -> io::Result<()> {
+    for part in parts {
+        file.seek(io::SeekFrom::Start(part.start))?;
+        for offset in part.clone().step_by(STEP_BYTES as usize) {
+            let length = STEP_BYTES.min(part.end - offset);
+            let copied = io::copy(&mut (&file).take(length), output)?;
+            write_zeros(output, length - copied)?; // the file has shrunk since its header was written
+            step(length)?;
+        }
     }
-    let mut bytes = vec![0; length];
-    content.read_exact(&mut bytes)?;
-    Ok(bytes)
-}
-
-/// Explains the errors of decryption and decompression.
-struct DamageReport<R>(R);
-
-impl<R: Read> Read for DamageReport<R> {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.0.read(bytes).map_err(|error| invalid(&format!("the backup is damaged or incomplete ({error})")))
-    }
+    Ok(())
 }

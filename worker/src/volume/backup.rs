@@ -9,30 +9,34 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use common::backup::age_key::PublicBackupKey;
+use common::backup::volume_file;
 use common::object::backup_name::BackupName;
 use common::object::backup_policy::BackupMode;
-use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
 use common::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder, TaskCommand};
-use common::wire::volumes::{VolumeReport, VolumeTransfer};
+use common::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::runtime::Handle;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
 
 use super::archive::{self, BoundedFile};
-use super::exchange::{
-    OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
-};
+use super::exchange::{OrderResult, VolumeExchange, blocking, cancelled, folder_of, refused, report};
 use super::folder::VolumeFolder;
-use super::pack::{FolderPacker, PackPass};
-use super::send::{OutgoingTransfer, PROCEED_WAIT, SendProgress};
-use super::survey::survey;
+use super::send::SendProgress;
+use super::stage::StageMode;
 
 /// Maximum time of a backup command or a restore command. After that, the command is killed.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 
 /// One end of a pipe, for a thread that blocks.
 pub(super) struct BlockingPipe(pub DuplexStream);
+
+/// The side of `supervise_thread` that the thread uses.
+pub(super) struct ThreadProgress<T> {
+    pub shared: Arc<SendProgress>,
+    result: oneshot::Sender<io::Result<T>>,
+}
 
 impl VolumeExchange {
     pub(super) async fn serve_backup(&self, wanted: BackupOrder, order: &mut TransportStream) -> OrderResult {
@@ -70,73 +74,82 @@ impl VolumeExchange {
                 folder_of(&volume)?
             });
         }
-        let (file, text) = (temporary_file(&folders)?, name.to_string());
-        let (content, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
-        let writing =
-            tokio::task::spawn_blocking(move || archive::write(file, &key, &text, BlockingPipe(far)));
-        let produced = match command {
-            Some(command) => self.dump(&command, content, order).await,
-            None => self.pack_volumes(name.volumes, folders, mode, content, order).await,
-        };
-        // An error of the file comes first, because it also interrupts the content.
-        let written = writing.await.map_err(io::Error::from)??;
-        produced.map(|()| written.file)
-    }
-
-    async fn dump(
-        &self,
-        command: &TaskCommand,
-        content: DuplexStream,
-        order: &mut TransportStream,
-    ) -> OrderResult {
-        report(&mut order.send, &VolumeReport::Ready).await?;
-        timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
-        match self.run_command(command, tokio::io::empty(), content, std::future::pending(), order).await? {
-            0 => Err(refused("the backup command has written nothing to its standard output")),
-            _ => Ok(()),
+        match command {
+            Some(command) => self.write_dump(name, key, temporary_file(&folders)?, &command, order).await,
+            None => {
+                let _guards = self.lock_all(&name.volumes).await?;
+                let written = self.write_files(name, key, &folders, mode, order).await;
+                blocking(move || folders.iter().try_for_each(VolumeFolder::remove_incoming)).await?;
+                written
+            }
         }
     }
 
-    async fn pack_volumes(
+    async fn write_dump(
         &self,
-        names: Vec<String>,
-        folders: Vec<VolumeFolder>,
-        mode: BackupMode,
-        content: DuplexStream,
+        name: BackupName,
+        key: PublicBackupKey,
+        file: BoundedFile,
+        command: &TaskCommand,
         order: &mut TransportStream,
-    ) -> OrderResult {
-        let progress = Arc::new(SendProgress::default());
-        // A file needs no confirmation of each pass.
-        let stream = TransportStream { send: Box::new(content), recv: Box::new(tokio::io::repeat(0)) };
-        let packers = folders.iter().map(|folder| FolderPacker::for_backup(&folder.data)).collect();
-        let mut outgoing = OutgoingTransfer { stream, packers, progress: progress.clone() };
-        let live = async {
-            for folder in folders.clone() {
-                progress
-                    .total_bytes
-                    .fetch_add(blocking(move || survey(&folder.data)).await?.disk_bytes, Relaxed);
-            }
-            if mode == BackupMode::Live { Ok(()) } else { outgoing.live_passes().await }
-        };
-        supervise(live, &progress, order).await?;
+    ) -> OrderResult<File> {
+        let (content, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
+        let writing = tokio::task::spawn_blocking(move || {
+            volume_file::write(file, &key, &name.to_string(), |output| {
+                io::copy(&mut BlockingPipe(far), output).map(drop)
+            })
+        });
+        let produced =
+            self.run_command(command, tokio::io::empty(), content, std::future::pending(), order).await;
+        // An error of the file comes first, because it also interrupts the command.
+        let written = writing.await.map_err(io::Error::from)??;
+        if produced? == 0 {
+            return Err(refused("the backup command has written nothing to its standard output"));
+        }
         report(&mut order.send, &VolumeReport::Ready).await?;
-        timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
-        let last = async {
-            match mode {
-                BackupMode::Live => outgoing.pass(PackPass::Live { now: SystemClock.now() }).await.map(drop),
-                BackupMode::Stop => {
-                    self.check_all_unused(&names).await?;
-                    outgoing.pass(PackPass::Last).await?;
-                    self.check_all_unused(&names).await
-                }
-                BackupMode::Pause | BackupMode::Command => {
-                    let volumes = names.iter().map(|name| (name.clone(), 0)).collect();
-                    let transfer = VolumeTransfer { peer: self.engine.node(), ticket: 0, volumes };
-                    self.send_paused(&transfer, &mut outgoing, folders).await
-                }
-            }
+        Ok(written.file)
+    }
+
+    async fn write_files(
+        &self,
+        name: BackupName,
+        key: PublicBackupKey,
+        folders: &[VolumeFolder],
+        mode: BackupMode,
+        order: &mut TransportStream,
+    ) -> OrderResult<File> {
+        let file = temporary_file(folders)?;
+        let stage_mode = match mode {
+            BackupMode::Live => None,
+            BackupMode::Stop => Some(StageMode::Stop),
+            BackupMode::Pause | BackupMode::Command => Some(StageMode::Pause),
         };
-        supervise(last, &progress, order).await
+        let sources: Vec<_> = match stage_mode {
+            Some(mode) => {
+                self.stage(&name.volumes, folders, mode, order).await?;
+                folders.iter().map(VolumeFolder::incoming).collect()
+            }
+            None => folders.iter().map(|folder| folder.data.clone()).collect(),
+        };
+        report(&mut order.send, &VolumeReport::Ready).await?;
+        let writing = move |progress: &ThreadProgress<File>| {
+            let step = |bytes| {
+                progress.shared.sent_bytes.fetch_add(bytes, Relaxed);
+                progress.step()
+            };
+            let content = |output: &mut dyn Write| archive::write(output, &name.volumes, &sources, &step);
+            Ok(volume_file::write(file, &key, &name.to_string(), content)?.file)
+        };
+        supervise_thread(writing, order).await
+    }
+
+    /// `names` must be sorted, so that two orders cannot deadlock.
+    pub(super) async fn lock_all(&self, names: &[String]) -> OrderResult<Vec<OwnedMutexGuard<()>>> {
+        let mut guards = Vec::new();
+        for name in names {
+            guards.push(timeout(VOLUME_STALL_MAX, self.locks.get(name.clone()).lock_owned()).await?);
+        }
+        Ok(guards)
     }
 
     pub(super) async fn check_all_unused(&self, names: &[String]) -> OrderResult {
@@ -192,6 +205,32 @@ pub(super) async fn supervise<T>(
         result = work => result,
         error = cancelled(&mut order.recv) => Err(error),
         failed = progress.report(&mut order.send) => failed.and(Err(refused("the order has ended"))),
+    }
+}
+
+/// Like `supervise`, for work that blocks. Only returns when its thread has ended, so that its files can be removed.
+pub(super) async fn supervise_thread<T: Send + 'static>(
+    work: impl FnOnce(&ThreadProgress<T>) -> io::Result<T> + Send + 'static,
+    order: &mut TransportStream,
+) -> OrderResult<T> {
+    let shared = Arc::new(SendProgress::default());
+    let (sender, result) = oneshot::channel();
+    let progress = ThreadProgress { shared: shared.clone(), result: sender };
+    let thread = tokio::task::spawn_blocking(move || {
+        let result = work(&progress);
+        let _ = progress.result.send(result); // the order may have ended
+    });
+    let waiting = async { Ok(result.await.map_err(io::Error::other)??) };
+    let result = supervise(waiting, &shared, order).await;
+    thread.await.map_err(io::Error::from)?;
+    result
+}
+
+impl<T> ThreadProgress<T> {
+    /// Counts a step, and returns an error if the order has ended.
+    pub fn step(&self) -> io::Result<()> {
+        self.shared.steps.fetch_add(1, Relaxed);
+        if self.result.is_closed() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
 }
 

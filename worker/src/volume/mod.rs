@@ -1,13 +1,13 @@
 //! Copies volumes between nodes, and writes and restores their backups.
 //!
-//! - `pack`, `unpack`: convert a folder to a stream of records and back. Later passes only contain changes. Records flow
-//!   in one direction, so they can also be written to a file. `base`: lets the first pass reuse an earlier copy.
+//! - `pack`, `unpack`: convert a folder to a stream of records and back. Later passes only contain changes.
+//!   `base`: lets the first pass reuse an earlier copy.
 //! - `handle`: access to files without following links. `attributes`: owners, modes, times and extended attributes.
 //!   `survey`: the size of a folder, and digests of its entries.
 //! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `folder`: the files next
 //!   to the data of a volume. `replace`: gives several volumes their new content together.
-//! - `backup`, `restore`: the orders for backups. `archive`: their compressed and encrypted files. `backup_folder`: a target
-//!   on this node.
+//! - `backup`, `restore`: the orders for backups. `stage`: a consistent local copy. `archive`, `extract`: convert folders
+//!   to a tar archive and back. `backup_folder`: a target on this node.
 //!
 //! Not here: which volumes are copied, and when tasks stop (`manager/state/src/decide/volume_jobs`).
 
@@ -19,6 +19,7 @@ mod backup;
 mod backup_folder;
 mod base;
 mod exchange;
+mod extract;
 mod folder;
 pub(crate) mod handle;
 mod pack;
@@ -28,6 +29,7 @@ mod receive;
 mod replace;
 mod restore;
 mod send;
+mod stage;
 mod survey;
 mod unpack;
 

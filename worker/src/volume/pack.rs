@@ -21,7 +21,7 @@ use super::survey::survey;
 
 /// Files are compared in blocks of this size. Databases overwrite data in place, so fixed boundaries are sufficient.
 pub const BLOCK_BYTES: u64 = 64 << 10;
-static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
+pub static ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
 pub trait RecordSink {
     fn record(&mut self, record: VolumeRecord) -> io::Result<()>;
@@ -89,7 +89,7 @@ impl FolderPacker {
         Self { sent: base, ..Self::new(folder) }
     }
 
-    /// Creates a packer for records that are only unpacked much later, when a mismatch can no longer be corrected.
+    /// Creates a packer whose last pass also fails if a file changes without getting another size or mtime.
     pub fn for_backup(folder: &Path) -> Self {
         Self { checks_itself: true, ..Self::new(folder) }
     }

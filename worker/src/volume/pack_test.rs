@@ -87,7 +87,7 @@ impl TestCopy {
 }
 
 /// Describes all entries, with their content and the first name of their inode.
-fn describe(top: &Path) -> Vec<String> {
+pub fn describe(top: &Path) -> Vec<String> {
     let (mut lines, mut inodes, mut left) = (Vec::new(), BTreeMap::new(), vec![PathBuf::new()]);
     while let Some(name) = left.pop() {
         let entry = FileHandle::open(&top.join(&name)).unwrap();
@@ -109,28 +109,23 @@ fn describe(top: &Path) -> Vec<String> {
     lines
 }
 
-fn live() -> PackPass {
-    PackPass::Live { now: SystemClock.now() }
-}
-
-#[test]
-fn copy_keeps_all_kinds_of_files_and_attributes() {
-    let mut copy = TestCopy::within(tempfile::tempdir().unwrap());
-    fs::create_dir_all(copy.at("a/empty")).unwrap();
-    fs::write(copy.at("a/file"), "rows").unwrap();
-    fs::write(copy.at(OsStr::from_bytes(b"\xff\n -*")), "").unwrap();
-    fs::write(copy.at("n".repeat(255)), "long name").unwrap();
-    fs::hard_link(copy.at("a/file"), copy.at("link")).unwrap();
-    symlink("/etc/passwd", copy.at("outside")).unwrap();
-    symlink("missing", copy.at("dangling")).unwrap();
-    rustix::fs::mknodat(CWD, copy.at("pipe"), FileType::Fifo, Mode::RUSR, 0).unwrap();
-    File::create(copy.at("sparse")).unwrap().write_all_at(b"end", 1 << 40).unwrap();
+/// Creates files of all kinds, with all kinds of attributes.
+pub fn create_all_kinds(top: &Path) {
+    fs::create_dir_all(top.join("a/empty")).unwrap();
+    fs::write(top.join("a/file"), "rows").unwrap();
+    fs::write(top.join(OsStr::from_bytes(b"\xff\n -*")), "").unwrap();
+    fs::write(top.join("n".repeat(255)), "long name").unwrap();
+    fs::hard_link(top.join("a/file"), top.join("link")).unwrap();
+    symlink("/etc/passwd", top.join("outside")).unwrap();
+    symlink("missing", top.join("dangling")).unwrap();
+    rustix::fs::mknodat(CWD, top.join("pipe"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+    File::create(top.join("sparse")).unwrap().write_all_at(b"end", 1 << 40).unwrap();
     if nix::unistd::geteuid().is_root() {
         for name in ["a/file", "dangling", ""] {
-            std::os::unix::fs::lchown(copy.at(name), Some(70), Some(71)).unwrap();
+            std::os::unix::fs::lchown(top.join(name), Some(70), Some(71)).unwrap();
         }
     }
-    fs::set_permissions(copy.at("a/file"), Permissions::from_mode(0o4750)).unwrap();
+    fs::set_permissions(top.join("a/file"), Permissions::from_mode(0o4750)).unwrap();
     // The owner, user 70, the group, the mask and others, in the format of the kernel.
     let entries =
         [(1_u16, 7_u16, u32::MAX), (2, 5, 70), (4, 5, u32::MAX), (16, 5, u32::MAX), (32, 0, u32::MAX)];
@@ -140,9 +135,19 @@ fn copy_keeps_all_kinds_of_files_and_attributes() {
     for (name, attribute) in
         [("a/file", "user.note"), ("a", "system.posix_acl_access"), ("a", "system.posix_acl_default")]
     {
-        let set = rustix::fs::setxattr(copy.at(name), attribute, &acl, XattrFlags::empty());
+        let set = rustix::fs::setxattr(top.join(name), attribute, &acl, XattrFlags::empty());
         assert!(matches!(set, Ok(()) | Err(rustix::io::Errno::NOTSUP)), "{set:?}");
     }
+}
+
+fn live() -> PackPass {
+    PackPass::Live { now: SystemClock.now() }
+}
+
+#[test]
+fn copy_keeps_all_kinds_of_files_and_attributes() {
+    let mut copy = TestCopy::within(tempfile::tempdir().unwrap());
+    create_all_kinds(&copy.at(""));
     copy.pass(live(), &mut || ()).unwrap();
     // The copy of this file must not inherit the default ACL of its folder.
     fs::rename(copy.at("n".repeat(255)), copy.at("a/moved")).unwrap();

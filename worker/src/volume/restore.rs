@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Seek, Write};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use common::backup::volume_file;
 use common::object::sensitive::SensitiveBytes;
 use common::object::volume_job::RestoreJob;
 use common::time::{Clock, SystemClock};
@@ -15,13 +16,14 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::archive::{self, BoundedFile};
-use super::backup::{BlockingPipe, supervise, temporary_file};
+use super::archive::BoundedFile;
+use super::backup::{BlockingPipe, ThreadProgress, supervise_thread, temporary_file};
 use super::exchange::{
     OrderResult, VolumeExchange, blocking, folder_of, proceed, read_order, refused, report,
 };
+use super::extract::extract;
 use super::folder::VolumeFolder;
-use super::send::{PROCEED_WAIT, SendProgress};
+use super::send::PROCEED_WAIT;
 use super::unpack::check_space;
 
 /// A backup in a temporary file.
@@ -137,7 +139,7 @@ impl VolumeExchange {
 impl ReceivedBackup {
     fn open(&self) -> io::Result<impl BufRead> {
         (&self.file).rewind()?;
-        archive::open(&self.file, &self.key, &self.job.backup)
+        volume_file::open(&self.file, &self.key, &self.job.backup)
     }
 
     /// Reads the whole backup. Unpacks it next to the volumes, unless there are none.
@@ -152,7 +154,7 @@ impl ReceivedBackup {
         }
         folders.iter().try_for_each(VolumeFolder::remove_incoming)?;
         let incoming: Vec<_> = folders.iter().map(VolumeFolder::incoming).collect();
-        archive::unpack(content, &incoming, self.job.allows_privileged_files, step)
+        extract(content, &incoming, self.job.allows_privileged_files, &step)
     }
 }
 
@@ -162,21 +164,14 @@ async fn check(
     folders: Vec<VolumeFolder>,
     order: &mut TransportStream,
 ) -> OrderResult {
-    let progress = Arc::new(SendProgress::default());
-    let (shared, (sender, result)) = (progress.clone(), oneshot::channel());
-    let thread = tokio::task::spawn_blocking(move || {
-        let unpacked = backup.unpack(&folders, || {
-            shared.steps.fetch_add(1, Relaxed);
-            shared.sent_bytes.store((&backup.file).stream_position()?, Relaxed);
-            shared.total_bytes.store(backup.job.size_bytes, Relaxed);
-            if sender.is_closed() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
-        });
-        let _ = sender.send(unpacked);
-    });
-    let unpacking = async { Ok(result.await.map_err(|_| refused("unpacking has failed"))??) };
-    let unpacked = supervise(unpacking, &progress, order).await;
-    let _ = thread.await; // the thread must have ended before its files are removed
-    unpacked?;
+    let unpacking = move |progress: &ThreadProgress<()>| {
+        progress.shared.total_bytes.store(backup.job.size_bytes, Relaxed);
+        backup.unpack(&folders, || {
+            progress.shared.sent_bytes.store((&backup.file).stream_position()?, Relaxed);
+            progress.step()
+        })
+    };
+    supervise_thread(unpacking, order).await?;
     report(&mut order.send, &VolumeReport::Ready).await?;
     timeout(PROCEED_WAIT, proceed(&mut order.recv)).await?
 }

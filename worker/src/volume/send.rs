@@ -301,7 +301,7 @@ impl OutgoingTransfer {
     }
 
     /// Waits until the target has the pass on its disk.
-    async fn confirmed(&mut self) -> OrderResult {
+    pub async fn confirmed(&mut self) -> OrderResult {
         timeout(VOLUME_STALL_MAX, self.stream.recv.read_u8()).await?.map_err(MessageError::Io)?;
         Ok(())
     }

@@ -67,6 +67,9 @@ pub fn describe(job: &VolumeJobStatus) -> String {
     let (sent, total) = (bytes(job.sent_bytes), bytes(job.total_bytes));
     match job.phase.as_str() {
         "copying" | "stopped" if job.kind == "backup" => format!("reading the data: {sent}"),
+        "finishing" if job.kind == "backup" && job.total_bytes == 0 => {
+            format!("compressing the data: {sent}")
+        }
         "finishing" if job.kind == "backup" => format!("uploading to {target}: {sent} of {total}"),
         "copying" if job.kind == "restore" => format!("downloading and checking the backup: {sent}"),
         "stopped" | "finishing" if job.kind == "restore" => "replacing the data".into(),

@@ -37,7 +37,7 @@ pub enum JobStep {
     },
     /// Only the last changes are missing, so the tasks of a move must stop.
     Stop,
-    /// Stopped tasks can start again, because a backup is in a local file. Or a command begins to read a restored backup.
+    /// Stopped tasks can start again, because the node has a copy for a backup. Or a command begins to read a restored backup.
     Finishing {
         total_bytes: u64,
     },
