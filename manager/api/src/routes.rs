@@ -187,6 +187,7 @@ routes! {
     GET    "swarm/x/volumes/jobs/*"        Viewer   Rejected Request volume::inspect_job;
     POST   "swarm/x/volumes/backup"        Operator Always   Request volume::backups::start;
     GET    "swarm/x/volumes/backups"       Operator Rejected Request volume::backups::list;
+    GET    "swarm/x/volumes/backups/file"  Admin    Always   Stream  volume::backups::download;
     POST   "swarm/x/volumes/restore/prepare" Admin  Always   Request volume::backups::prepare_restore;
     POST   "swarm/x/volumes/restore"       Admin    Always   Request volume::backups::restore;
     GET    "swarm/x/volumes/targets"       Operator Rejected Request volume::targets::list;
@@ -392,7 +393,7 @@ mod tests {
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \
                 POST swarm/x/volumes/restore, POST swarm/x/volumes/restore/prepare, POST swarm/x/volumes/targets, \
-                DELETE swarm/x/volumes/targets/t, \
+                DELETE swarm/x/volumes/targets/t, GET swarm/x/volumes/backups/file, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

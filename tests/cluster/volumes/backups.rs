@@ -51,7 +51,12 @@ async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete()
     let (file, restore) = (target.join(&name), format!("volume restore data {name} --key-file {key}"));
     let complete = fs::read(&file).unwrap();
     write("second");
+    let verify = format!("volume backups --verify {name} --key-file {key}");
+    assert!(test.swarm(&verify, true).await.ends_with("data/rows\nlog\nlog/rows\n"));
+    let extract = format!("volume backups --extract {name} --file log/rows --key-file {key}");
+    assert_eq!(test.swarm(&extract, true).await, "first");
     File::options().write(true).open(&file).unwrap().set_len(complete.len() as u64 - 1).unwrap();
+    assert!(test.swarm(&verify, false).await.contains("damaged or incomplete"));
     assert!(test.swarm(&restore, false).await.contains("damaged or incomplete"));
     assert_eq!((content(), running(&test.cluster).await.id), (["second"; 2].map(String::from), task.id));
     assert!(

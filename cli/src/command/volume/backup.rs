@@ -6,10 +6,12 @@ use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use common::engine_api::volume::{StoredBackup, VolumeRequest};
+use common::object::backup_name::BackupName;
 use common::object::sensitive::Sensitive;
 use common::time::{Clock, SystemClock};
 use serde_json::{Value, json};
 
+use super::backup_content::{self, ContentAction};
 use super::target::read_key;
 use super::{PATH, job};
 use crate::client::{ApiClient, escape};
@@ -86,11 +88,17 @@ pub struct BackupJobFlags {
     pub quiet: bool,
 }
 
-/// List the backups in a target
+/// List, verify or extract backups
 ///
-/// The list also contains the backups of other clusters. The newest backup is the last one.
+/// The list also contains the backups of other clusters. The newest backup is the last one. --verify and --extract download
+/// a backup and decrypt it on this machine. They change no volume, and need the role admin.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
+Examples:
+  swarm volume backups shop_data
+  swarm volume backups --verify BACKUP --key-file backup.key
+  swarm volume backups --extract BACKUP --file shop_data/app.ini --key-file backup.key
+
 Columns for --format:
   .Name .Volumes .CreatedAt .Size")]
 pub struct ListBackupsArgs {
@@ -100,6 +108,22 @@ pub struct ListBackupsArgs {
     /// Name of the backup target [default: from the labels, or the target named default]
     #[arg(long, value_name = "NAME")]
     pub target: Option<String>,
+
+    /// Check that a backup is complete, and list its files
+    #[arg(long, value_name = "BACKUP", group = "read", requires = "key_file")]
+    pub verify: Option<String>,
+
+    /// Write the tar archive or the dump in a backup to standard output
+    #[arg(long, value_name = "BACKUP", group = "read", requires = "key_file")]
+    pub extract: Option<String>,
+
+    /// Only extract this file, with the path that --verify lists
+    #[arg(long, value_name = "PATH", requires = "extract", conflicts_with = "verify")]
+    pub file: Option<PathBuf>,
+
+    /// File with the private key
+    #[arg(long, value_name = "FILE", requires = "read")]
+    pub key_file: Option<PathBuf>,
 
     #[command(flatten)]
     pub list: ListFlags,
@@ -140,7 +164,22 @@ pub async fn restore(args: RestoreVolumeArgs, client: &ApiClient) -> anyhow::Res
     args.options.run(client, "restore", &request).await
 }
 
-pub async fn ls(args: &ListBackupsArgs, client: &ApiClient) -> anyhow::Result<()> {
+pub async fn backups(args: ListBackupsArgs, client: &ApiClient) -> anyhow::Result<()> {
+    let (Some(key_file), Some(backup)) = (&args.key_file, args.verify.as_ref().or(args.extract.as_ref()))
+    else {
+        return ls(&args, client).await;
+    };
+    let action = match args.file {
+        Some(path) => ContentAction::ExtractFile(path),
+        None if args.extract.is_some() => ContentAction::Extract,
+        None => ContentAction::Verify,
+    };
+    let target = args.target.unwrap_or_default();
+    let name = BackupName::parse(backup).context("invalid name of a backup: see `swarm volume backups`")?;
+    backup_content::read(client, &target, name, read_key(key_file)?, action).await
+}
+
+async fn ls(args: &ListBackupsArgs, client: &ApiClient) -> anyhow::Result<()> {
     let [volume, target] =
         [&args.volume, &args.target].map(|name| escape(name.as_deref().unwrap_or_default()));
     let backups: Vec<StoredBackup> =

@@ -2,6 +2,7 @@
 //! a node.
 
 mod backup;
+mod backup_content;
 pub mod drain;
 mod job;
 mod target;
@@ -198,7 +199,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         }
         Command::Recover(args) => return recover(args, client).await,
         Command::Backup(args) => return backup::back_up(args, client).await,
-        Command::Backups(args) => return backup::ls(&args, client).await,
+        Command::Backups(args) => return backup::backups(args, client).await,
         Command::Restore(args) => return backup::restore(args, client).await,
         Command::Target { command } => return target::run(command, client).await,
         Command::Cancel(args) => (args.volume, None, "cancel"),

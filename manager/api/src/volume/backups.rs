@@ -1,4 +1,4 @@
-//! Lists and starts backups, and starts restores. The leader carries them out (`manager/src/volumes`).
+//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/src/volumes`).
 //!
 //! Only admins restore, because the backup can come from any volume, and can replace the data of any service.
 
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
 use cluster_state::decide::volume_jobs::{self, JobRequest, backup, restore};
 use cluster_state::store::Tables;
 use common::backup::age_key::AGE_HEADER_BYTES_MAX;
@@ -16,12 +17,13 @@ use common::object::volume::is_volume_name;
 use common::object::volume_job::{RestoreJob, VolumeJobKind};
 use common::object::{LocalData, UnknownWord, VolumeCopy};
 use common::random::{Random, SystemRandom};
-use common::wire::backups::BackupOrder;
+use common::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder};
 use common::wire::volumes::{VolumeOrder, VolumeReport};
+use tracing::warn;
 use zeroize::Zeroizing;
 
 use super::targets::in_time;
-use super::{BackupStorage, NodeOrder, jobs, new_copy, select_copy};
+use super::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, jobs, new_copy, select_copy};
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
@@ -64,6 +66,43 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let (_, mut backups) = read_target(&*control, &tables, &target, "").await?;
     backups.retain(|(name, _)| volume.is_empty() || name.volumes.iter().any(|own| own == volume));
     response::json(&backups.iter().map(|(name, size)| shown(&target, name, *size)).collect::<Vec<_>>())
+}
+
+/// Sends the encrypted file of a backup, which only the client can decrypt.
+pub(crate) async fn download(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let control = context.control()?;
+    let tables = control.read().await?;
+    let missing =
+        || ApiError::not_found("the target has no backup with this name: see `swarm volume backups`");
+    let name = BackupName::parse(call.query().get("backup")).ok_or_else(missing)?;
+    let data = LocalData::Volume(name.volumes[0].clone());
+    let copy = tables.copies_of(&data).find(|copy| !copy.is_outdated);
+    let target = target_name(&tables, call.query().get("target"), copy.map(Arc::as_ref))?;
+    let (_, backups) = read_target(&*control, &tables, &target, &format!("{}/", name.folder())).await?;
+    let (_, size) = backups.into_iter().find(|(stored, _)| *stored == name).ok_or_else(missing)?;
+    let location = backup::target(&tables, &target).map_err(ApiError::not_found)?.location.clone();
+    let (sender, response) = response::streaming("application/octet-stream");
+    context.tasks.spawn_until_stopped(async move {
+        let sending = async {
+            let storage = BackupStorage::open(&*control, &location).await?;
+            for offset in (0..size).step_by(BACKUP_PART_BYTES as usize) {
+                let part =
+                    storage.read(&name.to_string(), offset, BACKUP_PART_BYTES.min(size - offset)).await?;
+                // Small chunks limit the memory in the queue of a slow client.
+                for chunk in part.chunks(BACKUP_CHUNK_BYTES) {
+                    if sender.send(Ok(Bytes::copy_from_slice(chunk))).await.is_err() {
+                        return Ok(());
+                    }
+                }
+            }
+            Ok::<(), String>(())
+        };
+        if let Err(reason) = sending.await {
+            warn!(backup = %name, reason, "download of a backup failed");
+            let _ = sender.send(Err(reason.into())).await; // the client may have disconnected
+        }
+    });
+    Ok(response)
 }
 
 /// Selects the backup to restore, and returns it with its header, from which the client decrypts the key.
