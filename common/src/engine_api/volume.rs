@@ -63,6 +63,8 @@ document! {
         pub starting: Vec<String>,
         /// `true` if one of these tasks cannot start or has failed.
         pub blocked: bool,
+        /// For a restore: the outdated volumes that keep the previous content.
+        pub kept: Vec<String>,
     }
 
     /// Body of all requests `POST /swarm/x/volumes/…`.

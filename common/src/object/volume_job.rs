@@ -65,6 +65,9 @@ pub struct RestoreJob {
     pub sealed_key: Vec<u8>,
     /// `true` if the backup may contain devices and programs that gain privileges.
     pub allows_privileged_files: bool,
+    /// Names of the outdated volumes that keep the previous content. Set before the data changes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub kept: Vec<String>,
 }
 
 /// Results of backups and restores. They outlive the job, which the next job replaces.

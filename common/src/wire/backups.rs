@@ -25,10 +25,17 @@ pub enum BackupOrder {
     /// Report the `Key` for `RestoreJob::sealed_key`.
     Key,
     /// Receive a backup, check all of it, and report `Ready`. After `Proceed`, replace the content of the volumes, or pass
-    /// the backup to the command. Each volume has a flag that is `true` if it may contain data.
-    Restore { job: RestoreJob, volumes: Vec<(String, bool)>, command: Option<TaskCommand> },
+    /// the backup to the command. With a command, report `Kept` before `Ready` if the volumes could be copied.
+    Restore { job: RestoreJob, volumes: Vec<RestoredVolume>, command: Option<TaskCommand> },
     /// Access the folder of a target.
     Folder { path: String, action: FolderAction },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoredVolume {
+    pub name: String,
+    /// Name of the new volume for the previous content. `None` if the volume must be empty.
+    pub kept_as: Option<String>,
 }
 
 /// A shell command for the container of a task.

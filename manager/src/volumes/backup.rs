@@ -4,14 +4,14 @@
 use common::object::backup_name::BackupName;
 use common::object::backup_policy::BackupMode;
 use common::object::volume_job::RestoreJob;
-use common::wire::backups::BackupOrder;
+use common::wire::backups::{BackupOrder, RestoredVolume};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;
 
 use super::CHECK_PERIOD;
 use super::transfer::JobRunner;
 use crate::api::{BACKUP_PART_BYTES, BackupStorage, NodeOrder};
-use crate::decide::volume_jobs::{JobStep, StoredJob, backup};
+use crate::decide::volume_jobs::{JobStep, StoredJob, backup, restore};
 
 /// Maximum number of old backups that are deleted after one backup. The next backup deletes further ones.
 const DELETIONS_MAX: usize = 100;
@@ -96,8 +96,15 @@ impl JobRunner {
         let storage =
             BackupStorage::open(&*self.control, &backup::target(&tables, &job.target)?.location).await?;
         let command = backup::command(&tables, stored)?;
-        let volumes =
-            stored.copies.iter().map(|copy| (copy.data.name().into(), !copy.users.is_empty())).collect();
+        let began_at = stored.job.since;
+        let volumes = stored
+            .copies
+            .iter()
+            .map(|copy| RestoredVolume {
+                name: copy.data.name().into(),
+                kept_as: restore::kept_name(copy, began_at),
+            })
+            .collect();
         let (is_dump, restore) =
             (command.is_some(), BackupOrder::Restore { job: job.clone(), volumes, command });
         let mut node = NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Backup(restore)).await?;
@@ -109,11 +116,21 @@ impl JobRunner {
                 storage.read(&job.backup, offset, BACKUP_PART_BYTES.min(job.size_bytes - offset)).await?;
             node.send_bytes(&part).await?;
         }
-        self.follow(&mut node, VolumeReport::Ready, stored).await?;
         if is_dump {
+            match self.next_result(&mut node, stored).await? {
+                VolumeReport::Kept => {
+                    self.record(JobStep::Keep { began_at }).await?;
+                    self.follow(&mut node, VolumeReport::Ready, stored).await?;
+                }
+                VolumeReport::Ready => {}
+                _ => return Err("unexpected response from the source".into()),
+            }
             self.record(JobStep::Finishing { total_bytes: 0 }).await?;
         } else {
+            self.follow(&mut node, VolumeReport::Ready, stored).await?;
             self.stop_tasks().await?;
+            // The record comes first, because the node can also complete the replacement after this job has failed.
+            self.record(JobStep::Keep { began_at }).await?;
         }
         node.proceed().await?;
         self.follow(&mut node, VolumeReport::Done, stored).await?;

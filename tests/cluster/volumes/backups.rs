@@ -43,7 +43,10 @@ async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete()
     test.swarm("volume backup data", true).await;
     let dump = target.join(&test.backups().await[0]);
     assert_eq!(shell(&format!("age -d -i {key} {} | zstd -d", dump.display())).await, "start\nfirst");
-    test.swarm(&format!("volume restore data --key-file {key}"), true).await;
+    let kept = kept_volume(&test.swarm(&format!("volume restore data --key-file {key}"), true).await);
+    assert!(
+        test.folder(node, &kept).join("rows").exists() && !test.folder(node, &kept).join("imported").exists()
+    );
     assert_eq!(fs::read_to_string(rows.with_file_name("imported")).unwrap(), "start\nfirst");
 
     test.swarm("volume backup data --mode pause", true).await;
@@ -69,10 +72,19 @@ async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete()
 
     fs::write(&file, complete).unwrap();
     fs::write(rows.with_file_name("later"), "").unwrap();
-    test.swarm(&restore, true).await;
+    let kept = kept_volume(&test.swarm(&restore, true).await);
     assert_eq!(content(), ["first"; 2]);
     assert!(!rows.with_file_name("later").exists());
     assert_eq!(test.node_of_task().await, node);
+    assert_eq!(fs::read_to_string(test.folder(node, &kept).join("rows")).unwrap(), "second");
+    assert!(test.swarm("volume ls", true).await.contains(&kept));
+    test.swarm(&format!("volume rm {kept}"), true).await;
+    assert!(!test.folder(node, &kept).exists());
+}
+
+/// Returns the volume with the previous content of `data`, from the output of a restore.
+fn kept_volume(output: &str) -> String {
+    output.split([' ', '.']).find(|word| word.starts_with("data-replaced-")).unwrap().into()
 }
 
 #[tokio::test]

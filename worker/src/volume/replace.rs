@@ -6,18 +6,22 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::folder::VolumeFolder;
 use super::handle::{remove, unless_missing};
+use super::pack::{FolderPacker, PackPass};
+use super::unpack::FolderUnpacker;
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct PlannedVolume {
     data: PathBuf,
     /// Inode of the folder with the new content, which shows whether the exchange has happened.
     new_inode: u64,
+    /// Data folder of the empty volume that gets the old content.
+    kept: Option<PathBuf>,
 }
 
 impl VolumeFolder {
@@ -28,7 +32,13 @@ impl VolumeFolder {
 
     /// Replaces all volumes or none, because they belong together. The old content becomes the incoming one.
     pub fn replace_all(folders: &[Self]) -> io::Result<()> {
-        let plan = folders.iter().map(PlannedVolume::new).collect::<io::Result<Vec<_>>>()?;
+        Self::replace_and_keep_all(folders, &vec![None; folders.len()])
+    }
+
+    /// Like `replace_all`, and moves the old content of each volume into the empty volume at the same position in `kept`.
+    pub fn replace_and_keep_all(folders: &[Self], kept: &[Option<Self>]) -> io::Result<()> {
+        let plan = folders.iter().zip(kept).map(|(folder, kept)| PlannedVolume::new(folder, kept.as_ref()));
+        let plan = plan.collect::<io::Result<Vec<_>>>()?;
         match folders.iter().try_for_each(|folder| folder.write_plan(&plan)) {
             Ok(()) => carry_out(&plan),
             Err(error) => remove_plan(&plan).and(Err(error)),
@@ -44,6 +54,20 @@ impl VolumeFolder {
             }
         }
         carry_out(&plan)
+    }
+
+    /// Moves the incoming content into an empty volume. Can be repeated, and deletes nothing after an error.
+    pub fn keep_incoming(&self, kept: &Self) -> io::Result<()> {
+        // Nothing removes a folder with this name, which is the name of the other volume.
+        let name = kept.data.parent().and_then(Path::file_name).ok_or(io::ErrorKind::InvalidInput)?;
+        let parked = self.data.with_file_name(name);
+        unless_missing(fs::rename(self.incoming(), &parked))?;
+        if !parked.exists() {
+            return Ok(());
+        }
+        move_folder(&parked, kept).map_err(|error| {
+            io::Error::other(format!("the previous content stays in {}: {error}", parked.display()))
+        })
     }
 
     fn plan_file(&self) -> PathBuf {
@@ -66,8 +90,13 @@ impl VolumeFolder {
 }
 
 impl PlannedVolume {
-    fn new(folder: &VolumeFolder) -> io::Result<Self> {
-        Ok(Self { data: folder.data.clone(), new_inode: fs::metadata(folder.incoming())?.ino() })
+    fn new(folder: &VolumeFolder, kept: Option<&VolumeFolder>) -> io::Result<Self> {
+        let new_inode = fs::metadata(folder.incoming())?.ino();
+        Ok(Self { data: folder.data.clone(), new_inode, kept: kept.map(|kept| kept.data.clone()) })
+    }
+
+    fn keep_old(&self) -> io::Result<()> {
+        self.kept.clone().map_or(Ok(()), |data| self.folder().keep_incoming(&VolumeFolder { data }))
     }
 
     fn folder(&self) -> VolumeFolder {
@@ -85,11 +114,28 @@ impl PlannedVolume {
 }
 
 fn carry_out(plan: &[PlannedVolume]) -> io::Result<()> {
-    let replaced = plan.iter().try_for_each(|volume| volume.select(true));
-    if replaced.is_err() {
+    if let Err(error) = plan.iter().try_for_each(|volume| volume.select(true)) {
         plan.iter().try_for_each(|volume| volume.select(false))?;
+        return remove_plan(plan).and(Err(error));
     }
-    remove_plan(plan).and(replaced)
+    // An error must not skip a volume, because its incoming folder is removed later.
+    let kept: Vec<_> = plan.iter().map(PlannedVolume::keep_old).collect();
+    remove_plan(plan)?;
+    kept.into_iter().collect()
+}
+
+fn move_folder(from: &Path, to: &VolumeFolder) -> io::Result<()> {
+    match fs::rename(from, &to.data) {
+        // A volume can have a disk of its own.
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+            to.remove_incoming()?;
+            FolderPacker::new(from).pass(PackPass::Last, &mut FolderUnpacker::create(&to.incoming())?)?;
+            fs::rename(to.incoming(), &to.data)?;
+        }
+        renamed => renamed?,
+    }
+    to.sync()?;
+    remove(from)
 }
 
 fn remove_plan(plan: &[PlannedVolume]) -> io::Result<()> {
@@ -102,8 +148,6 @@ fn remove_plan(plan: &[PlannedVolume]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
 
     fn volume(top: &Path, name: &str) -> VolumeFolder {
@@ -132,7 +176,7 @@ mod tests {
         for (planned, exchanged, expected) in cases {
             let top = tempfile::tempdir_in("/dev/shm").unwrap();
             let folders = ["data", "log"].map(|name| volume(top.path(), name));
-            let plan = folders.each_ref().map(|folder| PlannedVolume::new(folder).unwrap());
+            let plan = folders.each_ref().map(|folder| PlannedVolume::new(folder, None).unwrap());
             for folder in &folders[planned.clone()] {
                 folder.write_plan(&plan).unwrap();
                 assert!(folder.is_being_replaced() && folder.remove_incoming().is_err());
@@ -142,6 +186,24 @@ mod tests {
             folders.iter().for_each(|folder| folder.complete_replacement().unwrap());
             assert_eq!(folders.each_ref().map(rows), [expected; 2], "{planned:?} {exchanged}");
             assert!(!folders.iter().any(VolumeFolder::is_being_replaced));
+        }
+    }
+
+    #[test]
+    fn old_content_is_kept_after_a_crash_and_on_another_disk() {
+        for disk in ["/dev/shm".into(), std::env::temp_dir()] {
+            let (top, other) =
+                (tempfile::tempdir_in("/dev/shm").unwrap(), tempfile::tempdir_in(disk).unwrap());
+            let folder = volume(top.path(), "data");
+            let kept = VolumeFolder { data: other.path().join("kept/_data") };
+            fs::create_dir_all(&kept.data).unwrap();
+            let plan = [PlannedVolume::new(&folder, Some(&kept)).unwrap()];
+            for _ in 0..2 {
+                folder.write_plan(&plan).unwrap();
+                folder.complete_replacement().unwrap();
+                folder.remove_incoming().unwrap();
+                assert_eq!([&folder, &kept].map(rows), ["new", "old"]);
+            }
         }
     }
 }

@@ -1,4 +1,6 @@
 //! Restores a backup. Nothing changes until the whole backup was received, decrypted and checked.
+//!
+//! The previous content is never deleted: it moves into a new volume, or is copied there before a restore command runs.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Seek, Write};
@@ -10,7 +12,7 @@ use common::object::sensitive::SensitiveBytes;
 use common::object::volume_job::RestoreJob;
 use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
-use common::wire::backups::{BACKUP_CHUNK_BYTES, TaskCommand};
+use common::wire::backups::{BACKUP_CHUNK_BYTES, RestoredVolume, TaskCommand};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -23,7 +25,9 @@ use super::exchange::{
 };
 use super::extract::extract;
 use super::folder::VolumeFolder;
+use super::handle::unless_missing;
 use super::send::PROCEED_WAIT;
+use super::stage::StageMode;
 use super::unpack::check_space;
 
 /// A backup in a temporary file.
@@ -37,23 +41,26 @@ impl VolumeExchange {
     pub(super) async fn restore(
         &self,
         job: RestoreJob,
-        volumes: &[(String, bool)],
+        volumes: &[RestoredVolume],
         command: Option<TaskCommand>,
         order: &mut TransportStream,
     ) -> OrderResult {
         let key = self.restore_key.decrypt(&job.sealed_key).map(SensitiveBytes::new);
         let key =
             key.map_err(|_| refused("the daemon has restarted and lost the key. Start the restore again"))?;
-        let (mut guards, mut folders) = (Vec::new(), Vec::new());
-        for (name, may_have_data) in volumes {
-            guards.push(timeout(VOLUME_STALL_MAX, self.locks.get(name.clone()).lock_owned()).await?);
+        let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+        let guards = self.lock_all(&names).await?;
+        let mut folders = Vec::new();
+        let mut can_be_copied = true;
+        for RestoredVolume { name, kept_as } in volumes {
             let volume = match self.engine.find(name).await? {
                 Some(volume) => volume,
                 None => self.engine.create(name, Default::default()).await?,
             };
+            can_be_copied &= volume.is_plain;
             let folder =
                 if command.is_some() { VolumeFolder { data: volume.folder } } else { folder_of(&volume)? };
-            if !may_have_data && !folder.is_empty()? {
+            if kept_as.is_none() && !folder.is_empty()? {
                 return Err(refused(format!(
                     "the volume {name} has data that no service has used. Delete it first with `swarm volume rm {name}`"
                 )));
@@ -62,15 +69,22 @@ impl VolumeExchange {
         }
         let file = receive_file(temporary_file(&folders)?, job.size_bytes, order).await?;
         let backup = Arc::new(ReceivedBackup { file, key, job });
-        if let Some(command) = command {
+        let restoring = async {
+            let Some(command) = command else {
+                check(backup, folders.clone(), order).await?;
+                await_proceed(order).await?;
+                return self.exchange_content(&names, volumes, &folders).await;
+            };
             check(backup.clone(), Vec::new(), order).await?;
-            return self.import(backup, &command, order).await;
-        }
-        let names: Vec<String> = volumes.iter().map(|(name, _)| name.clone()).collect();
-        let result = match check(backup, folders.clone(), order).await {
-            Ok(()) => self.exchange_content(&names, &mut folders).await,
-            failed => failed,
+            if can_be_copied {
+                self.stage(&names, &folders, StageMode::Pause, order).await?;
+                self.keep_staged(volumes, &folders).await?;
+                report(&mut order.send, &VolumeReport::Kept).await?;
+            }
+            await_proceed(order).await?;
+            self.import(backup, &command, order).await
         };
+        let result = restoring.await;
         // Removing a large folder takes time, during which the service would still be stopped.
         self.tasks.spawn_until_stopped(async move {
             if let Err(error) =
@@ -83,23 +97,50 @@ impl VolumeExchange {
         result
     }
 
-    /// Empties `folders` if their old content must not be removed.
-    async fn exchange_content(&self, names: &[String], folders: &mut Vec<VolumeFolder>) -> OrderResult {
+    async fn exchange_content(
+        &self,
+        names: &[String],
+        volumes: &[RestoredVolume],
+        folders: &[VolumeFolder],
+    ) -> OrderResult {
+        let kept = self.create_kept(volumes).await?;
         self.check_all_unused(names).await?;
-        let all = folders.clone();
-        blocking(move || VolumeFolder::replace_all(&all)).await?;
+        let all = folders.to_vec();
+        blocking(move || VolumeFolder::replace_and_keep_all(&all, &kept)).await?;
         // If the leader was replaced just now, a task can have started with the old content.
         if let Err(error) = self.check_all_unused(names).await {
-            let kept = format!("swarm-replaced-{}", SystemClock.now().to_compact());
-            for folder in std::mem::take(folders) {
-                fs::rename(folder.incoming(), folder.data.with_file_name(&kept))?;
+            let name = format!("swarm-replaced-{}", SystemClock.now().to_compact());
+            for folder in folders {
+                unless_missing(fs::rename(folder.incoming(), folder.data.with_file_name(&name)))?;
             }
-            return Err(refused(format!(
-                "{error}. Restart its tasks. The old content is kept in {kept}, next to the volume"
-            )));
+            return Err(refused(format!("{error}. Restart its tasks, which still use the previous content")));
         }
         info!(volumes = ?names, "volumes restored");
         Ok(())
+    }
+
+    async fn keep_staged(&self, volumes: &[RestoredVolume], folders: &[VolumeFolder]) -> OrderResult {
+        for (folder, kept) in folders.iter().cloned().zip(self.create_kept(volumes).await?) {
+            blocking(move || kept.map_or(Ok(()), |kept| folder.keep_incoming(&kept))).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the empty volumes for the previous content.
+    async fn create_kept(&self, volumes: &[RestoredVolume]) -> OrderResult<Vec<Option<VolumeFolder>>> {
+        let mut folders = Vec::new();
+        for volume in volumes {
+            folders.push(match &volume.kept_as {
+                Some(name) if self.engine.find(name).await?.is_some() => {
+                    return Err(refused(format!(
+                        "the volume {name} already exists. Start the restore again"
+                    )));
+                }
+                Some(name) => Some(folder_of(&self.engine.create(name, Default::default()).await?)?),
+                None => None,
+            });
+        }
+        Ok(folders)
     }
 
     async fn import(
@@ -158,7 +199,7 @@ impl ReceivedBackup {
     }
 }
 
-/// Unpacks a backup, and waits for the order to use it.
+/// Reads the whole backup, and unpacks it next to the volumes.
 async fn check(
     backup: Arc<ReceivedBackup>,
     folders: Vec<VolumeFolder>,
@@ -171,7 +212,10 @@ async fn check(
             progress.step()
         })
     };
-    supervise_thread(unpacking, order).await?;
+    supervise_thread(unpacking, order).await
+}
+
+async fn await_proceed(order: &mut TransportStream) -> OrderResult {
     report(&mut order.send, &VolumeReport::Ready).await?;
     timeout(PROCEED_WAIT, proceed(&mut order.recv)).await?
 }

@@ -15,6 +15,7 @@ use rustix::fs::{CWD, FileType, Mode};
 
 use super::attributes;
 use super::handle::{FileHandle, check_depth, invalid, remove};
+use super::pack::RecordSink;
 use super::survey::{FolderSurvey, survey};
 
 /// Space that remains free for other programs: this amount, but at most a twentieth of the disk.
@@ -166,6 +167,12 @@ impl FolderUnpacker {
                 "the copy differs from its original, which may have changed during the last pass",
             )),
         }
+    }
+}
+
+impl RecordSink for FolderUnpacker {
+    fn record(&mut self, record: VolumeRecord) -> io::Result<()> {
+        self.apply(record).map(drop)
     }
 }
 

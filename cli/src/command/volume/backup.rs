@@ -43,8 +43,8 @@ pub struct BackUpVolumeArgs {
 /// Replace the data of a volume with a backup
 ///
 /// The service runs until the whole backup was downloaded and checked. Its tasks then stop while the content is replaced.
-/// The output of a backup command goes to the restore command of the running service instead. The private key does not leave
-/// this machine.
+/// The output of a backup command goes to the restore command of the running service instead. The previous content is kept
+/// in an outdated volume. The private key does not leave this machine.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

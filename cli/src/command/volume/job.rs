@@ -51,6 +51,11 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
                     display.show(vec![ProgressLine::new(known.volumes.join(", "), describe(&known))]);
                 }
                 if let Some(end) = end(&known, now.since(changed)) {
+                    for name in &known.kept {
+                        note(&format!(
+                            "The previous content is kept in the volume {name}. Delete it with `swarm volume rm {name}`."
+                        ));
+                    }
                     return Ok(end.map(|()| known.volumes)?);
                 }
             }

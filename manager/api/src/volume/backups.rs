@@ -137,6 +137,7 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
         size_bytes: backup.size_bytes,
         sealed_key: node_key.encrypt(&key, &mut SystemRandom).map_err(|error| refused(error.to_string()))?,
         allows_privileged_files: request.allow_privileged_files,
+        kept: Vec::new(),
     };
     let id = change(&*control, |tables| {
         let copy = restored_copy(tables, &request)?;

@@ -94,6 +94,7 @@ pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
         sent_bytes: job.sent_bytes,
         total_bytes: job.total_bytes,
         error: error.into(),
+        kept: if let VolumeJobKind::Restore(restore) = &job.kind { restore.kept.clone() } else { Vec::new() },
         ..VolumeJobStatus::default()
     }
 }

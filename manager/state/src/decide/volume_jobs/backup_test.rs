@@ -195,6 +195,7 @@ fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data(
             size_bytes: 1,
             sealed_key: vec![],
             allows_privileged_files: false,
+            kept: Vec::new(),
         };
         restore::start(&view.tables, data(view), job, NOW, &mut SeededRandom::new(1, "restore"))
     };
@@ -205,6 +206,13 @@ fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data(
     assert!(start(&view, "data").unwrap_err().contains("in progress"));
     step(&mut view, id, JobStep::Stop);
     assert_eq!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Copying);
+    for _ in 0..2 {
+        step(&mut view, id, JobStep::Keep { began_at: NOW });
+    }
+    let kept = view.tables.volume_copies.iter().filter(|copy| copy.is_outdated && copy.node == NodeId(2));
+    let mut kept: Vec<_> = kept.map(|copy| copy.data.name()).collect();
+    kept.sort();
+    assert_eq!(kept, ["data", "log"].map(|name| format!("{name}-replaced-{}", NOW.to_compact())));
     step(&mut view, id, JobStep::Finishing { total_bytes: 1 });
     assert!(matches!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Failed { .. }));
     assert_eq!(problems(&view), "restore-failed");

@@ -1,4 +1,4 @@
-//! Restores: which backup is the default, and which copies it replaces.
+//! Restores: which backup is the default, which copies it replaces, and where their content is kept.
 
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use super::backup::{self, uses_command};
 use super::group::group;
 use super::rules::check;
 use super::steps::{JobRequest, check_idle, clear_replaced, new_job};
+use super::{StoredJob, copy_on};
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
@@ -52,7 +53,10 @@ pub fn start(
         target: None,
     };
     let mut stored = new_job(tables, &request, now);
-    if name.volumes.len() > 1 && !name.is_dump {
+    if name.is_dump {
+        // The command can change all of these volumes, so all of them are kept.
+        stored.copies = backup::volumes_together(tables, &copy);
+    } else if name.volumes.len() > 1 {
         if !name.volumes.is_sorted_by(|one, other| one < other)
             || !name.volumes.iter().any(|volume| volume == copy.data.name())
         {
@@ -87,6 +91,39 @@ pub fn start(
         ProposedChange::VolumeCopy(if is_new { ObjectWrite::create(next) } else { ObjectWrite::update(next) })
     });
     Ok((writes.chain(clear_replaced(tables, &stored)).collect(), request.id))
+}
+
+/// Returns the name of the volume that keeps the content of `copy`, or `None` if no task has written to the copy.
+pub fn kept_name(copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
+    (!copy.users.is_empty()).then(|| format!("{}-replaced-{}", copy.data.name(), began_at.to_compact()))
+}
+
+/// Adds the volumes with the previous content to the job, and returns the changes that record them as outdated copies.
+pub(super) fn keep(
+    tables: &Tables,
+    stored: &mut StoredJob,
+    began_at: Timestamp,
+    now: Timestamp,
+    random: &mut dyn Random,
+) -> Vec<ProposedChange> {
+    let VolumeJobKind::Restore(job) = &mut stored.job.kind else { return Vec::new() };
+    let mut changes = Vec::new();
+    for copy in &stored.copies {
+        let Some(name) = kept_name(copy, began_at) else { continue };
+        let data = LocalData::Volume(name.clone());
+        // The leader repeats a step whose outcome is unknown.
+        if copy_on(tables, &data, copy.node).is_none() {
+            job.kept.push(name);
+            changes.push(ProposedChange::VolumeCopy(ObjectWrite::create(VolumeCopy {
+                hostname: copy.hostname.clone(),
+                is_outdated: true,
+                inherited_history: Some(copy.history()),
+                copied_at: Some(now),
+                ..VolumeCopy::new(VolumeCopyId::generate(random), data, copy.node)
+            })));
+        }
+    }
+    changes
 }
 
 /// Returns `true` if the job is a restore whose node may have received the order to use the backup.

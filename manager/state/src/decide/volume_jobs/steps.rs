@@ -41,6 +41,10 @@ pub enum JobStep {
     Finishing {
         total_bytes: u64,
     },
+    /// The restore that has begun at this time keeps the previous content in new volumes.
+    Keep {
+        began_at: Timestamp,
+    },
     /// A command has failed with this output.
     Output(String),
     /// The target has all data as it was at this time.
@@ -112,6 +116,7 @@ pub fn advance(
             (job.phase, job.since) = (VolumeJobPhase::Finishing, now);
             (job.sent_bytes, job.total_bytes) = (0, total_bytes);
         }
+        JobStep::Keep { began_at } => changes = restore::keep(tables, &mut stored, began_at, now, random),
         JobStep::Output(output) => {
             job.output =
                 output.chars().skip(output.chars().count().saturating_sub(REASON_CHARS_MAX)).collect()
@@ -241,6 +246,7 @@ fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> Result<(),
         | JobStep::Progress { .. }
         | JobStep::Stop
         | JobStep::Finishing { .. }
+        | JobStep::Keep { .. }
         | JobStep::Output(_)
         | JobStep::Finish { .. }
         | JobStep::Fail(_) => Ok(()),
