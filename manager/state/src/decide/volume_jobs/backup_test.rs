@@ -82,6 +82,17 @@ fn name(text: &str, history: u64) -> BackupName {
     BackupName::parse(&format!("{text}0000Z_db.1_{history:016x}.files.age")).unwrap()
 }
 
+fn restore_job(backup: BackupName) -> RestoreJob {
+    RestoreJob {
+        target: "default".into(),
+        backup: backup.to_string(),
+        size_bytes: 1,
+        sealed_key: Vec::new(),
+        allows_privileged_files: false,
+        kept: Vec::new(),
+    }
+}
+
 #[test]
 fn failed_backups_are_reported_and_retried_with_growing_pauses() {
     let mut view = cluster(&[("swarm.backup", "0 9 * * *")]);
@@ -183,20 +194,21 @@ fn default_backup_is_never_one_of_other_data() {
 }
 
 #[test]
+fn dump_in_a_new_cluster_names_the_next_step() {
+    let view = cluster(&[]);
+    let new = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("new".into()), NodeId(2));
+    let job = restore_job(BackupName { is_dump: true, ..name("new/20261101T03", 7) });
+    let refused = restore::start(&view.tables, Arc::new(new), job, NOW, &mut SeededRandom::new(1, "restore"));
+    assert!(refused.unwrap_err().contains("Deploy the service"));
+}
+
+#[test]
 fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data() {
     let mut view = cluster(&[]);
     let replica = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("far".into()), NodeId(3));
     view.tables.set(replica.id, Some(Arc::new(replica)));
     let start = |view: &TestView, volumes: &str| {
-        let backup = name(&format!("{volumes}/20261101T03"), 7).to_string();
-        let job = RestoreJob {
-            target: "default".into(),
-            backup,
-            size_bytes: 1,
-            sealed_key: vec![],
-            allows_privileged_files: false,
-            kept: Vec::new(),
-        };
+        let job = restore_job(name(&format!("{volumes}/20261101T03"), 7));
         restore::start(&view.tables, data(view), job, NOW, &mut SeededRandom::new(1, "restore"))
     };
     assert!(start(&view, "data~far").unwrap_err().contains("also contains the volume far"));

@@ -53,7 +53,13 @@ pub fn start(
         target: None,
     };
     let mut stored = new_job(tables, &request, now);
-    if name.is_dump {
+    if name.is_dump && copy.users.is_empty() {
+        return Err(format!(
+            "the backup is the output of a command, which only a running service can read. Deploy the service, and then \
+             run `swarm volume restore {} {name}` without --node",
+            copy.data.name()
+        ));
+    } else if name.is_dump {
         // The command can change all of these volumes, so all of them are kept.
         stored.copies = backup::volumes_together(tables, &copy);
     } else if name.volumes.len() > 1 {
