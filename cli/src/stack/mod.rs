@@ -10,10 +10,12 @@
 //! 6. `check` reports what Swarm does not support, with the position in the file (`problem`).
 //!
 //! `print` writes the result as YAML, and `convert` converts it to the request that deploys the stack. `project` then
-//! replaces the bind mounts of this request with project files and data volumes.
+//! replaces the bind mounts of this request with project files and data volumes, according to earlier deployments
+//! (`deployed`) and to the paths that services share (`sharing`).
 
 mod check;
 mod convert;
+mod deployed;
 mod env_file;
 mod external;
 mod interpolate;
@@ -26,6 +28,7 @@ mod print;
 mod problem;
 mod project;
 mod resolve;
+mod sharing;
 mod short_form;
 mod yaml;
 
@@ -39,10 +42,12 @@ mod load_test;
 use std::path::{Path, PathBuf};
 
 pub use convert::{ConvertedStack, ImageBuild, service_key, to_request};
+pub use deployed::DeployedStack;
 pub use external::ExternalObjects;
 pub use interpolate::Variables;
 pub use print::to_yaml;
-pub use project::{DeployedStack, LocalContent, Project, ProjectPath};
+pub use project::{LocalContent, Project, ProjectPath};
+pub use sharing::ChosenPath;
 
 use load::Loader;
 use node::{YamlMap, YamlNode};

@@ -1,7 +1,9 @@
 //! Decides for each bind mount of a stack whether it is project files, data or a path of the nodes, and converts it.
 //!
-//! A choice applies to a path, so that all services of a stack treat the path in the same way. The cluster remembers
-//! the choice in the mounts of the services, and in the records of data. The caller reads the cluster and the files.
+//! A choice applies to a path, so that all services of a stack treat the path in the same way. The caller reads the
+//! cluster and the files.
+//!
+//! Not here: earlier choices (`deployed`), and paths that several services mount (`sharing`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -10,21 +12,23 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use common::engine_api::container::{ConfigReference, FileTarget, Mount, VolumeOptions};
 use common::engine_api::payload::PayloadSpec;
-use common::engine_api::service::ServiceSpec;
 use common::engine_api::stack::StackDeployRequest;
 use common::object::project::{
-    MOUNTS_LABEL, MountChoice, PROJECT_LABEL, ProjectFolderName, parse_mount_choices, short_digest,
+    MOUNTS_LABEL, MountChoice, PROJECT_LABEL, ProjectFolderName, SEED_LABEL, parse_mount_choices,
+    short_digest,
 };
 use common::object::sensitive::Sensitive;
 use common::object::stack::STACK_LABEL;
 
+use super::deployed::{DeployedStack, mounts};
 use super::load::NOWHERE;
 use super::node::{SourcePosition, YamlNode};
 use super::problem::Problems;
+use super::sharing::{OuterMount, find_groups};
 use super::{LoadedStack, StackFileError, members};
 
 /// Maximum length of the readable part of the name of a config or volume. The name of a config has at most 64 characters.
-const NAME_CHARACTERS_MAX: usize = 55;
+const NAME_CHARACTERS_MAX: usize = 51;
 
 /// The folder of a stack's Compose file, and the places at which the file mounts paths.
 pub struct Project {
@@ -49,6 +53,9 @@ pub struct ProjectPath {
     /// Names of the services that mount the path, with their mounts.
     pub users: Vec<(String, Mount)>,
     pub labelled: Option<MountChoice>,
+    /// `true` if one service can write to the path, and another service sees the changes.
+    pub is_shared: bool,
+    pub outer_mounts: Vec<OuterMount>,
 }
 
 /// What this machine has at a path.
@@ -60,14 +67,6 @@ pub enum LocalContent {
     File,
     /// A socket, a pipe or a device.
     Special,
-}
-
-/// What earlier deployments have left in the cluster.
-#[derive(Default)]
-pub struct DeployedStack {
-    pub services: Vec<ServiceSpec>,
-    /// Names of the volumes and paths of the folders with data. They outlive the stack.
-    pub data: BTreeSet<String>,
 }
 
 impl Project {
@@ -117,7 +116,9 @@ impl Project {
                 }
             }
         }
-        paths.into_values().collect()
+        let mut paths: Vec<ProjectPath> = paths.into_values().collect();
+        find_groups(request, &mut paths);
+        paths
     }
 
     /// Reports an error at the first mount of a path. `text` continues a sentence that starts with the path.
@@ -142,9 +143,18 @@ impl Project {
     }
 
     /// Replaces the bind mounts of a path with a volume. With `has_config`, the config of the path fills the new volume.
-    pub fn mount_data(&self, request: &mut StackDeployRequest, path: &ProjectPath, has_config: bool) {
+    /// `seed_digest` is the value of `SEED_LABEL`.
+    pub fn mount_data(
+        &self,
+        request: &mut StackDeployRequest,
+        path: &ProjectPath,
+        has_config: bool,
+        seed_digest: Option<&str>,
+    ) {
+        let mut labels = self.labels(path);
+        labels.extend(seed_digest.map(|digest| (SEED_LABEL.into(), digest.into())));
         // Like a bind mount, the volume hides the files of the image.
-        let options = VolumeOptions { labels: self.labels(path), no_copy: true, ..VolumeOptions::default() };
+        let options = VolumeOptions { labels, no_copy: true, ..VolumeOptions::default() };
         replace_mounts(request, path, has_config, |_, _| Mount {
             kind: "volume".into(),
             source: path.name.clone(),
@@ -179,19 +189,45 @@ impl Project {
         [(STACK_LABEL.into(), self.stack.clone()), (PROJECT_LABEL.into(), path.shown.clone())].into()
     }
 
-    fn path(&self, source: &str) -> ProjectPath {
+    pub(super) fn path(&self, source: &str) -> ProjectPath {
         // In the root folder, every path of the nodes would belong to the project. Only nodes can expand templates.
         let is_project = self.folder.parent().is_some() && !source.contains("{{");
         let shown = match Path::new(source).strip_prefix(&self.folder).ok().filter(|_| is_project) {
             Some(relative) => format!("./{}", relative.display()).trim_end_matches('/').to_owned(),
             None => source.to_owned(),
         };
-        let last = shown.rsplit('/').next().filter(|last| *last != ".").unwrap_or("project");
-        let readable = format!("{}_{last}", self.stack);
-        let readable = readable.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c));
+        let readable = self.readable_name(if shown == "." { "./project" } else { &shown });
         let digest = short_digest(format!("{}:{shown}", self.stack).as_bytes(), 8);
-        let name = format!("{}-{digest}", readable.take(NAME_CHARACTERS_MAX).collect::<String>());
-        ProjectPath { source: source.into(), shown, name, users: Vec::new(), labelled: None }
+        ProjectPath {
+            source: source.into(),
+            shown,
+            name: format!("{readable}-{}{digest}", self.stack_digest()),
+            users: Vec::new(),
+            labelled: None,
+            is_shared: false,
+            outer_mounts: Vec::new(),
+        }
+    }
+
+    /// Returns `true` if a volume with this name can belong to a path inside `folder`. After `stack rm`, the cluster only
+    /// has the names of the volumes.
+    pub(super) fn is_below(&self, volume: &str, folder: &ProjectPath) -> bool {
+        let Some((readable, digest)) = volume.rsplit_once('-') else { return false };
+        digest.starts_with(&self.stack_digest())
+            && readable.starts_with(&self.readable_name(&format!("{}/", folder.shown)))
+    }
+
+    /// Returns the start of the name of a path, such as `shop_data.media` for `./data/media`.
+    fn readable_name(&self, shown: &str) -> String {
+        let name = format!("{}_{}", self.stack, shown.trim_start_matches("./").replace('/', "."));
+        name.chars()
+            .filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c))
+            .take(NAME_CHARACTERS_MAX)
+            .collect()
+    }
+
+    fn stack_digest(&self) -> String {
+        short_digest(self.stack.as_bytes(), 4)
     }
 }
 
@@ -203,19 +239,21 @@ impl ProjectPath {
     /// Returns how the stack treats this path. Returns `None` if this depends on the images: the path is data if one of
     /// them declares a volume at a writable mount point, and project files otherwise.
     pub fn choice(&self, deployed: &DeployedStack, content: LocalContent) -> Option<MountChoice> {
-        self.labelled.or_else(|| deployed.choice(self)).or(match content {
+        let is_shared_folder = self.is_shared && content != LocalContent::File;
+        // Services cannot share project files. The manager refuses the change to data if tasks have changed the files.
+        let earlier =
+            deployed.choice(self).filter(|choice| *choice != MountChoice::Files || !is_shared_folder);
+        let is_writable = self.users.iter().any(|(_, mount)| !mount.read_only);
+        self.labelled.or(earlier).or(match content {
             _ if !self.is_in_project() => Some(MountChoice::Host),
             LocalContent::Special => Some(MountChoice::Host),
-            LocalContent::Missing | LocalContent::EmptyFolder => Some(MountChoice::Data),
-            LocalContent::Folder if self.users.iter().any(|(_, mount)| !mount.read_only) => None,
-            LocalContent::Folder | LocalContent::File => Some(MountChoice::Files),
+            _ if is_shared_folder => Some(MountChoice::Data),
+            LocalContent::Missing | LocalContent::EmptyFolder if is_writable => Some(MountChoice::Data),
+            LocalContent::Folder if is_writable => None,
+            LocalContent::Missing | LocalContent::EmptyFolder | LocalContent::Folder | LocalContent::File => {
+                Some(MountChoice::Files)
+            }
         })
-    }
-
-    /// Returns `true` if one service can write to the path, and another service may expect to see the changes.
-    pub fn is_exchanged(&self) -> bool {
-        let mut writers = self.users.iter().filter(|(_, mount)| !mount.read_only);
-        writers.any(|(writer, _)| self.users.iter().any(|(user, _)| user != writer))
     }
 
     /// Returns the label that selects this choice for the path.
@@ -223,54 +261,6 @@ impl ProjectPath {
         let target = self.users.first().map_or("", |(_, mount)| &mount.target);
         format!("`{MOUNTS_LABEL}: {target}={choice}` in `deploy.labels`")
     }
-}
-
-impl DeployedStack {
-    /// Returns `true` if a service mounts the volume of a path, so that the content of the project no longer matters.
-    pub fn mounts_volume(&self, path: &ProjectPath) -> bool {
-        self.services.iter().flat_map(mounts).any(|mount| mount.kind == "volume" && mount.source == path.name)
-    }
-
-    /// Returns `true` if a service fills the volume of a path with a config.
-    pub fn has_seed(&self, path: &ProjectPath) -> bool {
-        let containers = self.services.iter().filter_map(|spec| spec.task_template.container_spec.as_ref());
-        let mut configs = containers.flat_map(|container| &container.configs);
-        self.mounts_volume(path) && configs.any(|config| config.config_name == path.name)
-    }
-
-    /// Returns the source of the bind mount with which a path is deployed. If the deployment came from another copy of the
-    /// project, this is the path in that copy, because the nodes have their data there.
-    pub fn host_source(&self, path: &ProjectPath) -> Option<&str> {
-        let all = self.services.iter().flat_map(|spec| mounts(spec).map(move |mount| (&spec.name, mount)));
-        let binds: Vec<_> = all.filter(|(_, mount)| mount.kind == "bind").collect();
-        let same = binds.iter().find(|(_, mount)| mount.source == path.source);
-        let moved = binds.iter().find(|(service, mount)| {
-            path.is_in_project()
-                && Path::new(&mount.source).ends_with(path.shown.strip_prefix("./").unwrap_or_default())
-                && path.users.iter().any(|(user, own)| user == *service && own.target == mount.target)
-        });
-        same.or(moved).map(|&(_, mount)| mount.source.as_str())
-    }
-
-    /// Returns the choice of an earlier deployment. A bind mount stays one, because the nodes may have data there.
-    fn choice(&self, path: &ProjectPath) -> Option<MountChoice> {
-        let has_files = self.services.iter().flat_map(mounts).any(|mount| {
-            let label = mount.volume_options.as_ref().and_then(|options| options.labels.get(PROJECT_LABEL));
-            mount.kind == "project" && label == Some(&path.shown)
-        });
-        let traces = [
-            (has_files, MountChoice::Files),
-            (self.mounts_volume(path), MountChoice::Data),
-            (self.host_source(path).is_some(), MountChoice::Host),
-            (self.data.contains(&path.name), MountChoice::Data),
-            (self.data.contains(&path.source), MountChoice::Host),
-        ];
-        traces.into_iter().find(|(exists, _)| *exists).map(|(_, choice)| choice)
-    }
-}
-
-fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
-    spec.task_template.container_spec.iter().flat_map(|container| &container.mounts)
 }
 
 /// Replaces each bind mount of a path, but keeps its target and its access. `replace` gets the name of the service.

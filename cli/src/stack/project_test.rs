@@ -32,7 +32,7 @@ fn deployed(folder: &str, choice: MountChoice) -> DeployedStack {
     let (ConvertedStack { mut request, project, .. }, paths) = convert(folder, "./a:/x", "");
     match choice {
         Files => project.mount_files(&mut request, &paths[0], b"archive"),
-        Data => project.mount_data(&mut request, &paths[0], true),
+        Data => project.mount_data(&mut request, &paths[0], true, None),
         Host => {}
     }
     DeployedStack { services: vec![request.services.remove(0).spec], data: BTreeSet::new() }
@@ -43,7 +43,9 @@ fn first_deployment_chooses_by_the_content() {
     #[rustfmt::skip]
     let cases = [ // folder of the project, mount, label, content, choice
         ("/p", "./a:/x",    "",          Missing,     Some(Data)),
-        ("/p", "./a:/x:ro", "",          EmptyFolder, Some(Data)),
+        ("/p", "./a:/x",    "",          EmptyFolder, Some(Data)),
+        ("/p", "./a:/x:ro", "",          EmptyFolder, Some(Files)),
+        ("/p", "./a:/x:ro", "",          Missing,     Some(Files)),
         ("/p", "./a:/x",    "",          File,        Some(Files)),
         ("/p", "./a:/x:ro", "",          Folder,      Some(Files)),
         ("/p", ".:/x",      "",          Folder,      None),
@@ -78,6 +80,13 @@ fn only_a_label_changes_an_earlier_choice() {
         let removed = DeployedStack { data: [data].into(), ..DeployedStack::default() };
         assert_eq!(path("").choice(&removed, Folder), Some(expected), "the data outlives the stack");
     }
+}
+
+#[test]
+fn project_files_become_data_when_services_share_them() {
+    let path = ProjectPath { is_shared: true, ..convert("/p", "./a:/x", "").1.remove(0) };
+    assert_eq!(path.choice(&deployed("/p", Files), Folder), Some(Data));
+    assert_eq!(path.choice(&deployed("/p", Host), Folder), Some(Host));
 }
 
 #[test]

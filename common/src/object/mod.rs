@@ -22,6 +22,7 @@ pub mod job_run;
 pub mod labels;
 pub mod lease;
 pub mod level;
+pub mod mount_groups;
 pub mod network;
 pub mod node;
 pub mod payload;

@@ -17,11 +17,15 @@ use aws_lc_rs::pbkdf2;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, Mount, MountKind};
+use super::project_archive::{ProjectArchive, ProjectContent};
 use super::words::words;
 use crate::identity::token::to_hex;
+use crate::wire::codec;
 
 /// Label of configs and mounts with the path in the project that they represent, such as `./nginx.conf`.
 pub const PROJECT_LABEL: &str = "swarm.project.path";
+/// Label of the mount of a data folder with the `files_digest` of its first deployment.
+pub const SEED_LABEL: &str = "swarm.project.seed";
 /// Label of a service that selects how `stack deploy` treats its bind mounts: `/target=data,/other=files`.
 pub const MOUNTS_LABEL: &str = "swarm.mounts";
 
@@ -127,6 +131,13 @@ fn content_digest(target: &str, read_only: bool, archive: &[u8]) -> String {
     short_digest(&derived, CONTENT_DIGITS)
 }
 
+/// Returns a digest of the names and contents of the files in an archive, or `None` if it only contains folders.
+pub fn files_digest(archive: &ProjectArchive) -> Option<String> {
+    let files = archive.entries.iter().filter(|(_, entry)| entry.content != ProjectContent::Folder);
+    let files: Vec<_> = files.map(|(path, entry)| (path, entry.content.without_inline_bytes())).collect();
+    (!files.is_empty()).then(|| content_digest("", false, &codec::encode(&files)))
+}
+
 impl fmt::Display for ProjectFolderName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.is_privileged { "admin" } else { "files" };
@@ -215,7 +226,7 @@ mod tests {
         let long = |number: usize| format!("{number}{}", "ä".repeat(500));
         let folders = (0..100).map(|number| (long(number), (0..100).map(long).collect())).collect();
         let bounded = ChangedFiles { folders }.bounded();
-        assert!(crate::wire::codec::encoded_bytes(&bounded) < 10_000);
+        assert!(codec::encoded_bytes(&bounded) < 10_000);
         assert_eq!(bounded.changed_folders().count(), WRITABLE_MOUNTS_MAX);
     }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
 use super::lease::leased_data;
+use super::mount_groups::shared_folder;
 use super::node::{NodeDescription, Platform};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
@@ -150,16 +151,19 @@ impl LocalData {
     }
 
     /// Returns the data that a mount stores on its node, or `None` if the mount does not bind a task to a node.
+    /// Bind mounts of a stack that share files have the same result, also if they are read-only.
     pub fn of_mount(mount: &Mount) -> Option<Self> {
         match mount.kind {
             MountKind::Volume if !mount.source.is_empty() => {
                 let driver = mount.volume.as_ref().and_then(|options| options.driver.as_ref());
                 driver.is_none_or(stores_locally).then(|| LocalData::Volume(mount.source.clone()))
             }
-            MountKind::Bind if !mount.read_only => folder(&mount.source),
+            MountKind::Bind => {
+                let own = folder(&mount.source)?;
+                shared_folder(mount).and_then(folder).or((!mount.read_only).then_some(own))
+            }
             MountKind::Project if !mount.read_only => Some(LocalData::Project(mount.source.clone())),
             MountKind::Volume
-            | MountKind::Bind
             | MountKind::Project
             | MountKind::Tmpfs
             | MountKind::NamedPipe

@@ -59,8 +59,13 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
 
     // Neither new times nor new content of a data folder cause a change.
     test.write("conf/site", "one");
+    assert!(!test.swarm("stack diff FILE", true).await.contains("are ignored"));
     test.write("rows/first", "ignored");
-    assert!(test.swarm("stack deploy --detach FILE", true).await.contains("Stack shop is up to date"));
+    let shown = test.swarm("stack deploy --detach FILE", true).await;
+    assert!(
+        shown.contains("Stack shop is up to date") && shown.contains("files in ./rows are ignored"),
+        "{shown}"
+    );
 
     test.write("conf/site", "two");
     let shown = test.swarm("stack diff FILE", true).await;

@@ -17,6 +17,10 @@ use common::wire::codec;
 
 use crate::stack::LocalContent;
 
+/// A folder that the project does not have, as Docker would create it.
+const NEW_FOLDER: ProjectEntry =
+    ProjectEntry { mode: 0o755, user: 0, group: 0, content: ProjectContent::Folder };
+
 /// Why a path cannot travel with the stack. The texts continue a sentence that starts with the path.
 #[derive(Debug, thiserror::Error)]
 pub enum PackError {
@@ -53,10 +57,15 @@ pub fn local_content(path: &Path) -> LocalContent {
     }
 }
 
-/// Reads `top`. Folders in `hollow` are packed without their content.
+/// Reads `top`. Folders in `hollow` are packed without their content. A missing `top` counts as an empty folder.
 pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<PackedPath, PackError> {
     let (mut archive, mut bytes) = (ProjectArchive::default(), 0);
-    let mut left = vec![(String::new(), top.to_owned())];
+    let mut left = Vec::new();
+    if local_content(top) == LocalContent::Missing {
+        archive.entries.insert(String::new(), NEW_FOLDER);
+    } else {
+        left.push((String::new(), top.to_owned()));
+    }
     while let Some((name, path)) = left.pop() {
         let unreadable = |error| PackError::Unreadable(path.display().to_string(), error);
         let found = if name.is_empty() { fs::metadata(&path) } else { fs::symlink_metadata(&path) };
@@ -103,8 +112,7 @@ fn add_folders(archive: &mut ProjectArchive, path: &Path) {
             return;
         }
         parent = child_path(&parent, &name.to_string_lossy());
-        let folder = ProjectEntry { mode: 0o755, user: 0, group: 0, content: ProjectContent::Folder };
-        archive.entries.entry(parent.clone()).or_insert(folder);
+        archive.entries.entry(parent.clone()).or_insert(NEW_FOLDER);
     }
 }
 

@@ -11,7 +11,8 @@ use common::engine_api::service::Service;
 use common::engine_api::stack::{BlobList, StackDeployRequest, StackService};
 use common::engine_api::volume::VolumeCopySummary;
 use common::object::image::format_digest;
-use common::object::project::MountChoice;
+use common::object::project::{MountChoice, files_digest};
+use common::object::project_archive::ProjectArchive;
 use common::object::project_blobs::sha256;
 use common::object::sensitive::Sensitive;
 use serde_json::Value;
@@ -22,7 +23,7 @@ use crate::client::{ApiClient, escape};
 use crate::exit::ExitReason;
 use crate::output::note;
 use crate::parse::filter::with_filters;
-use crate::stack::{DeployedStack, LocalContent, Project, ProjectPath};
+use crate::stack::{ChosenPath, DeployedStack, LocalContent, Project, ProjectPath};
 
 /// Maximum size of all archives of a stack. In base64, they must fit into one request, together with the specs.
 const PROJECT_BYTES_MAX: usize = 2_500_000;
@@ -49,14 +50,17 @@ pub async fn add_files(
             Some(choice) => choice,
             None => choice_of_images(client, &request.services, &path, may_write).await,
         };
-        chosen.push((path, content, choice));
+        chosen.push(ChosenPath { path, content, choice });
     }
+    let warnings = project.share(request, &deployed, &mut chosen);
+    project.result()?;
+    warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
     // A data folder inside another mounted folder must not travel with that folder.
-    let others =
-        chosen.iter().filter(|(path, _, choice)| *choice != MountChoice::Files && path.is_in_project());
-    let hollow: BTreeSet<PathBuf> = others.map(|(path, ..)| path.source.clone().into()).collect();
+    let others = chosen.iter().filter(|other| other.choice != MountChoice::Files);
+    let hollow: BTreeSet<PathBuf> = others.map(|other| other.path.source.clone().into()).collect();
     let mut bytes = 0;
-    for (path, content, choice) in &chosen {
+    for current in &chosen {
+        let path = &current.path;
         let mut large = Vec::new();
         let archive = || {
             let PackedPath { archive, blobs } =
@@ -70,7 +74,7 @@ pub async fn add_files(
             large = blobs;
             Ok(archive)
         };
-        if let Err(reason) = convert(&project, request, &deployed, (path, *content, *choice), archive) {
+        if let Err(reason) = convert(&project, request, &deployed, current, &hollow, archive) {
             project.error(path, &reason);
         }
         if may_write && !large.is_empty() && project.result().is_ok() {
@@ -103,7 +107,8 @@ fn convert(
     project: &Project,
     request: &mut StackDeployRequest,
     deployed: &DeployedStack,
-    (path, content, choice): (&ProjectPath, LocalContent, MountChoice),
+    ChosenPath { path, content, choice }: &ChosenPath,
+    hollow: &BTreeSet<PathBuf>,
     archive: impl FnOnce() -> Result<Vec<u8>, String>,
 ) -> Result<(), String> {
     let ProjectPath { shown, name, .. } = path;
@@ -120,21 +125,27 @@ fn convert(
             }
         }
         MountChoice::Files => {
-            project.mount_files(request, path, &archive().map_err(with_advice)?);
-            note(&format!("{shown}: project files, copied to the nodes"));
-            if content == LocalContent::Folder && path.is_exchanged() {
-                let label = path.label(MountChoice::Data);
-                note(&format!(
-                    "warning: each service gets its own copy of {shown}. To share changes, set {label}"
-                ));
+            let archive = archive().map_err(with_advice)?;
+            if *content == LocalContent::Missing && deployed.has_other_files(path, &archive) {
+                return Err(
+                    "does not exist, but is deployed with files. Restore it, or create an empty folder"
+                        .into(),
+                );
             }
+            project.mount_files(request, path, &archive);
+            note(&format!("{shown}: project files, copied to the nodes"));
         }
         MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
             let label = path.label(MountChoice::Files);
             return Err(format!("counts as data, but is not a folder. To mount the file, set {label}"));
         }
         MountChoice::Data => {
-            let is_settled = deployed.mounts_volume(path) || content == LocalContent::Missing;
+            // The content includes the mount points of the data folders inside this folder.
+            let has_content = *content != LocalContent::Missing
+                || hollow
+                    .iter()
+                    .any(|other| other.starts_with(&path.source) && other != Path::new(&path.source));
+            let is_settled = deployed.mounts_volume(path) || !has_content;
             let seed = match (!is_settled).then(archive).transpose() {
                 // The volume of an earlier deployment already has its content.
                 Err(_) if deployed.data.contains(name) => None,
@@ -143,11 +154,33 @@ fn convert(
             if let Some(seed) = &seed {
                 project.add_config(request, path, seed);
             }
-            project.mount_data(request, path, seed.is_some() || deployed.has_seed(path));
+            let digest = check_ignored_files(deployed, path, hollow);
+            project.mount_data(request, path, seed.is_some() || deployed.has_seed(path), digest.as_deref());
             note(&format!("{shown}: data, kept in the volume {name}"));
         }
     }
     Ok(())
+}
+
+/// Displays a warning if a data folder has files in the project that its volume has not received. Returns the digest of
+/// the files with which later deployments compare the folder.
+fn check_ignored_files(
+    deployed: &DeployedStack,
+    path: &ProjectPath,
+    hollow: &BTreeSet<PathBuf>,
+) -> Option<String> {
+    let packed = pack(Path::new(&path.source), hollow).ok();
+    let archive = packed.and_then(|packed| ProjectArchive::decode(&packed.archive).ok());
+    let digest = archive.as_ref().and_then(files_digest);
+    let first = deployed.seed_digest(path);
+    let has_new_files = archive.is_none() || (digest.is_some() && digest.as_deref() != first);
+    if has_new_files && deployed.volumes().contains(path.name.as_str()) {
+        note(&format!(
+            "warning: new and changed files in {} are ignored, because it is data. Copy them with `swarm cp`",
+            path.shown
+        ));
+    }
+    if deployed.mounts_volume(path) { first.map(Into::into) } else { digest }
 }
 
 async fn deployed_stack(client: &ApiClient, stack: &str) -> anyhow::Result<DeployedStack> {

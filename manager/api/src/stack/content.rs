@@ -17,6 +17,7 @@ use common::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
 use super::draft::too_large;
 use super::host_paths::{self, FoundPaths};
 use super::problems::{StackProblems, object_label};
+use super::shared_folders;
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 use crate::service::handlers::parse_registry_auth;
@@ -65,13 +66,16 @@ impl StackContent {
         Ok(reader.content)
     }
 
-    /// Restricts the services to the nodes that have their host paths.
-    pub fn place_at_host_paths(&mut self, tables: &Tables, found: Option<&FoundPaths>) {
+    /// Restricts the services to the nodes that have their host paths, and to one node if they share such a path.
+    pub fn place_at_host_paths(&mut self, tables: &Tables, stack: &str, found: Option<&FoundPaths>) {
+        let whole_stack = object_label("stack", stack);
+        self.problems.catch(&whole_stack, shared_folders::label_mounts(tables, stack, &mut self.services));
         for spec in &mut self.services {
             let object = object_label("service", &spec.name);
             let notes = self.problems.catch(&object, host_paths::place(tables, spec, found));
             self.notes.extend(notes.into_iter().flatten().map(|note| format!("{object} {note}")));
         }
+        self.problems.catch(&whole_stack, host_paths::place_together(tables, &mut self.services));
     }
 
     /// Returns the content that a rollback to `revision` restores. Removes the registry credentials of existing

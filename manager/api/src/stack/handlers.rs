@@ -42,7 +42,7 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let may_look = !is_limited(call.role(), &tables);
     let found = find_paths(&*control, &tables, if may_look { &content.services } else { &[] });
     let (images, found) = tokio::join!(images, found);
-    content.place_at_host_paths(&tables, may_look.then_some(&found));
+    content.place_at_host_paths(&tables, &call.name, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;
     }

@@ -9,7 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::store::Tables;
-use common::object::container::{BindOptions, Mount, MountKind};
+use common::object::container::{BindOptions, MountKind};
+use common::object::mount_groups::host_folder;
 use common::object::volume::local_data;
 use common::object::{LocalData, NodeId, ServiceMode, ServiceSpec};
 
@@ -56,8 +57,8 @@ pub fn place(
         found.iter().filter(|(_, has)| has.is_none()).map(|(node, _)| *node).collect();
     let (mut notes, mut suitable) = (Vec::new(), None::<BTreeSet<NodeId>>);
     for path in &paths {
-        let data =
-            LocalData::of_mount(&Mount { kind: MountKind::Bind, source: path.clone(), ..Mount::default() });
+        let mut mounts = spec.task.container.mounts.iter().filter(|mount| mount.source == *path);
+        let data = mounts.find_map(LocalData::of_mount).or_else(|| host_folder(path));
         if was_created(path)
             && creates(spec, path)
             && data.as_ref().is_none_or(|data| binds_only_task(spec, data))
@@ -88,12 +89,48 @@ pub fn place(
                 "no node has all paths ({notes}). Create them on one node"
             )));
         }
-        Some(nodes) => {
-            let nodes = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-            spec.task.placement.constraints.push(format!("{CONSTRAINT_START}{nodes})"));
-        }
+        Some(nodes) => restrict(spec, &nodes),
     }
     Ok(notes)
+}
+
+/// Restricts the services that share a folder to the nodes that suit all of them. Otherwise, the first task could select
+/// a node on which the other services cannot run.
+pub fn place_together(tables: &Tables, specs: &mut [ServiceSpec]) -> Result<(), ApiError> {
+    let mut users: BTreeMap<LocalData, Vec<usize>> = BTreeMap::new();
+    for (index, spec) in specs.iter().enumerate().filter(|(_, spec)| !spec.mode.is_global()) {
+        for data in local_data(&spec.task.container) {
+            users.entry(data).or_default().push(index);
+        }
+    }
+    users.retain(|data, users| matches!(data, LocalData::Folder(_)) && users.len() > 1);
+    for (data, users) in users {
+        let restrictions = users.iter().filter_map(|index| restriction(&specs[*index]));
+        let Some(nodes) = restrictions.reduce(|one, other| &one & &other) else { continue };
+        let copies = tables.copies_of(&data).filter(|copy| !copy.is_outdated);
+        let with_data: BTreeSet<NodeId> = copies.map(|copy| copy.node).collect();
+        if nodes.is_empty() || (!with_data.is_empty() && nodes.is_disjoint(&with_data)) {
+            return Err(ApiError::invalid(format!(
+                "several services share the {data}, but no node has both its data and all of their paths. Create the \
+                 paths on the node with the data"
+            )));
+        }
+        users.into_iter().for_each(|index| restrict(&mut specs[index], &nodes));
+    }
+    Ok(())
+}
+
+fn restrict(spec: &mut ServiceSpec, nodes: &BTreeSet<NodeId>) {
+    let nodes = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+    spec.task.placement.constraints.retain(|text| !text.starts_with(CONSTRAINT_START));
+    spec.task.placement.constraints.push(format!("{CONSTRAINT_START}{nodes})"));
+}
+
+/// Returns the nodes that `restrict` has set.
+fn restriction(spec: &ServiceSpec) -> Option<BTreeSet<NodeId>> {
+    let nodes =
+        spec.task.placement.constraints.iter().find_map(|text| text.strip_prefix(CONSTRAINT_START))?;
+    Some(nodes.trim_end_matches(')').split(", ").filter_map(|node| node.parse().ok()).collect())
 }
 
 /// Returns `true` if the record of this data keeps the whole service on its node, so that it needs no constraint.
@@ -144,7 +181,7 @@ fn never_create(spec: &mut ServiceSpec, path: &str) {
     }
 }
 
-fn hostnames(tables: &Tables, nodes: &BTreeSet<NodeId>) -> String {
+pub fn hostnames(tables: &Tables, nodes: &BTreeSet<NodeId>) -> String {
     let names: Vec<String> =
         nodes.iter().take(NAMED_NODES_MAX).map(|node| tables.hostname_or_id(*node)).collect();
     let more = nodes.len() - names.len();
@@ -155,6 +192,7 @@ fn hostnames(tables: &Tables, nodes: &BTreeSet<NodeId>) -> String {
 mod tests {
     use std::sync::Arc;
 
+    use common::object::container::Mount;
     use common::object::placement::Constraint;
     use common::object::{Node, NodeAvailability, NodeRole, Service, ServiceId, VolumeCopy, VolumeCopyId};
     use common::time::Timestamp;

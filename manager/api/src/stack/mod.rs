@@ -8,7 +8,7 @@
 //! - `plan`: compares this content with the cluster, and returns the changes. `objects` and `services` plan the
 //!   individual objects, and `draft` collects their changes. `problems` collects all errors of a request.
 //! - `project`: rules for the files of the project that services mount. `host_paths`: where services with paths of
-//!   the nodes run. `find_paths`: which nodes have these paths.
+//!   the nodes run. `find_paths`: which nodes have these paths. `shared_folders`: which services share them.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;
@@ -24,5 +24,6 @@ mod problems;
 mod project;
 mod remove;
 mod services;
+mod shared_folders;
 #[cfg(test)]
 mod tests;

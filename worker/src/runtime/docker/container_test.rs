@@ -106,6 +106,8 @@ fn each_spec_field_is_converted_to_json() {
             "/HostConfig/Mounts/0", json!({"Type": "bind", "Source": "/a", "Target": "/b", "ReadOnly": true, "BindOptions": {"Propagation": "rslave", "NonRecursive": true}})),
         (mount(Mount { source: "data".into(), target: "/d".into(), volume: Some(VolumeOptions { labels: map(&[("l", "1")]), driver: Some(DriverConfig { name: "local".into(), options: map(&[("type", "tmpfs")]) }), no_copy: true, ..VolumeOptions::default() }), ..Mount::default() }),
             "/HostConfig/Mounts/0", json!({"Type": "volume", "Source": "data", "Target": "/d", "ReadOnly": false, "VolumeOptions": {"NoCopy": true, "Labels": {"l": "1", "com.docker.swarm.node.id": NodeId(3).to_string()}, "DriverConfig": {"Name": "local", "Options": {"type": "tmpfs"}}}})),
+        (mount(Mount { kind: MountKind::Bind, source: "/a".into(), target: "/b".into(), volume: Some(VolumeOptions::default()), ..Mount::default() }),
+            "/HostConfig/Mounts/0", json!({"Type": "bind", "Source": "/a", "Target": "/b", "ReadOnly": false})),
         (mount(Mount { target: "/anonymous".into(), ..Mount::default() }), "/HostConfig/Mounts/0", json!({"Type": "volume", "Target": "/anonymous", "ReadOnly": false})),
         (mount(Mount { kind: MountKind::Tmpfs, target: "/t".into(), tmpfs: Some(TmpfsOptions { size_bytes: 4096, mode: 0o700, ..TmpfsOptions::default() }), ..Mount::default() }),
             "/HostConfig/Mounts/0", json!({"Type": "tmpfs", "Target": "/t", "ReadOnly": false, "TmpfsOptions": {"SizeBytes": 4096, "Mode": 0o700}})),

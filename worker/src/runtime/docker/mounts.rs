@@ -61,7 +61,8 @@ fn mount(mount: &Mount, node: NodeId) -> Result<EngineMount, RunError> {
             return Err(RunError::Fatal(message.into()));
         }
     };
-    let mut volume_options = mount.volume.as_ref().map(volume);
+    // The engine rejects volume options in a bind mount. Stacks use them for the label of a shared folder.
+    let mut volume_options = mount.volume.as_ref().filter(|_| mount.kind != MountKind::Bind).map(volume);
     if mount.kind == MountKind::Volume && !mount.source.is_empty() {
         let labels = &mut volume_options.get_or_insert_default().labels;
         labels.get_or_insert_default().extend(names::node_labels(node));

@@ -5,6 +5,7 @@ mod deploy;
 mod project;
 mod random;
 mod rollback;
+mod shared_folders;
 mod unit;
 
 use std::sync::Arc;

@@ -1,0 +1,93 @@
+//! Reads how earlier deployments have treated the paths of a project.
+//!
+//! The cluster remembers this in the mounts of the services, and in the records of data.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use common::engine_api::container::Mount;
+use common::engine_api::service::ServiceSpec;
+use common::object::project::{MountChoice, PROJECT_LABEL, ProjectFolderName, SEED_LABEL};
+
+use super::ProjectPath;
+
+/// What earlier deployments have left in the cluster.
+#[derive(Default)]
+pub struct DeployedStack {
+    pub services: Vec<ServiceSpec>,
+    /// Names of the volumes and paths of the folders with data. They outlive the stack.
+    pub data: BTreeSet<String>,
+}
+
+impl DeployedStack {
+    /// Returns `true` if a service mounts the volume of a path, so that the content of the project no longer matters.
+    pub fn mounts_volume(&self, path: &ProjectPath) -> bool {
+        self.services.iter().flat_map(mounts).any(|mount| mount.kind == "volume" && mount.source == path.name)
+    }
+
+    /// Returns `true` if a service fills the volume of a path with a config.
+    pub fn has_seed(&self, path: &ProjectPath) -> bool {
+        let containers = self.services.iter().filter_map(|spec| spec.task_template.container_spec.as_ref());
+        let mut configs = containers.flat_map(|container| &container.configs);
+        self.mounts_volume(path) && configs.any(|config| config.config_name == path.name)
+    }
+
+    /// Returns the names of all volumes and folders that can contain data.
+    pub fn volumes(&self) -> BTreeSet<&str> {
+        let mounted = self.services.iter().flat_map(mounts).filter(|mount| mount.kind == "volume");
+        mounted.map(|mount| &mount.source).chain(&self.data).map(String::as_str).collect()
+    }
+
+    /// Returns the value of `SEED_LABEL` with which the volume of a path is mounted.
+    pub fn seed_digest(&self, path: &ProjectPath) -> Option<&str> {
+        let mut own = self.services.iter().flat_map(mounts).filter(|mount| mount.source == path.name);
+        own.find_map(|mount| label(mount, SEED_LABEL))
+    }
+
+    /// Returns `true` if a path is deployed as project files that differ from `archive`.
+    pub fn has_other_files(&self, path: &ProjectPath, archive: &[u8]) -> bool {
+        self.project_mounts(path).next().is_some_and(|mount| {
+            ProjectFolderName::parse(&mount.source)
+                .is_some_and(|name| !name.has_content(mount.read_only, archive))
+        })
+    }
+
+    /// Returns the source of the bind mount with which a path is deployed. If the deployment came from another copy of the
+    /// project, this is the path in that copy, because the nodes have their data there.
+    pub fn host_source(&self, path: &ProjectPath) -> Option<&str> {
+        let all = self.services.iter().flat_map(|spec| mounts(spec).map(move |mount| (&spec.name, mount)));
+        let binds: Vec<_> = all.filter(|(_, mount)| mount.kind == "bind").collect();
+        let same = binds.iter().find(|(_, mount)| mount.source == path.source);
+        let moved = binds.iter().find(|(service, mount)| {
+            path.is_in_project()
+                && Path::new(&mount.source).ends_with(path.shown.strip_prefix("./").unwrap_or_default())
+                && path.users.iter().any(|(user, own)| user == *service && own.target == mount.target)
+        });
+        same.or(moved).map(|&(_, mount)| mount.source.as_str())
+    }
+
+    /// Returns the choice of an earlier deployment. A bind mount stays one, because the nodes may have data there.
+    pub(super) fn choice(&self, path: &ProjectPath) -> Option<MountChoice> {
+        let traces = [
+            (self.project_mounts(path).next().is_some(), MountChoice::Files),
+            (self.mounts_volume(path), MountChoice::Data),
+            (self.host_source(path).is_some(), MountChoice::Host),
+            (self.data.contains(&path.name), MountChoice::Data),
+            (self.data.contains(&path.source), MountChoice::Host),
+        ];
+        traces.into_iter().find(|(exists, _)| *exists).map(|(_, choice)| choice)
+    }
+
+    fn project_mounts(&self, path: &ProjectPath) -> impl Iterator<Item = &Mount> {
+        let all = self.services.iter().flat_map(mounts);
+        all.filter(|mount| mount.kind == "project" && label(mount, PROJECT_LABEL) == Some(&path.shown))
+    }
+}
+
+pub(super) fn mounts(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
+    spec.task_template.container_spec.iter().flat_map(|container| &container.mounts)
+}
+
+fn label<'a>(mount: &'a Mount, name: &str) -> Option<&'a str> {
+    mount.volume_options.as_ref()?.labels.get(name).map(String::as_str)
+}
