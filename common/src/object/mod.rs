@@ -54,6 +54,7 @@ pub mod version;
 pub mod volume;
 pub mod volume_job;
 mod words;
+pub mod writers;
 
 pub use attachment::Attachment;
 pub use cidr::Cidr;

@@ -295,7 +295,8 @@ pub fn copy_interval(spec: &ServiceSpec, data: &LocalData) -> Option<Duration> {
     parse_copy_interval(label(spec, data, COPY_LABEL)?)
 }
 
-fn label<'a>(spec: &'a ServiceSpec, data: &LocalData, name: &str) -> Option<&'a String> {
+/// Returns a label of the volume with this data, or else of the service.
+pub fn label<'a>(spec: &'a ServiceSpec, data: &LocalData, name: &str) -> Option<&'a String> {
     let mut mounts = spec.task.container.mounts.iter().filter(|mount| mount.source == data.name());
     mounts.find_map(|mount| mount.volume.as_ref()?.labels.get(name)).or_else(|| spec.labels.get(name))
 }

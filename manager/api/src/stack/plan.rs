@@ -63,7 +63,7 @@ pub fn deploy(
     }
     draft.resolve_conflicts(&content.services);
     for spec in &content.services {
-        let planned = draft.service(spec.clone());
+        let planned = draft.service(spec.clone()).and_then(|()| draft.check_writers(spec));
         draft.note("service", &spec.name, planned);
     }
     draft.result.changes.rotate_left(removed);

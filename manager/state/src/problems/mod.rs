@@ -6,6 +6,7 @@
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
 //! - `backups`: late and failed backups of volumes, and failed restores.
+//! - `writers`: services that write to the data of another service.
 //! - `jobs`: failed and late runs of scheduled jobs.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
@@ -29,6 +30,7 @@ pub(crate) mod testing;
 mod updates;
 mod verdict;
 mod words;
+mod writers;
 
 use common::engine_api::problem::Problem;
 use common::engine_api::system::RaftStatus;
@@ -63,6 +65,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         services::problems,
         data::failed_standby_copies,
         backups::problems,
+        writers::problems,
         capacity::spare_capacity,
         capacity::failed_queries,
     ];

@@ -7,6 +7,7 @@ mod random;
 mod rollback;
 mod shared_folders;
 mod unit;
+mod writers;
 
 use std::sync::Arc;
 

@@ -1,0 +1,36 @@
+//! Finds the data that a service writes to permanently, so that an undeclared second writer can be detected. Pure.
+//!
+//! Not here: leases, which enforce a single writer on shared storage (`lease`).
+
+use std::collections::BTreeSet;
+
+use super::container::{Mount, MountKind};
+use super::job_policy::{SCHEDULE_LABEL, SCHEDULE_OFF};
+use super::mount_groups::host_folder;
+use super::volume::names_in_slot;
+use super::{LocalData, ServiceId, ServiceMode, ServiceSpec};
+
+/// Returns the named volumes and the folders to which the task of a slot writes, including shared storage.
+///
+/// The result is empty for a service without replicas, and for a job that runs only once, such as `run --like` and
+/// `pre_start`. Users start such a job in order to work with the data of another service.
+pub fn written_data(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeSet<LocalData> {
+    let keeps_running = match spec.mode {
+        ServiceMode::Replicated { replicas } => replicas > 0,
+        ServiceMode::Global => true,
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => {
+            spec.labels.get(SCHEDULE_LABEL).is_some_and(|schedule| schedule != SCHEDULE_OFF)
+        }
+    };
+    let data = |mount: &Mount| match mount.kind {
+        MountKind::Volume => (!mount.source.is_empty()).then(|| LocalData::Volume(mount.source.clone())),
+        MountKind::Bind => host_folder(&mount.source),
+        MountKind::Project
+        | MountKind::Tmpfs
+        | MountKind::NamedPipe
+        | MountKind::Cluster
+        | MountKind::Image => None,
+    };
+    let writable = spec.task.container.mounts.iter().filter(|mount| keeps_running && !mount.read_only);
+    names_in_slot(writable.filter_map(data).collect(), spec, service, slot)
+}

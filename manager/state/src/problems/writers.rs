@@ -1,0 +1,118 @@
+//! Services with the same image that write to one volume on one node. They are usually two servers on the same data.
+
+use std::collections::BTreeMap;
+
+use common::engine_api::problem::{Problem, ProblemSeverity};
+use common::object::lease::WRITERS_LABEL;
+use common::object::stack::STACK_LABEL;
+use common::object::volume::label;
+use common::object::writers::written_data;
+use common::object::{LocalData, NodeId, Service, ServiceSpec, TaskState};
+use common::time::Timestamp;
+
+use super::ProblemView;
+use super::advice::command;
+use super::causes::problem;
+
+/// A running task that writes to some data.
+struct DataWriter<'a> {
+    service: &'a Service,
+    since: Timestamp,
+}
+
+/// Returns a problem for each service that has begun to write to the data of another service.
+pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+    let mut by_data: BTreeMap<(NodeId, LocalData, &str), Vec<DataWriter<'_>>> = BTreeMap::new();
+    let services = view.tables.services.iter().filter(|service| !service.removed);
+    for service in services.filter(|service| !service.spec().task.container.mounts.is_empty()) {
+        let tasks = view.tables.tasks_of_service(service.id);
+        for task in tasks.filter(|task| task.should_run() && task.status.state == TaskState::Running) {
+            let (Some(node), spec) = (task.node, service.spec()) else { continue };
+            for data in written_data(spec, service.id, task.slot.number()) {
+                let writer = DataWriter { service, since: task.meta.created_at };
+                by_data.entry((node, data, repository(spec))).or_default().push(writer);
+            }
+        }
+    }
+    let mut problems = BTreeMap::new();
+    for ((node, data, _), writers) in by_data {
+        let Some(first) = writers.iter().min_by_key(|writer| writer.since) else { continue };
+        for second in writers.iter().filter(|second| !is_declared(first.service, second.service, &data)) {
+            let (other, hostname) = (first.service.name(), view.tables.hostname_or_id(node));
+            problems.entry(second.service.id).or_insert_with(|| Problem {
+                summary: format!("{other} has the same image, and also writes to the {data} on {hostname}"),
+                effect: format!(
+                    "Two servers can destroy their common data. Stop one of them. If they are meant to share the \
+                     data, set the label {WRITERS_LABEL}=many."
+                ),
+                command: command("Inspect", "swarm volume ls".into()),
+                ..problem(second.service, "second-writer", ProblemSeverity::Warning, second.since)
+            });
+        }
+    }
+    problems.into_values().collect()
+}
+
+/// Returns `true` if the user has declared that both services share the data: in one stack, or with a label.
+fn is_declared(one: &Service, other: &Service, data: &LocalData) -> bool {
+    let specs = [one.spec(), other.spec()];
+    let [stack, other_stack] = specs.map(|spec| spec.labels.get(STACK_LABEL));
+    one.id == other.id
+        || (stack.is_some() && stack == other_stack)
+        || specs.iter().any(|spec| label(spec, data, WRITERS_LABEL).is_some_and(|value| value == "many"))
+}
+
+/// Returns the image without its tag and digest, because two versions of a server are as dangerous as one.
+fn repository(spec: &ServiceSpec) -> &str {
+    let image = &spec.task.container.image;
+    let tagged = image.split_once('@').map_or(image.as_str(), |(tagged, _)| tagged);
+    tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |(name, _)| name)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use common::object::container::Mount;
+    use common::object::{ServiceId, ServiceMode, Task, TaskId, TaskSlot};
+
+    use super::super::testing::{TestView, ago};
+    use super::*;
+
+    fn run(view: &mut TestView, id: u128, node: u128, change: fn(&mut ServiceSpec)) {
+        let mut spec = ServiceSpec { name: format!("db{id}"), ..ServiceSpec::default() };
+        spec.labels.insert(STACK_LABEL.into(), format!("stack{id}"));
+        spec.task.container.image = format!("postgres:{id}");
+        spec.task.container.mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
+        change(&mut spec);
+        view.tables.set(ServiceId(id), Some(Arc::new(Service::new(ServiceId(id), spec, ago(100)))));
+        let mut task = Task::new(TaskId(id), ServiceId(id), TaskSlot::Number(1), 1, TaskState::Running);
+        task.node = Some(NodeId(node));
+        task.status.state = TaskState::Running;
+        task.meta.created_at = ago(100 - id as u64);
+        view.tables.set(task.id, Some(Arc::new(task)));
+    }
+
+    #[test]
+    fn only_undeclared_writers_with_the_same_image_are_reported() {
+        const JOB: ServiceMode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
+        #[rustfmt::skip]
+        let cases: [(u128, fn(&mut ServiceSpec), bool); 7] = [ // node and change of the second service, is reported
+            (1, |_| {},                                                              true),
+            (2, |_| {},                                                              false),
+            (1, |spec| spec.task.container.image = "backup:2".into(),                false),
+            (1, |spec| spec.task.container.mounts[0].read_only = true,               false),
+            (1, |spec| spec.mode = JOB,                                              false),
+            (1, |spec| spec.labels = [(STACK_LABEL.into(), "stack1".into())].into(), false),
+            (1, |spec| spec.labels = [(WRITERS_LABEL.into(), "many".into())].into(), false),
+        ];
+        for (index, (node, change, is_reported)) in cases.into_iter().enumerate() {
+            let mut view = TestView::new(1, 1);
+            run(&mut view, 1, 1, |_| {});
+            run(&mut view, 2, node, change);
+            let summary = "db1 has the same image, and also writes to the volume data on n1";
+            let expected = Vec::from_iter(is_reported.then(|| ("db2".into(), summary.into(), 98)));
+            assert_eq!(view.summaries(problems), expected, "case {index}");
+        }
+    }
+}
