@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use common::object::data_labels::is_data_label;
+
 use super::keys::{self, KeyRule, Shape, Treatment};
 use super::load::NOWHERE;
 use super::members;
@@ -21,7 +23,27 @@ pub fn check(file: &YamlMap, problems: &mut Problems) {
     for (name, network) in members(file, "networks") {
         check_driver(name, network, problems);
     }
+    for (name, volume) in members(file, "volumes") {
+        check_volume_labels(name, volume, file, problems);
+    }
     check_cycles(file, problems);
+}
+
+/// Reports labels for the protection of data that never reach the cluster, because only mounts contain them.
+fn check_volume_labels(name: &str, volume: &YamlNode, file: &YamlMap, problems: &mut Problems) {
+    let mut mounts =
+        members(file, "services").filter_map(|(_, service)| service.get("volumes")).flat_map(YamlNode::items);
+    let reason = if volume.text_of("external") == Some("true") {
+        format!("the volume `{name}` is external: move the label to `deploy.labels` of its service")
+    } else if !mounts.any(|mount| mount.text_of("source") == Some(name)) {
+        format!("no service mounts the volume `{name}`")
+    } else {
+        return;
+    };
+    let labels = volume.get("labels").and_then(YamlNode::as_map).into_iter().flatten();
+    for (label, node) in labels.filter(|(label, _)| is_data_label(label)) {
+        problems.warning(node.key_at, format!("the label {label} has no effect, because {reason}"));
+    }
 }
 
 /// Reports networks with a driver other than `overlay`. `bridge` only causes a warning, because it is the default of

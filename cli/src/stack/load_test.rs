@@ -368,6 +368,20 @@ fn strict_turns_warnings_into_errors() {
 }
 
 #[test]
+fn data_labels_of_unused_and_external_volumes_cause_warnings() {
+    let text = "services: {db: {image: x, volumes: ['used:/a', 'other:/b']}}
+volumes:
+  used: {labels: {swarm.copy: 5m}}
+  unused: {labels: [swarm.backup=@daily, team=shop]}
+  other: {external: true, labels: {swarm.copy: 5m}}
+";
+    let (_, warnings) = stack(&[("compose.yaml", text)]).load().unwrap();
+    let [unused, external] = &warnings[..] else { panic!("{warnings:?}") };
+    assert!(unused.contains("swarm.backup has no effect, because no service mounts the volume `unused`"));
+    assert!(external.contains("swarm.copy has no effect, because the volume `other` is external"));
+}
+
+#[test]
 fn cycles_and_bombs_are_rejected() {
     let aliases = |previous: &str| vec![format!("*{previous}"); 9].join(", ");
     let mut bomb = "x-a: &a [x, x, x, x, x, x, x, x, x]\n".to_owned();

@@ -99,12 +99,7 @@ impl BackupPolicy {
 
 /// Returns an error if users would rely on backups that the labels of this service can never cause.
 pub fn check_backup_labels(spec: &ServiceSpec) -> Result<(), String> {
-    let is_recorded = |data: &LocalData| {
-        let is_fixed = !data.name().contains(".Node.")
-            && !data.name().contains(".Task.ID")
-            && !data.name().contains(".Task.Name");
-        matches!(data, LocalData::Volume(_)) && is_fixed && !spec.mode.is_global()
-    };
+    let is_recorded = |data: &LocalData| can_be_copied(spec, data);
     let mut is_possible =
         !spec.labels.contains_key(BACKUP_LABEL) || local_data(&spec.task.container).iter().any(is_recorded);
     for mount in &spec.task.container.mounts {
@@ -123,6 +118,12 @@ pub fn check_backup_labels(spec: &ServiceSpec) -> Result<(), String> {
     is_possible.then_some(()).ok_or_else(|| {
         format!("the label {BACKUP_LABEL} needs a named volume with the driver local, in a service that is not global")
     })
+}
+
+/// Returns `true` if backups and standby copies of this data of a service are possible.
+pub fn can_be_copied(spec: &ServiceSpec, data: &LocalData) -> bool {
+    let is_fixed = [".Node.", ".Task.ID", ".Task.Name"].iter().all(|field| !data.name().contains(field));
+    matches!(data, LocalData::Volume(_)) && is_fixed && !spec.mode.is_global()
 }
 
 impl Retention {

@@ -10,6 +10,7 @@ pub mod cidr;
 pub mod client;
 pub mod cluster;
 pub mod container;
+pub mod data_labels;
 pub mod dependency;
 pub mod fixed_address;
 pub mod http;

@@ -297,8 +297,32 @@ pub fn copy_interval(spec: &ServiceSpec, data: &LocalData) -> Option<Duration> {
 
 /// Returns a label of the volume with this data, or else of the service.
 pub fn label<'a>(spec: &'a ServiceSpec, data: &LocalData, name: &str) -> Option<&'a String> {
-    let mut mounts = spec.task.container.mounts.iter().filter(|mount| mount.source == data.name());
+    let mut mounts =
+        spec.task.container.mounts.iter().filter(|mount| can_expand_to(spec, &mount.source, data.name()));
     mounts.find_map(|mount| mount.volume.as_ref()?.labels.get(name)).or_else(|| spec.labels.get(name))
+}
+
+/// Returns `true` if the source of a mount has this name in some slot of the service.
+fn can_expand_to(spec: &ServiceSpec, source: &str, name: &str) -> bool {
+    if source == name || !source.contains("{{") {
+        return source == name;
+    }
+    let expand = |service, slot| {
+        let mut names = names_in_slot([LocalData::Volume(source.into())].into(), spec, service, slot);
+        names.pop_first().map(|data| data.name().to_owned()).unwrap_or_default()
+    };
+    // A value starts where the expansions with two different values first differ.
+    let rest_of_name = |one: String, other: String| {
+        let start = one.bytes().zip(other.bytes()).take_while(|(left, right)| left == right).count();
+        name.get(start..).unwrap_or_default()
+    };
+    let rest = rest_of_name(expand(ServiceId(0), 1), expand(ServiceId(0), 2));
+    let mut slots = (1..=rest.len()).map_while(|digits| rest.get(..digits)?.parse().ok()).chain([1]);
+    slots.any(|slot| {
+        let rest = rest_of_name(expand(ServiceId(0), slot), expand(ServiceId(u128::MAX), slot));
+        let service = rest.get(..ServiceId(0).to_string().len()).and_then(|id| id.parse().ok());
+        expand(service.unwrap_or(ServiceId(0)), slot) == name
+    })
 }
 
 /// Returns `true` if Docker's driver `local` accepts this name.
@@ -374,6 +398,31 @@ mod tests {
             let data = local_data_of_slot(&spec, ServiceId(1), 7);
             let expected = expected.map(|name| LocalData::Volume(name.into()));
             assert_eq!(data.into_iter().next(), expected, "{source}");
+        }
+    }
+
+    #[test]
+    fn labels_apply_to_volumes_whose_name_has_a_template() {
+        let with_id = format!("{}-12", ServiceId(7));
+        #[rustfmt::skip]
+        let cases = [ // source, name of the volume, whether the label applies
+            ("data-{{.Task.Slot}}",             "data-12",     true),
+            ("data-{{.Task.Slot}}",             "data-main-1", false),
+            ("data-{{.Task.Slot}}",             "data-",       false),
+            ("{{.Service.Name}}-x",             "db-x",        true),
+            ("{{.Service.Name}}-x",             "other-x",     false),
+            ("{{.Service.ID}}-{{.Task.Slot}}",  &with_id,      true),
+        ];
+        for (source, name, expected) in cases {
+            let labels = [(COPY_LABEL.into(), "5m".into())].into();
+            let volume = Some(VolumeOptions { labels, ..VolumeOptions::default() });
+            let mut spec = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
+            spec.task.container.mounts = vec![Mount { volume, ..mount(MountKind::Volume, source) }];
+            assert_eq!(
+                copy_interval(&spec, &LocalData::Volume(name.into())).is_some(),
+                expected,
+                "{source} {name}"
+            );
         }
     }
 

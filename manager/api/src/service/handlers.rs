@@ -85,7 +85,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let control = context.control()?;
     spec.task.image_content = find_content(context, &spec.task).await;
     let id = ServiceId::generate(&mut SystemRandom);
-    let mut warnings = rules::warnings(&spec);
+    let mut warnings = rules::warnings(&control.local_tables(), &spec);
     let author = call.caller.author().await;
     let made = change(&*control, |tables| {
         if nameless {
@@ -127,11 +127,11 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         spec.task.image_content = find_content(context, &spec.task).await;
     }
     let wanted = requested_spec(&back, spec)?;
+    let control = context.control()?;
     let mut warnings = match &wanted {
-        RequestedSpec::New(spec) => rules::warnings(spec),
+        RequestedSpec::New(spec) => rules::warnings(&control.local_tables(), spec),
         RequestedSpec::RollBack | RequestedSpec::RollBackTo(_) => Vec::new(),
     };
-    let control = context.control()?;
     // Identifies the specs of the service for which the client's `version` was already checked: the number of the
     // current spec, and the count of earlier specs. After a write conflict, `change` calls the closure again. `version`
     // is then only checked again if the specs have changed. Managers often write other fields of a service, for example

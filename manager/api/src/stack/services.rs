@@ -45,7 +45,7 @@ impl StackDraft<'_> {
             checks.into_iter().for_each(|check| self.note("service", &name, check));
             return Ok(());
         }
-        for warning in rules::warnings(&spec) {
+        for warning in rules::warnings(self.before, &spec) {
             self.warn("service", &name, &warning);
         }
         match current {

@@ -5,7 +5,7 @@
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
-//! - `backups`: late and failed backups of volumes, and failed restores.
+//! - `backups`: late and failed backups of volumes, and failed restores. `labels`: labels for data that have no effect.
 //! - `writers`: services that write to the data of another service.
 //! - `jobs`: failed and late runs of scheduled jobs.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling.
@@ -21,6 +21,7 @@ mod cluster;
 mod data;
 mod faults;
 mod jobs;
+mod labels;
 mod nodes;
 mod ports;
 mod services;
@@ -65,6 +66,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         services::problems,
         data::failed_standby_copies,
         backups::problems,
+        labels::problems,
         writers::problems,
         capacity::spare_capacity,
         capacity::failed_queries,

@@ -3,12 +3,13 @@
 
 use std::collections::BTreeSet;
 
+use cluster_state::store::Tables;
 use common::limits::SERVICE_SPEC_BYTES_MAX;
-use common::object::backup_policy::{BACKUP_LABEL, check_backup_labels};
+use common::object::backup_policy::check_backup_labels;
 use common::object::container::{ContainerSpec, Mount, MountKind};
+use common::object::data_labels::{ineffective_labels, is_data_label};
 use common::object::job_policy::check_schedule_labels;
 use common::object::labels::check_labels;
-use common::object::lease::{WRITERS_LABEL, leased_data};
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
@@ -17,7 +18,6 @@ use common::object::scaling::check_scaling;
 use common::object::service::RuntimeKind;
 use common::object::slot_order::SlotOrder;
 use common::object::template::check_templates;
-use common::object::volume_job::COPY_LABEL;
 use common::object::{ServiceMode, ServiceSpec, TaskSpec};
 use common::wire::codec::encoded_bytes;
 
@@ -53,14 +53,9 @@ pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
 }
 
 /// Returns warnings about settings that are valid but do not have the effect that a user probably expects.
-pub fn warnings(spec: &ServiceSpec) -> Vec<String> {
-    let mut warnings = Vec::new();
-    let wants_lease = spec.labels.get(WRITERS_LABEL).is_some_and(|value| value == "one");
-    if wants_lease && leased_data(&spec.task.container, &spec.labels).is_empty() {
-        warnings.push(format!(
-            "the label {WRITERS_LABEL} has no effect: it does not apply to local volumes, read-only mounts, and system folders such as /tmp"
-        ));
-    }
+pub fn warnings(tables: &Tables, spec: &ServiceSpec) -> Vec<String> {
+    let labels = ineffective_labels(spec, tables.cluster().map(|cluster| &**cluster));
+    let mut warnings: Vec<String> = labels.iter().map(ToString::to_string).collect();
     let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     // A process shares the IP addresses of its node. If its target port is also the published port, it conflicts with
     // the mesh, which listens on the published port on every node. A container has its own address.
@@ -149,9 +144,7 @@ fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
     for Mount { kind, target, volume, .. } in &container.mounts {
         // With an invalid label, the user would rely on a standby copy, a lease or a backup that does not exist.
         let mut labels = volume.as_ref().map(|options| options.labels.clone()).unwrap_or_default();
-        labels.retain(|label, _| {
-            label == COPY_LABEL || label == WRITERS_LABEL || label.starts_with(BACKUP_LABEL)
-        });
+        labels.retain(|label, _| is_data_label(label));
         check_labels(&labels).map_err(ApiError::invalid)?;
         if target.is_empty() {
             return Err(ApiError::invalid(format!(

@@ -146,20 +146,21 @@ fn unusual_but_valid_specs_are_accepted() {
 #[test]
 fn settings_without_the_expected_effect_cause_warnings() {
     let spec = with("/EndpointSpec", json!({"Ports": [{"TargetPort": 80, "PublishedPort": 8080}]}));
-    assert!(warnings(&read(spec).expect("valid spec")).is_empty());
+    assert!(warnings(&Tables::default(), &read(spec).expect("valid spec")).is_empty());
     let mut spec = json!({"Name": "p", "TaskTemplate": {"Runtime": "process", "ContainerSpec": {"Command": ["/bin/true"]}},
         "EndpointSpec": {"Ports": [{"TargetPort": 80, "PublishedPort": 80}]}});
-    let warned = warnings(&read(spec.clone()).expect("valid spec"));
+    let warned = warnings(&Tables::default(), &read(spec.clone()).expect("valid spec"));
     assert!(
         warned.len() == 1 && warned[0].starts_with("port 80/tcp is both target port and published port"),
         "{warned:?}"
     );
     spec["EndpointSpec"]["Ports"][0]["PublishedPort"] = json!(8080);
-    assert!(warnings(&read(spec).expect("valid spec")).is_empty());
+    assert!(warnings(&Tables::default(), &read(spec).expect("valid spec")).is_empty());
     let preferences = ["rack", "node.labels.rack", "Node.Labels.rack"]
         .map(|text| json!({"Spread": {"SpreadDescriptor": text}}));
     let spread = json!({"Preferences": preferences});
-    let warned = warnings(&read(with("/TaskTemplate/Placement", spread)).expect("valid spec"));
+    let warned =
+        warnings(&Tables::default(), &read(with("/TaskTemplate/Placement", spread)).expect("valid spec"));
     assert!(warned.len() == 1 && warned[0].contains("spread=rack has no effect"), "{warned:?}");
 }
 

@@ -1,0 +1,45 @@
+//! Services whose labels request backups, copies or other protection of data, but have no effect.
+
+use common::engine_api::problem::{Problem, ProblemSeverity};
+use common::object::Service;
+use common::object::data_labels::ineffective_labels;
+
+use super::ProblemView;
+use super::advice::command;
+use super::causes::problem;
+
+pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+    let of_service = |service: &Service| {
+        let found = ineffective_labels(service.spec(), view.tables.cluster().map(|cluster| &**cluster));
+        let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
+        (!texts.is_empty()).then(|| Problem {
+            summary: texts.join("; "),
+            effect: "The data is not protected as the labels request.".into(),
+            command: command("Inspect", format!("swarm service inspect {}", service.name())),
+            ..problem(service, "label-ineffective", ProblemSeverity::Warning, service.current.at)
+        })
+    };
+    let services = view.tables.services.iter().filter(|service| !service.removed);
+    services.filter_map(|service| of_service(service)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use common::object::{ServiceId, ServiceSpec};
+
+    use super::super::testing::{TestView, ago};
+    use super::*;
+
+    #[test]
+    fn label_for_a_standby_copy_without_a_volume_is_reported() {
+        let mut view = TestView::new(1, 0);
+        let labels = [("swarm.copy".into(), "5m".into())].into();
+        let spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };
+        view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(5)))));
+        let [(name, summary, age)] = &view.summaries(problems)[..] else { panic!("expected one problem") };
+        assert_eq!((name.as_str(), *age), ("db", 5));
+        assert!(summary.starts_with("the label swarm.copy has no effect"), "{summary}");
+    }
+}
