@@ -3,6 +3,7 @@
 mod backup_faults;
 mod backups;
 mod copies;
+mod identity;
 mod leases;
 mod postgres;
 mod s3_server;

@@ -432,9 +432,9 @@ impl AgentState {
         number
     }
 
-    /// Returns the status of another task that may still write to the data of this task, as `TaskTable::other_writer`.
-    pub(crate) fn other_writer(&self, task: TaskId) -> Option<watch::Receiver<TaskStatus>> {
-        self.table().other_writer(task)
+    /// Permits a task to write to its data, or returns the task for which it must wait (`TaskTable::claim_data`).
+    pub(crate) fn claim_data(&self, task: TaskId) -> Option<crate::task::writers::OtherWriter> {
+        self.table().claim_data(task)
     }
 
     /// Waits until the journal contains the change with this number. If a write fails, returns the reason.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use common::limits::{LEAVE_TASKS_WAIT, REPORTS_ANSWER_WAIT, START_PARALLEL_MAX, STOP_GRACE_DEFAULT};
 use common::object::container::{Mount, ReadyCheck, ReadyProbe};
-use common::object::{PayloadId, ServiceId};
+use common::object::data_stamp::{AssignedData, DataRequirement};
+use common::object::{LocalData, PayloadId, ServiceId};
 use common::wire::assignment::AssignedPayload;
 use tokio::time::Instant;
 
@@ -266,6 +267,21 @@ async fn two_tasks_of_a_slot_never_write_to_the_same_data() {
         world.assign(101, Running);
         world.wait_for_state(101, Running).await;
         assert_eq!(begin.elapsed().as_secs(), waited_s, "{volume} {is_unassigned}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn replicas_only_write_to_the_same_data_if_they_may_share_it() {
+    for (is_exclusive, running) in [(true, 1), (false, 2)] {
+        let mut world = AgentFixture::new(&["FAKE_START_MS=1000"]);
+        world.spec.container.mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
+        let (data, requirement) = (LocalData::Volume("data".into()), DataRequirement::Any);
+        let data = AssignedData { data, requirement, is_exclusive, anonymous: Default::default() };
+        [1, 2].into_iter().for_each(|id| world.set_desired(id, Running));
+        world.assigned_tasks.values_mut().for_each(|task| task.data = vec![data.clone()]);
+        world.assign_all();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert_eq!(world.agent.running_tasks(), running);
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use common::object::data_stamp::DataInventory;
 use common::object::node::{EngineDescription, NodeResources, NodeTlsInfo, Platform};
 use common::object::resources::GenericStock;
 use common::object::{FeatureLevel, NodeDescription};
@@ -44,6 +45,7 @@ pub fn describe(provided: ProvidedDescription) -> NodeDescription {
         problems: Vec::new(),
         network_folders: std::fs::read_to_string("/proc/self/mountinfo")
             .map_or_else(|_| Vec::new(), |text| network_folders(&text)),
+        inventory: DataInventory::default(),
         reverted_raft_id: None,
     }
 }

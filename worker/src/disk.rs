@@ -191,6 +191,7 @@ mod tests {
                 desired: TaskState::Running,
                 granted: None,
                 job_iteration: None,
+                data: Vec::new(),
             },
             status: TaskStatus { state, ..TaskStatus::default() },
             stopping: Some(TaskStopReason::Unhealthy { reason: "503".into() }),

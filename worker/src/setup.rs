@@ -79,6 +79,7 @@ pub fn task_setup(
         granted: task.granted.as_deref().unwrap_or_default().to_vec(),
         files,
         addresses: Vec::new(),
+        data: task.data.clone(),
     };
     Ok((setup, problem))
 }
@@ -131,6 +132,7 @@ mod tests {
             desired: TaskState::Running,
             granted: None,
             job_iteration: None,
+            data: Vec::new(),
         };
         let place = LocalNode { node: NodeId(9), hostname: "n1".into(), platform: Platform::default() };
         task_setup(&task, spec, &TaskPayloads::default(), &place).map(|(setup, _)| setup)

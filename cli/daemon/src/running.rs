@@ -6,6 +6,7 @@
 //!
 //! - `streams`: connects the streams between nodes with these parts.
 
+mod inventory;
 mod streams;
 
 use std::path::PathBuf;
@@ -15,6 +16,7 @@ use anyhow::Context;
 use common::identity::{
     DataKey, DataKeys, IdentityLock, NodeIdentity, StoredIdentity, TrafficIdentity, file as identity_file,
 };
+use common::object::data_stamp::DataInventory;
 use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::service::RuntimeKind;
 use common::object::{NodeId, NodeRole};
@@ -92,6 +94,7 @@ pub struct RunningNode {
     /// Exchanges images with other nodes. `None` if this node does not offer the container runtime.
     pub images: Option<Arc<ImageExchange>>,
     volumes: Option<Arc<VolumeExchange>>,
+    inventory: watch::Sender<DataInventory>,
     /// Forwards connections to published ports and to services.
     pub mesh: Mesh,
     /// Gives managers access to the containers of this node's tasks.
@@ -206,6 +209,7 @@ impl RunningNode {
             attachments,
             images,
             volumes,
+            inventory: watch::Sender::default(),
             mesh,
             containers,
             processes,
@@ -235,6 +239,7 @@ impl RunningNode {
             }
         });
         running.setup.describer.wait_for_engine().await;
+        running.start_inventory().await;
         running.describe();
         let known = Arc::downgrade(&running);
         let (load, load_reader) = watch::channel(None);
@@ -330,6 +335,7 @@ impl RunningNode {
         let file = self.file();
         let mut description = self.setup.describer.describe(&self.identity(), file.level);
         description.problems = self.problems();
+        description.inventory = self.inventory.borrow().clone();
         let failure = self.failure.borrow().as_ref().map(ToString::to_string);
         description.problems.extend(failure.map(|text| NodeProblem { kind: NodeProblemKind::Manager, text }));
         description.reverted_raft_id = file.raft_id.filter(|_| file.raft_reverted);

@@ -119,7 +119,8 @@ fn stack_deploy_sends_one_request() {
     assert_eq!(ran, CommandOutput { code: 0, stdout: stdout.into(), stderr: leftover.into() });
 
     let requests = api.requests();
-    let [deployment, comparison] = &requests[..] else { panic!("{requests:?}") };
+    let [deployment, volumes, comparison] = &requests[..] else { panic!("{requests:?}") };
+    assert_eq!(volumes, "GET /swarm/x/volumes");
     let body = |request: &str| -> Value {
         let body = request.strip_prefix("POST /swarm/x/stacks/shop ").expect("a request for the stack");
         serde_json::from_str(body).expect("valid JSON")

@@ -163,6 +163,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         desired: TaskState::Running,
         granted: None,
         job_iteration: None,
+        data: Vec::new(),
     };
     let payload = AssignedPayload {
         id: PayloadId(3),

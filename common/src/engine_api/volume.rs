@@ -1,5 +1,7 @@
 //! `/swarm/x/volumes`, an extension to Docker's API: which node has the data of volumes and folders.
 
+use std::collections::BTreeMap;
+
 use super::document::document;
 use crate::object::sensitive::Sensitive;
 
@@ -9,7 +11,7 @@ document! {
         always:
         /// Name of the volume, or path of the folder.
         pub name: String,
-        /// `volume`, `folder`, or `project` for project files that a task has changed.
+        /// `volume`, `folder`, `anonymous` for the unnamed volumes of a slot, or `project` for project files that a task has changed.
         pub kind: String,
         #[serde(rename = "NodeID")]
         pub node_id: String,
@@ -30,6 +32,8 @@ document! {
         pub standby: bool,
         /// Time of the data in an outdated copy, if it is known.
         pub copied_at: String,
+        /// Names of the anonymous volumes, by their path in the container.
+        pub anonymous_volumes: BTreeMap<String, String>,
         /// Disk usage. Only set with `?size=true`, for volumes whose node responds in time.
         pub size_bytes: Option<u64>,
         /// The current or the last job that reads this copy.
@@ -78,6 +82,8 @@ document! {
         pub node: String,
         /// Name or ID of the target node of a move or a clone.
         pub to: String,
+        /// Confirms that no task runs any more on the node whose copy a recovery replaces.
+        pub node_is_off: bool,
         /// Name of a clone.
         pub new_name: String,
         /// Name of the target of a backup or a restore, if it differs from the label.

@@ -6,13 +6,14 @@
 //! mounts, which only the client sees.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::backup_policy::{
     BACKUP_LABEL, DEFAULT_TARGET, RESTORE_COMMAND_LABEL, TARGET_LABEL, can_be_copied,
 };
 use super::container::{ContainerSpec, Mount};
 use super::lease::{WRITERS_LABEL, leased_data};
-use super::volume::LOST_LABEL;
+use super::volume::{LOST_LABEL, label};
 use super::volume_job::COPY_LABEL;
 use super::{Cluster, LocalData, ServiceSpec};
 
@@ -31,6 +32,11 @@ pub enum IneffectiveLabel {
         "backups fail, because no target is named {target}: an admin can add it with `swarm volume target create`"
     )]
     UnknownTarget { target: String },
+    #[error(
+        "backups and copies do not contain {path}, because the image declares a volume there: mount the named volume at \
+         this path. This starts without the data, so make a dump first"
+    )]
+    AnonymousVolume { path: String },
 }
 
 /// Returns `true` if the label configures how data is protected.
@@ -72,6 +78,14 @@ pub fn ineffective_labels(spec: &ServiceSpec, cluster: Option<&Cluster>) -> BTre
     found
 }
 
+/// Returns `true` if the service requests backups or a standby copy of a volume whose mount contains `path`. A volume that
+/// the image declares at such a path hides a part of the protected one.
+pub fn is_inside_protected_volume(spec: &ServiceSpec, path: &str) -> bool {
+    let outer = spec.task.container.mounts.iter().filter(|mount| Path::new(path).starts_with(&mount.target));
+    let mut data = outer.filter_map(LocalData::of_mount);
+    data.any(|data| [BACKUP_LABEL, COPY_LABEL].iter().any(|name| label(spec, &data, name).is_some()))
+}
+
 fn data_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
     labels.iter().filter(|(label, _)| is_data_label(label))
 }
@@ -84,10 +98,9 @@ fn missing_mount(spec: &ServiceSpec, mounts: &[Mount], label: &str, value: &str)
             let container = ContainerSpec { mounts: mounts.to_vec(), ..ContainerSpec::default() };
             let is_missing = leased_data(&container, &spec.labels).is_empty();
             is_missing
-                .then_some("a writable mount of shared storage, or of a folder that is not a system folder")
+                .then_some("a writable mount of shared storage, of a volume with a standby copy, or of a folder that is not a system folder")
         }
-        (LOST_LABEL, "empty") => data.next().is_none().then_some("a named local volume or a writable folder"),
-        // The other values also apply to volumes that only the image declares.
+        // These labels also apply to volumes that only the image declares.
         (WRITERS_LABEL | LOST_LABEL, _) => None,
         _ => {
             let is_missing = !data.any(|data| can_be_copied(spec, &data));
@@ -123,7 +136,6 @@ mod tests {
             ("",        "service",   "swarm.restore.command=x",   Some("needs a named volume")),
             ("",        "volume",    "swarm.copy=5m",             Some("volume at /d has no effect")),
             ("/tmp",    "service",   "swarm.volume.writers=one",  Some("not a system folder")),
-            ("/tmp",    "service",   "swarm.volume.lost=empty",   Some("needs a named local volume")),
             ("data",    "volume",    "swarm.backup=@daily",       Some("no target is named default")),
             ("data",    "service",   "swarm.backup.target=other", Some("no target is named other")),
         ];

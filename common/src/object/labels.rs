@@ -230,7 +230,8 @@ pub const SERVICE_LABELS: [ConfigLabel; 24] = [
         name: WRITERS_LABEL,
         has_port_suffix: false,
         values: "one or many",
-        help: "determines whether only one task at a time may write to shared storage. Also valid for volumes",
+        help: "one permits a single writer for shared storage and for volumes with a standby copy; many lets all replicas \
+               write to the same data on one node. Also valid for volumes",
         is_valid: |value| matches!(value, "one" | "many"),
     },
     ConfigLabel {

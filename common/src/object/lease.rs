@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::LocalData;
 use super::container::{ContainerSpec, Mount, MountKind};
+use super::volume_job::COPY_LABEL;
 
 /// Label of a volume or a service. With the value `one`, a task needs a lease to use the data.
 pub const WRITERS_LABEL: &str = "swarm.volume.writers";
@@ -13,13 +14,15 @@ pub const WRITERS_LABEL: &str = "swarm.volume.writers";
 /// Returns the volumes and folders for which tasks need a lease. Names can still contain templates. The label of a
 /// volume takes precedence over the label in `service_labels`.
 pub fn leased_data(spec: &ContainerSpec, service_labels: &BTreeMap<String, String>) -> BTreeSet<LocalData> {
-    let has_one_writer = |mount: &&Mount| {
-        let own = mount.volume.as_ref().and_then(|options| options.labels.get(WRITERS_LABEL));
-        !mount.read_only && own.or(service_labels.get(WRITERS_LABEL)).is_some_and(|value| value == "one")
+    let label = |mount: &Mount, name: &str| {
+        let own = mount.volume.as_ref().and_then(|options| options.labels.get(name));
+        own.or(service_labels.get(name)).cloned()
     };
+    let has_one_writer =
+        |mount: &&Mount| !mount.read_only && label(mount, WRITERS_LABEL).is_some_and(|value| value == "one");
     let shared_data = |mount: &Mount| match LocalData::of_mount(mount) {
-        // A local volume cannot get a writer on another node. A folder can be on a network file system.
-        Some(LocalData::Volume(_)) => None,
+        // Only a standby copy can give a local volume a writer on another node. A folder can be on a network file system.
+        Some(volume @ LocalData::Volume(_)) => label(mount, COPY_LABEL).map(|_| volume),
         Some(folder) => Some(folder),
         None => (mount.kind == MountKind::Volume && !mount.source.is_empty())
             .then(|| LocalData::Volume(mount.source.clone())),
@@ -31,6 +34,14 @@ pub fn leased_data(spec: &ContainerSpec, service_labels: &BTreeMap<String, Strin
 mod tests {
     use super::*;
     use crate::object::container::{DriverConfig, VolumeOptions};
+
+    #[test]
+    fn local_volume_needs_a_lease_if_it_has_a_standby_copy() {
+        let mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
+        let labels = [(WRITERS_LABEL.into(), "one".into()), (COPY_LABEL.into(), "5m".into())].into();
+        let leased = leased_data(&ContainerSpec { mounts, ..ContainerSpec::default() }, &labels);
+        assert_eq!(leased, [LocalData::Volume("data".into())].into());
+    }
 
     #[test]
     fn only_labelled_data_that_other_nodes_can_reach_needs_a_lease() {

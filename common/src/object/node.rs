@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::data_stamp::DataInventory;
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
 use super::words::words;
 use super::{FeatureLevel, NodeId, ObjectMeta, Version};
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// A node. The object is created when a new node joins the cluster and receives its first certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -202,6 +204,8 @@ pub struct NodeDescription {
     pub problems: Vec<NodeProblem>,
     /// Folders on which network file systems are mounted. Tasks with data there can run on other nodes, too.
     pub network_folders: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub inventory: DataInventory,
     /// Raft ID under which this manager has lost data that it had acknowledged. The manager needs a new Raft ID to vote
     /// again.
     pub reverted_raft_id: Option<u64>,

@@ -62,6 +62,10 @@ pub struct Service {
     /// because the program can still be the operator's.
     pub controlled_by_operators: bool,
     pub removed: bool,
+    /// `true` if a client of Docker's API has created the service with several replicas. As in Docker, replicas on the same
+    /// node then use the same volume.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replicas_may_share_data: bool,
     /// `None` until the service was scaled automatically.
     #[serde(default, skip_serializing_if = "is_default")]
     pub scaling: Option<Box<ScalingStatus>>,
@@ -91,6 +95,7 @@ impl Service {
             rebalance_completed: 0,
             controlled_by_operators: false,
             removed: false,
+            replicas_may_share_data: false,
             scaling: None,
             rollout: None,
         }

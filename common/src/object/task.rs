@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::data_stamp::TaskData;
 use super::ports::PortConfig;
 use super::project::ChangedFiles;
 use super::resources::GenericGrant;
@@ -202,6 +203,9 @@ pub struct TaskStatus {
     /// Changes in the writable project files of the task. `None` until its node has compared them with the project.
     #[serde(default, skip_serializing_if = "is_default")]
     pub changed_files: Option<Box<ChangedFiles>>,
+    /// The data with which the task starts. `None` until its node has checked the data, and for tasks without data.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub data: Option<Box<TaskData>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,6 +30,8 @@ pub enum TaskCause {
     WaitingForService,
     /// The task's data is on a node that cannot run the task now.
     WaitingForData,
+    /// The task's node lacks the data, or has other or older data.
+    UnusableData,
     /// No suitable node has enough free memory or CPUs.
     InsufficientResources,
     /// No node meets the constraints of the service.
@@ -55,9 +57,10 @@ pub enum TaskCause {
 
 impl TaskCause {
     /// Every cause with the name that the API shows.
-    const NAMES: [(TaskCause, &'static str); 15] = [
+    const NAMES: [(TaskCause, &'static str); 16] = [
         (TaskCause::WaitingForService, "waiting-for-service"),
         (TaskCause::WaitingForData, "waiting-for-data"),
+        (TaskCause::UnusableData, "unusable-data"),
         (TaskCause::InsufficientResources, "insufficient-resources"),
         (TaskCause::UnmetConstraints, "unmet-constraints"),
         (TaskCause::NoSuitableNode, "no-suitable-node"),

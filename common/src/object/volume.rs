@@ -11,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
+use super::data_stamp::{AnonymousVolumes, ExpectedData};
 use super::lease::leased_data;
 use super::mount_groups::shared_folder;
 use super::node::{NodeDescription, Platform};
@@ -39,6 +40,8 @@ pub enum LocalData {
     Folder(String),
     /// Name of a folder with writable project files. It only binds tasks to its node after a task has changed it.
     Project(String),
+    /// The volumes without a name that one slot has, such as `shop_db.1`. Images declare them, so only nodes know them.
+    Anonymous(String),
 }
 
 /// The data of a volume or folder on one node. Several nodes can have different copies, but they are never merged.
@@ -73,6 +76,11 @@ pub struct VolumeCopy {
     pub changed_files: Vec<String>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub backups: BackupRecord,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub expected: ExpectedData,
+    /// The volumes that `LocalData::Anonymous` stands for.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub anonymous: AnonymousVolumes,
     /// Set if the last transfer to a standby copy has failed. It outlives the job, which a backup can replace.
     #[serde(default, skip_serializing_if = "is_default")]
     pub standby_failure: Option<JobFailure>,
@@ -95,6 +103,8 @@ impl VolumeCopy {
             job: None,
             changed_files: Vec::new(),
             backups: BackupRecord::default(),
+            expected: ExpectedData::default(),
+            anonymous: AnonymousVolumes::new(),
             standby_failure: None,
         }
     }
@@ -109,6 +119,10 @@ impl VolumeCopy {
     pub fn revive(&mut self, history: u64) {
         (self.is_outdated, self.is_standby, self.copied_at) = (false, false, None);
         self.inherited_history = Some(history);
+    }
+
+    pub fn is_used_by(&self, service: &str, slot: u64) -> bool {
+        self.users.get(service).is_some_and(|slots| slots.contains(&slot))
     }
 
     pub fn active_job(&self) -> Option<&VolumeJob> {
@@ -134,6 +148,7 @@ impl fmt::Display for LocalData {
             LocalData::Volume(name) => write!(f, "volume {name}"),
             LocalData::Folder(path) => write!(f, "folder {path}"),
             LocalData::Project(name) => write!(f, "project folder {name}"),
+            LocalData::Anonymous(slot) => write!(f, "anonymous volume of {slot}"),
         }
     }
 }
@@ -142,12 +157,23 @@ impl LocalData {
     /// Returns the name of the volume, or the path of the folder.
     pub fn name(&self) -> &str {
         match self {
-            LocalData::Volume(name) | LocalData::Folder(name) | LocalData::Project(name) => name,
+            LocalData::Volume(name)
+            | LocalData::Folder(name)
+            | LocalData::Project(name)
+            | LocalData::Anonymous(name) => name,
         }
     }
 
     pub fn is_project(&self) -> bool {
         matches!(self, LocalData::Project(_))
+    }
+
+    pub fn is_anonymous(&self) -> bool {
+        matches!(self, LocalData::Anonymous(_))
+    }
+
+    pub fn anonymous(service: &str, slot: u64) -> Self {
+        LocalData::Anonymous(format!("{service}.{slot}"))
     }
 
     /// Returns the data that a mount stores on its node, or `None` if the mount does not bind a task to a node.
@@ -175,7 +201,7 @@ impl LocalData {
     /// Returns `true` if the data is on a network file system of this node, so that other nodes can reach it, too.
     pub fn is_on_network(&self, node: &NodeDescription) -> bool {
         match self {
-            LocalData::Volume(_) | LocalData::Project(_) => false,
+            LocalData::Volume(_) | LocalData::Project(_) | LocalData::Anonymous(_) => false,
             LocalData::Folder(path) => {
                 node.network_folders.iter().any(|mounted| Path::new(path).starts_with(mounted))
             }
@@ -256,6 +282,7 @@ pub fn names_in_slot(
             LocalData::Volume(_) => LocalData::Volume(name),
             LocalData::Folder(_) => LocalData::Folder(name),
             LocalData::Project(_) => LocalData::Project(name),
+            LocalData::Anonymous(_) => LocalData::Anonymous(name),
         })
     });
     named.collect()
@@ -287,7 +314,14 @@ pub fn may_be_lost(mount: &Mount) -> bool {
 /// Returns what happens to a task if this data is lost. The label of the volume takes precedence over the label of the
 /// service.
 pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy {
-    label(spec, data, LOST_LABEL).and_then(|value| value.parse().ok()).unwrap_or_default()
+    // Many images declare volumes for caches.
+    let default = if data.is_anonymous() { LostDataPolicy::Empty } else { LostDataPolicy::Wait };
+    label(spec, data, LOST_LABEL).and_then(|value| value.parse().ok()).unwrap_or(default)
+}
+
+/// Returns `true` if the labels of a service declare that its anonymous volumes contain nothing that must be kept.
+pub fn discards_anonymous_volumes(service_labels: &BTreeMap<String, String>) -> bool {
+    service_labels.get(LOST_LABEL).and_then(|value| value.parse().ok()) == Some(LostDataPolicy::Empty)
 }
 
 /// Returns the interval of standby copies of this data, if the volume or the service has the label `swarm.copy`.

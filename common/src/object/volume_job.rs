@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::NodeId;
 use super::backup_policy::BackupMode;
+use super::data_stamp::StampChange;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
@@ -30,6 +31,9 @@ pub struct VolumeJob {
     pub attempts: u32,
     pub sent_bytes: u64,
     pub total_bytes: u64,
+    /// First of the three generations that the current transfer or restore has reserved. 0 until it begins, and for backups.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generation: u64,
     /// Last output of a command that has failed. It can contain secrets, so viewers and logs do not get it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub output: String,
@@ -65,6 +69,10 @@ pub struct RestoreJob {
     pub sealed_key: Vec<u8>,
     /// `true` if the backup may contain devices and programs that gain privileges.
     pub allows_privileged_files: bool,
+    /// `true` if the node has lost the data. The restored data then counts as other data, so that it does not replace a
+    /// standby copy, which can be newer.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replaces_lost_data: bool,
     /// Names of the outdated volumes that keep the previous content. Set before the data changes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub kept: Vec<String>,
@@ -130,6 +138,19 @@ impl VolumeJob {
         let VolumeJobPhase::Failed { reason } = &self.phase else { return None };
         let first_at = before.map_or(at, |before| before.first_at);
         Some(JobFailure { first_at, last_at: at, reason: reason.clone(), output: self.output.clone() })
+    }
+
+    /// Returns the new stamps of the source and of the target. The side on which the data continues gets the higher generation.
+    pub fn stamp_changes(&self) -> (Option<StampChange>, StampChange) {
+        let left_behind = StampChange { generation: self.generation, is_retired: true };
+        let continued = StampChange { generation: self.generation.saturating_add(1), is_retired: false };
+        match self.kind {
+            VolumeJobKind::Move => (Some(left_behind), continued),
+            VolumeJobKind::Standby => (Some(continued), left_behind),
+            VolumeJobKind::Clone { .. } | VolumeJobKind::Restore(_) | VolumeJobKind::Backup { .. } => {
+                (None, continued)
+            }
+        }
     }
 
     /// Returns `true` if no task may use the volumes of the job.

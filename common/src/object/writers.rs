@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 
 use super::container::{Mount, MountKind};
 use super::job_policy::{SCHEDULE_LABEL, SCHEDULE_OFF};
+use super::lease::WRITERS_LABEL;
 use super::mount_groups::host_folder;
-use super::volume::names_in_slot;
+use super::stack::STACK_LABEL;
+use super::volume::{label, names_in_slot};
 use super::{LocalData, ServiceId, ServiceMode, ServiceSpec};
 
 /// Returns the named volumes and the folders to which the task of a slot writes, including shared storage.
@@ -33,4 +35,20 @@ pub fn written_data(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeS
     };
     let writable = spec.task.container.mounts.iter().filter(|mount| keeps_running && !mount.read_only);
     names_in_slot(writable.filter_map(data).collect(), spec, service, slot)
+}
+
+/// Returns `true` if the user has declared that both services share the data: in one stack, or with a label.
+pub fn may_share(one: &ServiceSpec, other: &ServiceSpec, data: &LocalData) -> bool {
+    let specs = [one, other];
+    let [stack, other_stack] = specs.map(|spec| spec.labels.get(STACK_LABEL));
+    one.name == other.name
+        || (stack.is_some() && stack == other_stack)
+        || specs.iter().any(|spec| label(spec, data, WRITERS_LABEL).is_some_and(|value| value == "many"))
+}
+
+/// Returns the image without its tag and digest, because two versions of a server are as dangerous as one.
+pub fn repository(spec: &ServiceSpec) -> &str {
+    let image = &spec.task.container.image;
+    let tagged = image.split_once('@').map_or(image.as_str(), |(tagged, _)| tagged);
+    tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |(name, _)| name)
 }

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::codec::{self, is_default};
 use super::mesh::MeshUpdate;
+use crate::object::data_stamp::AssignedData;
 use crate::object::ports::PortConfig;
 use crate::object::resources::GenericGrant;
 use crate::object::sensitive::SensitiveBytes;
@@ -104,6 +106,9 @@ pub struct AssignedTask {
     pub granted: Option<Box<[GenericGrant]>>,
     /// Number of the job run to which the task belongs. `None` if the service is not a job.
     pub job_iteration: Option<u64>,
+    /// The data that the node must check before it starts the task.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub data: Vec<AssignedData>,
 }
 
 /// State of a task, as observed by its node. The node does not set `status.applied_at`, because managers do.
@@ -131,7 +136,9 @@ pub fn digest<'a>(
 
 /// Returns the hash that one task contributes to `digest`.
 pub fn task_digest(task: &AssignedTask) -> u64 {
-    hash_words(0, [task.id.0 as u64, (task.id.0 >> 64) as u64, task.spec, task.desired as u64])
+    let words = [task.id.0 as u64, (task.id.0 >> 64) as u64, task.spec, task.desired as u64];
+    let data = if task.data.is_empty() { Vec::new() } else { codec::encode(&task.data) };
+    hash_words(0, words.into_iter().chain(data.into_iter().map(u64::from)))
 }
 
 /// Returns the hash that one payload contributes to `digest`. The content of a version never changes, so the version
@@ -165,6 +172,7 @@ mod tests {
             desired,
             granted: None,
             job_iteration: None,
+            data: Vec::new(),
         }
     }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::object::TaskId;
 use crate::object::backup_policy::BackupMode;
+use crate::object::data_stamp::DataStamp;
 use crate::object::volume_job::RestoreJob;
 
 /// Maximum amount of a backup in one message.
@@ -36,6 +37,8 @@ pub struct RestoredVolume {
     pub name: String,
     /// Name of the new volume for the previous content. `None` if the volume must be empty.
     pub kept_as: Option<String>,
+    /// The stamp for restored files.
+    pub stamp: DataStamp,
 }
 
 /// A shell command for the container of a task.

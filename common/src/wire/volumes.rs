@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::BackupOrder;
 use crate::identity::ValueEncryptionKey;
-use crate::object::NodeId;
+use crate::object::data_stamp::{DataStamp, ExpectedData, FoundData, StampChange};
+use crate::object::{LocalData, NodeId};
 
 /// Maximum size of each message in this module. Larger messages end their stream.
 pub const VOLUME_MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -49,6 +50,11 @@ pub enum VolumeOrder {
         name: String,
         history: u64,
     },
+    /// Report the data as `Found`. With `adopts`, content without a stamp gets a new identity first.
+    Inspect {
+        data: LocalData,
+        adopts: bool,
+    },
     /// Report `Ready`. After `Proceed`, delete the project folder with its changes.
     RemoveProjectFolder {
         name: String,
@@ -62,7 +68,7 @@ pub enum VolumeOrder {
     Chunk(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeTransfer {
     /// The other node of the transfer.
     pub peer: NodeId,
@@ -70,6 +76,10 @@ pub struct VolumeTransfer {
     pub ticket: u64,
     /// Names of the volumes on the node that receives the order, each with its `VolumeCopy::history`.
     pub volumes: Vec<(String, u64)>,
+    /// For the source: the data that each volume must contain.
+    pub expected: Vec<ExpectedData>,
+    /// How the transfer changes the stamps on the node that receives the order.
+    pub stamp_change: Option<StampChange>,
 }
 
 /// Response of a node to an order.
@@ -90,6 +100,7 @@ pub enum VolumeReport {
     },
     /// Whether each path of the order exists.
     Paths(Vec<bool>),
+    Found(FoundData),
     /// The next part of a backup.
     Chunk(#[serde(with = "serde_bytes")] Vec<u8>),
     Key(ValueEncryptionKey),
@@ -113,6 +124,8 @@ pub struct VolumeTransferStart {
     pub total_bytes: u64,
     /// Docker's labels of each volume.
     pub labels: Vec<BTreeMap<String, String>>,
+    /// The stamp of each volume before the transfer, if it can have one.
+    pub stamps: Vec<Option<DataStamp>>,
     /// Maximum number of `BaseRecord`s for each volume, without `End`. Further ones end the transfer.
     pub base_records_max: u64,
 }

@@ -79,4 +79,4 @@ pub use port_forward::open as connect_to_task;
 pub use process::ProcessTaskServer;
 pub use server::{ApiServer, serve};
 pub use stack::plan as stack_rules;
-pub use volume::{BACKUP_PART_BYTES, BackupStorage, NodeOrder};
+pub use volume::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};

@@ -180,6 +180,8 @@ routes! {
     GET    "swarm/x/volumes"               Viewer   Rejected Request volume::list;
     POST   "swarm/x/volumes/release"       Operator Always   Request volume::release;
     POST   "swarm/x/volumes/recover"       Operator Always   Request volume::recover;
+    POST   "swarm/x/volumes/recover-all"   Admin    Always   Handler volume::recover_all;
+    POST   "swarm/x/volumes/accept"        Operator Always   Request volume::accept;
     POST   "swarm/x/volumes/move"          Operator Always   Request volume::start_move;
     POST   "swarm/x/volumes/clone"         Operator Always   Request volume::start_clone;
     POST   "swarm/x/volumes/cancel"        Operator Always   Request volume::cancel;
@@ -380,7 +382,7 @@ mod tests {
                 POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, POST swarm/x/jobs/j/run, \
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
                 POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \
-                POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
+                POST swarm/x/volumes/accept, POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
                 POST swarm/x/blobs, POST swarm/x/blobs/missing, \
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
                 POST swarm/x/registries, DELETE swarm/x/registries/r"),
@@ -393,7 +395,8 @@ mod tests {
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \
                 POST swarm/x/volumes/restore, POST swarm/x/volumes/restore/prepare, POST swarm/x/volumes/targets, \
-                DELETE swarm/x/volumes/targets/t, GET swarm/x/volumes/backups/file, \
+                DELETE swarm/x/volumes/targets/t, POST swarm/x/volumes/recover-all, \
+                GET swarm/x/volumes/backups/file, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

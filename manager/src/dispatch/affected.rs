@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::object::registry::RegistryLogin;
-use common::object::{Attachment, Cluster, Node, NodeId, Task, TaskId};
+use common::object::{Attachment, Cluster, Node, NodeId, Task, TaskId, VolumeCopy};
 
 use super::assignments::is_plain;
 use super::{attached, mesh, payloads};
@@ -87,11 +87,16 @@ pub fn for_each_affected_node(
         | AppliedChange::Attachment { before: Some(attachment), after: None } => {
             mark(Some(attachment.node), AffectedPart::AllTasks);
         }
+        AppliedChange::VolumeCopy { before, after } => {
+            let assigned = |copy: &Arc<VolumeCopy>| (copy.expected, copy.is_outdated, copy.anonymous.clone());
+            if before.as_ref().map(assigned) != after.as_ref().map(assigned) {
+                before.iter().chain(after).for_each(|copy| mark(Some(copy.node), AffectedPart::AllTasks));
+            }
+        }
         AppliedChange::Attachment { .. }
         | AppliedChange::Service { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
-        | AppliedChange::VolumeCopy { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
 }

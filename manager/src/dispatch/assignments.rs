@@ -25,6 +25,7 @@ use common::wire::mesh::MeshUpdate;
 use super::affected::AffectedPart;
 use super::payloads::{self, ProviderQuery};
 use super::{attached, mesh};
+use crate::decide::place;
 use crate::store::Tables;
 
 /// Maximum number of secrets for which a node receives the reason why their provider has not returned the value. The
@@ -324,6 +325,7 @@ fn assigned(tables: &Tables, task: &Arc<Task>) -> Option<(TaskId, AssignedTask)>
         desired: task.desired,
         granted: task.granted.clone(),
         job_iteration: task.job_iteration,
+        data: if task.should_run() { place::assigned_data(tables, task) } else { Vec::new() },
     };
     (placed && described).then_some((task.id, assigned))
 }

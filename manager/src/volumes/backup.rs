@@ -10,8 +10,8 @@ use tokio::time::Instant;
 
 use super::CHECK_PERIOD;
 use super::transfer::JobRunner;
-use crate::api::{BACKUP_PART_BYTES, BackupStorage, NodeOrder};
-use crate::decide::volume_jobs::{JobStep, StoredJob, backup, restore};
+use crate::api::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
+use crate::decide::volume_jobs::{JobStep, StoredJob, backup, restore, restored_stamp};
 
 /// Maximum number of old backups that are deleted after one backup. The next backup deletes further ones.
 const DELETIONS_MAX: usize = 100;
@@ -30,6 +30,11 @@ impl JobRunner {
             (BackupStorage::open(&*self.control, &target.location).await?, format!("{}/", name.folder()));
         // The service is not interrupted for a target that is unavailable.
         storage.list(&folder).await?;
+        // Backups of the wrong data would displace the good ones.
+        for copy in &stored.copies {
+            let found = inspect_data(&*self.control, copy.node, copy.data.clone(), false).await?;
+            copy.expected.check(found).map_err(|fault| format!("the {} {fault}", copy.data))?;
+        }
 
         let (public_key, command) = (target.public_key.clone(), backup::command(&tables, stored)?);
         let create = BackupOrder::Create { backup: name.to_string(), public_key, mode, command };
@@ -103,6 +108,7 @@ impl JobRunner {
             .map(|copy| RestoredVolume {
                 name: copy.data.name().into(),
                 kept_as: restore::kept_name(copy, began_at),
+                stamp: restored_stamp(&stored.job, copy),
             })
             .collect();
         let (is_dump, restore) =

@@ -88,12 +88,21 @@ impl JobRunner {
         let (ticket, is_move) = (SystemRandom.next_u64(), stored.job.kind == VolumeJobKind::Move);
         let on_target = stored.copies.iter().map(|copy| stored.on_target(copy));
         let volumes = on_target.map(|(data, history)| (data.name().into(), history)).collect();
-        let receive = VolumeOrder::Receive(VolumeTransfer { peer: stored.source, ticket, volumes });
+        let (of_source, of_target) = stored.job.stamp_changes();
+        let receive = VolumeOrder::Receive(VolumeTransfer {
+            peer: stored.source,
+            ticket,
+            volumes,
+            expected: Vec::new(),
+            stamp_change: Some(of_target),
+        });
         let mut target = NodeOrder::send(&*self.control, stored.job.target, &receive).await?;
         target.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
 
         let volumes = stored.copies.iter().map(|copy| (copy.data.name().into(), copy.history())).collect();
-        let transfer = VolumeTransfer { peer: stored.job.target, ticket, volumes };
+        let expected = stored.copies.iter().map(|copy| copy.expected).collect();
+        let transfer =
+            VolumeTransfer { peer: stored.job.target, ticket, volumes, expected, stamp_change: of_source };
         let mut source =
             NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Send { transfer, is_move }).await?;
         let sending = async {

@@ -49,6 +49,7 @@ impl ClusterControl for BusyLeader {
             attempts: 1,
             sent_bytes: 0,
             total_bytes: 0,
+            generation: 0,
             output: String::new(),
         });
         let mut tables = Tables::default();

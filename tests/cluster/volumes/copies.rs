@@ -36,7 +36,7 @@ async fn volumes_move_back_and_forth_and_changed_copies_are_kept() {
     // One of the outdated copies changes.
     fs::write(test.folder(first, "log").join("note"), "keep").unwrap();
     let drain = format!("node update --availability drain --move-volumes {second_id}");
-    assert!(test.swarm(&drain, false).await.contains("already has a volume log with other data"));
+    assert!(test.swarm(&drain, false).await.contains("already has a volume log with other or newer data"));
     assert!(test.folder(first, "log").join("note").exists());
     test.swarm(&format!("volume rm log --node {first_id}"), true).await;
     assert!(!test.swarm(&drain, true).await.contains("Warning"));
@@ -115,7 +115,8 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
     fs::create_dir(&data).unwrap();
     assert!(test.swarm("volume recover data", false).await.contains("has changed since it was copied"));
     fs::rename(&moved, &data).unwrap();
-    assert!(test.swarm("volume recover data", true).await.contains(" ago, at "));
+    assert!(test.swarm("volume recover data", false).await.contains("can still run and accept writes"));
+    assert!(test.swarm("volume recover data --node-is-off", true).await.contains(" ago, at "));
     let runs =
         |tasks: &[TestTask]| tasks.iter().any(|task| task.runs() && task.node == test.cluster.id(second));
     test.cluster.tasks_until("a task on the second node", "db", LATER, runs).await.unwrap();

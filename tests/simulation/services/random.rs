@@ -1,14 +1,17 @@
 //! Random operations and faults, and the conditions that must hold afterwards.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
 use common::object::container::Mount;
 use common::object::dependency::{AFTER_LABEL, ServiceDependency};
+use common::object::lease::WRITERS_LABEL;
 use common::object::policy::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
+use common::object::replica_data::exclusive_data;
 use common::object::service::NetworkAttachment;
 use common::object::slot_order::ORDER_LABEL;
-use common::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskState};
+use common::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskSlot, TaskState};
 use common::random::{Random, SeededRandom};
 
 use manager::store::{ObjectWrite, ProposedChange, Tables};
@@ -96,6 +99,22 @@ impl RandomOperations {
         }
         let pause = Duration::from_millis(self.pick(&[0, 50, 500, 1500, 5000]));
         self.world.run(pause);
+        self.expect_one_replica_per_copy();
+    }
+
+    /// Checks that no two replicas should run on the same copy, unless their service declares it.
+    fn expect_one_replica_per_copy(&self) {
+        let tables = self.world.store.snapshot();
+        for service in tables.services.iter() {
+            let mut writers = BTreeMap::new();
+            for task in tables.tasks_of_service(service.id).filter(|task| task.should_run()) {
+                let (TaskSlot::Number(slot), Some(node)) = (task.slot, task.node) else { continue };
+                for data in exclusive_data(service, service.spec(), slot) {
+                    let writer = *writers.entry((node, data)).or_insert(slot);
+                    assert_eq!(writer, slot, "two replicas of {} use the same copy", service.name());
+                }
+            }
+        }
     }
 
     /// Pauses the update of a service, or resumes a paused one.
@@ -171,6 +190,9 @@ impl RandomOperations {
             let source =
                 self.pick(&["data", "data-{{.Service.Name}}", "data-{{.Service.Name}}-{{.Task.Slot}}"]);
             spec.task.container.mounts = vec![Mount { source: source.into(), ..Mount::default() }];
+            if at_a_time == 1 {
+                spec.labels.insert(WRITERS_LABEL.into(), "many".into());
+            }
         }
         networks::resolve(&self.world, &mut spec).expect("both networks exist");
         if self.below(2) == 0 && !self.services.is_empty() {
@@ -217,7 +239,15 @@ impl RandomOperations {
             });
         }
         for name in self.services.clone() {
+            let service = self.world.service(&name);
+            let [first, second] = [1, 2].map(|slot| exclusive_data(&service, service.spec(), slot));
+            let needs_node_per_replica = !first.is_disjoint(&second);
             self.world.update_service(&name, |spec| {
+                if let ServiceMode::Replicated { replicas } = &mut spec.mode
+                    && needs_node_per_replica
+                {
+                    *replicas = 1;
+                }
                 spec.task.placement.constraints.clear();
                 if !spec.mode.is_job() {
                     spec.task.container.image = "good1".into();

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, anyhow, bail};
 use common::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use common::object::dependency::AFTER_LABEL;
 use common::object::fixed_address::FIXED_ADDRESS_LABEL;
+use common::object::lease::WRITERS_LABEL;
 use common::object::policy::{Ratio, RestartPolicy, UpdateConfig};
 use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
@@ -113,6 +114,7 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "move" | "clone" => return volumes::start(world, &rest),
         "standby" => volumes::start_standby(world)?,
         "job" => volumes::steps(world, &rest)?,
+        "stamp" => volumes::report_stamp(world, &rest)?,
         "release" => world.release_volume(name()?),
         "wait" => world.run(duration(name()?)?),
         "settle" => drop(world.settle().then_some(()).context("no convergence within an hour")?),
@@ -181,6 +183,7 @@ fn behaviour(settings: &[&str]) -> Result<TaskBehaviour> {
         match setting.split_once('=') {
             None if *setting == "rejected" => behaviour.rejected = true,
             Some(("edits", folder)) => behaviour.edits = Some(folder.to_owned().leak()),
+            None if *setting == "declares-volume" => behaviour.declares_volume = true,
             None if *setting == "never-ready" => behaviour.ready = None,
             Some(("start", value)) => behaviour.start = duration(value)?,
             Some(("stop", value)) => behaviour.stop = duration(value)?,
@@ -226,6 +229,8 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "label" => drop(spec.labels.insert(value.into(), String::new())),
         "tasks-order" => drop(spec.labels.insert(ORDER_LABEL.into(), value.into())),
         "copy" => drop(spec.labels.insert(COPY_LABEL.into(), value.into())),
+        "lost" => drop(spec.labels.insert(LOST_LABEL.into(), value.into())),
+        "writers" => drop(spec.labels.insert(WRITERS_LABEL.into(), value.into())),
         "folder" => {
             let (kind, source, target) = (MountKind::Bind, value.into(), "/folder".into());
             spec.task.container.mounts.push(Mount { kind, source, target, ..Mount::default() });

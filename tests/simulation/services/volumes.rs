@@ -1,10 +1,12 @@
 //! Moves and copies of volumes in scenarios. The script takes the steps that the leader takes when its nodes respond.
 
 use anyhow::{Context, Result, bail};
-use common::object::LocalData;
+use common::object::data_stamp::DataStamp;
 use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use common::object::{LocalData, VolumeCopy};
 use common::random::Random;
 use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+use manager::store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 
@@ -19,6 +21,22 @@ pub fn start(world: &mut ServiceWorld, words: &[&str]) -> Result<Option<Vec<Stri
         Ok(changes) => Ok(world.write(changes).map(|_| None)?),
         Err(reason) => Ok(Some(vec![format!("refused: {reason}")])),
     }
+}
+
+/// Runs `stamp VOLUME NODE GENERATION`: the node reports this state of the data. A record of the node gets the same stamp.
+pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
+    let [volume, node, generation] = words else { bail!("expected a volume, a node and a generation") };
+    let stamp = DataStamp { identity: 1, generation: generation.parse()?, is_retired: false };
+    let (tables, data) = (world.store.snapshot(), LocalData::Volume(volume.to_string()));
+    if let Some(copy) = tables.copy_on(&data, world.nodes[*node]) {
+        let copy = VolumeCopy { expected: stamp.into(), ..VolumeCopy::clone(copy) };
+        world.write(vec![ProposedChange::VolumeCopy(ObjectWrite::update(copy))])?;
+    }
+    world.data.release(&data);
+    world.edit_node(node, |node| {
+        node.description.get_or_insert_default().inventory.volumes.insert(volume.to_string(), stamp);
+    });
+    Ok(())
 }
 
 /// Starts all standby copies that are due.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use common::object::data_stamp::TaskData;
 use common::object::project::ChangedFiles;
 use common::object::{Task, TaskId, TaskState, TaskStatus};
 use common::time::Timestamp;
@@ -23,6 +24,8 @@ pub struct TaskBehaviour {
     pub rejected: bool,
     /// Project folder in which the task changes a file while it stops.
     pub edits: Option<&'static str>,
+    /// If `true`, the image declares a volume.
+    pub declares_volume: bool,
 }
 
 impl Default for TaskBehaviour {
@@ -35,6 +38,7 @@ impl Default for TaskBehaviour {
             end: None,
             rejected: false,
             edits: None,
+            declares_volume: false,
         }
     }
 }
@@ -72,7 +76,10 @@ impl SimulatedWorker {
                 break;
             }
             run.since = at;
-            run.status = TaskStatus { at, ..status };
+            let anonymous = [("/data".to_owned(), "0".repeat(64))].into();
+            let data = (behaviour.declares_volume && status.state >= TaskState::Starting)
+                .then(|| Box::new(TaskData { anonymous, ..TaskData::default() }));
+            run.status = TaskStatus { at, data, ..status };
         }
         let news = run.status.state != task.status.state || run.status.ready != task.status.ready;
         (news.then(|| run.status.clone()), next_at)

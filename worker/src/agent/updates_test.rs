@@ -46,6 +46,7 @@ fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
         spec,
         desired,
         granted: None,
+        data: Vec::new(),
         job_iteration: Some(u64::MAX),
     });
     let numbers = (0..3u64, prop::sample::select(vec![0, 1, 2, u64::MAX]));

@@ -20,6 +20,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::object::data_stamp::{AssignedData, TaskData};
 use common::object::ports::PortConfig;
 use common::object::project::ChangedFiles;
 use common::object::resources::GenericGrant;
@@ -55,6 +56,7 @@ pub struct TaskSetup {
     pub files: Vec<TaskFile>,
     /// Addresses of the task, in the order of its networks. Only set for `prepare`.
     pub addresses: Vec<ClusterAddress>,
+    pub data: Vec<AssignedData>,
 }
 
 /// The address of a task on a cluster network. Labels of containers store this type as JSON.
@@ -204,6 +206,19 @@ pub trait TaskRuntime: Send + Sync + 'static {
         setup: &'a TaskSetup,
         progress: ProgressCallback<'a>,
     ) -> BoxFuture<'a, Result<(), RunError>>;
+
+    /// Returns an error with the cause `UnusableData` if this node does not have the data of the task.
+    fn check_data<'a>(&'a self, _setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Stamps the checked data of a prepared task. Returns `None` if the task has no data.
+    fn take_data_into_use<'a>(
+        &'a self,
+        _setup: &'a TaskSetup,
+    ) -> BoxFuture<'a, Result<Option<TaskData>, RunError>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Starts a prepared task. Returns when the task is running, whether it is healthy or not.
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>>;

@@ -12,3 +12,4 @@ pub mod outbox;
 pub mod runner;
 pub mod slots;
 pub mod table;
+pub mod writers;

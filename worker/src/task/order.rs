@@ -24,6 +24,7 @@ pub struct DesiredTask {
 impl DesiredTask {
     pub fn is_same(&self, other: &DesiredTask) -> bool {
         self.intent() == other.intent()
+            && self.assigned.data == other.assigned.data
             && self.lacks_credentials == other.lacks_credentials
             && Arc::ptr_eq(&self.spec, &other.spec)
             && self.payloads == other.payloads

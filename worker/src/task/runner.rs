@@ -4,8 +4,9 @@
 //! completion, so that no work is left half done. A failing task does not delay other tasks, except while its steps
 //! hold one of the permits that limit parallel steps (`slots`).
 //!
-//! Long because all steps share the state of the runner. `writers` contains the steps that prevent two writers.
+//! Long because all steps share the state of the runner. `data` and `writers` contain the steps that protect data.
 
+mod data;
 mod project_files;
 mod writers;
 
@@ -260,8 +261,9 @@ impl TaskRunner {
         if order.is_same(&self.desired) {
             return;
         }
-        let is_renewed =
-            !Arc::ptr_eq(&order.spec, &self.desired.spec) || order.payloads != self.desired.payloads;
+        let is_renewed = !Arc::ptr_eq(&order.spec, &self.desired.spec)
+            || order.payloads != self.desired.payloads
+            || order.assigned.data != self.desired.assigned.data;
         if order.intent() != self.desired.intent() {
             self.failing = None;
             self.succeeded_step = None;
@@ -324,12 +326,16 @@ impl TaskRunner {
         }
         match (step, self.setup.clone()) {
             (TaskStep::Look, _) => self.look(&*runtime).await,
+            (TaskStep::Prepare, Ok(setup)) if self.waited_for_data(&*runtime, &setup).await? => {
+                Ok(StepOutcome::Dropped)
+            }
             (TaskStep::Prepare, Ok(setup)) => self.prepare(&*runtime, &self.with_addresses(&setup)?).await,
             (TaskStep::Start, Ok(_)) if self.waited_for_writer().await => Ok(StepOutcome::Dropped),
             (TaskStep::Start, Ok(setup)) => {
-                if self.waited_for_lease(&*runtime).await? {
+                if self.waited_for_data(&*runtime, &setup).await? || self.waited_for_lease(&*runtime).await? {
                     return Ok(StepOutcome::Dropped);
                 }
+                self.take_data_into_use(&*runtime, &setup).await?;
                 // Wait until the journal contains the task's state `Starting`. Otherwise, the daemon could start the task
                 // a second time after a restart.
                 self.shared.wait_until_written(self.written_at).await.map_err(RunError::Temporary)?;
@@ -551,14 +557,7 @@ impl TaskRunner {
         let times = before.saturating_add(1);
         self.failing = kind.map(|kind| (kind, times));
         debug!(task.id = %self.task, %error, times, "task step failed, retrying");
-        let error = truncated_error(error);
-        if error != self.status.error {
-            self.status.error = error;
-            self.publish();
-        }
-        let pause = self.shared.with_jitter(retry_pause(times));
-        let _ = tokio::time::timeout(pause, intent_changed(&mut self.desired_updates, self.desired.intent()))
-            .await;
+        self.wait_with_error(error, self.shared.with_jitter(retry_pause(times))).await;
     }
 
     fn report(&mut self, change: &StatusChange) {

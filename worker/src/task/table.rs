@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::volume::local_data;
 use common::object::{TaskId, TaskState, TaskStatus};
 use common::wire::assignment::{AssignedSpec, AssignedTask};
 use tokio::sync::watch;
@@ -42,6 +41,8 @@ pub struct TaskEntry {
     pub stopping: Option<TaskStopReason>,
     /// Addresses at which the ports of the task can be reached, as the routing mesh has last found them.
     pub addresses: TaskAddresses,
+    /// `true` as soon as the task may start to write to its data.
+    pub has_claimed_data: bool,
 }
 
 #[derive(Debug, Default)]
@@ -80,6 +81,7 @@ impl TaskTable {
                 status: watch::Sender::new(status),
                 stopping,
                 addresses: TaskAddresses::default(),
+                has_claimed_data: false,
             },
         );
         receiver
@@ -171,25 +173,6 @@ impl TaskTable {
         let known = self.entries.iter().filter(|(_, entry)| !entry.is_leaving());
         let accepted = known.filter(|(_, entry)| entry.state() >= TaskState::Accepted);
         self.outbox.replace_all(accepted.map(|(task, entry)| (*task, entry.status.borrow().clone())));
-    }
-
-    /// Returns the status of an earlier task of the same slot that must stop, but may still write to the data of `task`.
-    /// The status channel closes when this node has removed the earlier task.
-    pub fn other_writer(&self, task: TaskId) -> Option<watch::Receiver<TaskStatus>> {
-        let entry = self.entries.get(&task)?;
-        let own = entry.desired.borrow();
-        let data = local_data(&own.spec.task.container);
-        let is_writing = |other: &TaskEntry| {
-            let order = other.desired.borrow();
-            let must_end = order.is_unassigned || order.assigned.desired >= TaskState::Shutdown;
-            must_end
-                && (&order.spec.service_name, order.assigned.slot)
-                    == (&own.spec.service_name, own.assigned.slot)
-                && !other.state().is_final()
-                && !local_data(&order.spec.task.container).is_disjoint(&data)
-        };
-        let others = self.entries.iter().filter(|(id, _)| !data.is_empty() && **id != task);
-        others.map(|(_, other)| other).find(|other| is_writing(other)).map(|other| other.status.subscribe())
     }
 
     pub fn count_running(&self) -> usize {

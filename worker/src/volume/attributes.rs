@@ -12,6 +12,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
 use rustix::io::Errno;
 
 use super::handle::FileHandle;
+use super::stamp::STAMP_ATTRIBUTE;
 
 /// Linux's limit for one extended attribute, and for the list of their names.
 const EXTENDED_BYTES_MAX: usize = 64 << 10;
@@ -69,5 +70,7 @@ fn extended_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
     let mut list = vec![0_u8; EXTENDED_BYTES_MAX];
     let length = rustix::fs::listxattr(path, &mut list[..])?;
     let names = list[..length].split(|byte| *byte == 0);
-    Ok(names.filter(|name| !name.is_empty() && *name != SELINUX_LABEL).map(<[u8]>::to_vec).collect())
+    // A stamp describes one copy, so it is not copied with the content.
+    let skipped = [b"", SELINUX_LABEL, STAMP_ATTRIBUTE.as_bytes()];
+    Ok(names.filter(|name| !skipped.contains(name)).map(<[u8]>::to_vec).collect())
 }

@@ -61,7 +61,7 @@ pub(super) type IncomingTransfer = (VolumeTransferStart, TransportStream);
 
 /// Why an order has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum VolumeOrderError {
+pub(crate) enum VolumeOrderError {
     #[error("{0}")]
     Refused(String),
     #[error(transparent)]
@@ -122,6 +122,7 @@ impl VolumeExchange {
             VolumeOrder::Remove { name } => self.remove(&name, &mut stream).await,
             VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
             VolumeOrder::Verify { name, history } => self.verify(&name, history).await,
+            VolumeOrder::Inspect { data, adopts } => self.inspect(&data, adopts, &mut stream).await,
             VolumeOrder::RemoveProjectFolder { name } => self.remove_project_folder(&name, &mut stream).await,
             VolumeOrder::FindPaths { paths } => self.find_paths(paths, &mut stream).await,
             VolumeOrder::Backup(order) => self.serve_backup(order, &mut stream).await,
@@ -225,18 +226,17 @@ impl VolumeExchange {
 
     /// Continues the containers that a transfer has paused, completes replacements, and removes incomplete copies.
     async fn clean_up(&self) -> OrderResult {
-        let mut markers = Vec::new();
         for container in self.engine.paused_containers().await? {
-            let own = container.folders.into_iter().map(|data| VolumeFolder { data }.pause_marker());
-            let own: Vec<_> = own.filter(|marker| marker.exists()).collect();
-            if !own.is_empty() {
+            if container.folders.into_iter().any(|data| VolumeFolder { data }.pause_marker().exists()) {
                 self.engine.set_paused(&container.id, false).await?;
-                markers.extend(own);
             }
         }
-        markers.iter().try_for_each(|marker| remove(marker))?;
         for volume in self.engine.list_all().await?.into_iter().filter(|volume| volume.is_plain) {
             let folder = VolumeFolder { data: volume.folder };
+            // The paused container may have been stopped in the meantime.
+            if folder.pause_marker().exists() {
+                remove(&folder.pause_marker())?;
+            }
             if folder.is_being_replaced() {
                 let _guard = self.locks.get(volume.name).lock_owned().await;
                 blocking(move || folder.complete_replacement()).await?;

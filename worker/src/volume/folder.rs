@@ -6,9 +6,11 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::PathBuf;
 
+use common::object::data_stamp::{DataStamp, FoundData, StampChange};
 use rustix::fs::{CWD, RenameFlags};
 
 use super::handle::{remove, unless_missing};
+use super::stamp;
 use super::survey::survey;
 
 #[derive(Clone, Debug)]
@@ -31,10 +33,24 @@ impl VolumeFolder {
         Ok(fs::read_dir(&self.data)?.next().is_none())
     }
 
-    /// Returns `true` if nothing is lost when a copy with this history replaces the data: the volume is empty, or
-    /// contains an earlier state of the same data that has not changed since it was sealed.
-    pub fn is_replaceable(&self, history: u64) -> io::Result<bool> {
-        Ok(self.is_empty()? || self.is_sealed(history)?)
+    /// Returns `true` if nothing is lost when data with this history and this stamp replaces the content: the volume is
+    /// empty, or contains an earlier state of the same data that has not changed since it was sealed.
+    pub fn is_replaceable(&self, history: u64, incoming: Option<DataStamp>) -> io::Result<bool> {
+        let is_earlier = match stamp::find(&self.data)? {
+            FoundData::Stamped(own) => incoming.is_some_and(|incoming| incoming.is_later_state_of(&own)),
+            FoundData::Missing | FoundData::Unstamped | FoundData::Unverifiable => true,
+        };
+        Ok(self.is_empty()? || (is_earlier && self.is_sealed(history)?))
+    }
+
+    /// Changes the stamp of the data, if it has one.
+    pub fn change_stamp(&self, change: StampChange) -> io::Result<()> {
+        let FoundData::Stamped(own) = stamp::find(&self.data)? else { return Ok(()) };
+        stamp::update(&self.data, |_| change.of(own.identity)).map(drop)
+    }
+
+    pub fn stamp_incoming(&self, stamp: DataStamp) -> io::Result<()> {
+        stamp::update(&self.incoming(), |_| stamp).map(drop)
     }
 
     pub fn is_sealed(&self, history: u64) -> io::Result<bool> {
@@ -96,10 +112,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn standby_copy_is_only_replaced_by_a_later_state_of_the_same_data() {
+        let top = tempfile::tempdir().unwrap();
+        let folder = VolumeFolder { data: top.path().join("_data") };
+        fs::create_dir(&folder.data).unwrap();
+        fs::write(folder.data.join("rows"), "1").unwrap();
+        folder.seal(1).unwrap();
+        let stamp = |identity, generation| DataStamp { identity, generation, is_retired: false };
+        if stamp::update(&folder.data, |_| stamp(7, 10)).unwrap().is_none() {
+            return println!("SKIPPED: only root can store the stamp of a volume");
+        }
+        let incoming = [Some(stamp(7, 11)), Some(stamp(7, 9)), Some(stamp(8, 11)), None];
+        assert_eq!(
+            incoming.map(|stamp| folder.is_replaceable(1, stamp).unwrap()),
+            [true, false, false, false]
+        );
+    }
+
+    #[test]
     fn only_empty_or_unchanged_data_of_the_same_history_is_replaceable() {
         let top = tempfile::tempdir().unwrap();
         let folder = VolumeFolder { data: top.path().join("_data") };
-        let replaceable = || [1, 2].map(|history| folder.is_replaceable(history).unwrap());
+        let replaceable = || [1, 2].map(|history| folder.is_replaceable(history, None).unwrap());
         fs::create_dir(&folder.data).unwrap();
         assert_eq!(replaceable(), [true, true]);
         fs::write(folder.data.join("rows"), "1").unwrap();

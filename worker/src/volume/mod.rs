@@ -6,6 +6,7 @@
 //!   `survey`: the size of a folder, and digests of its entries.
 //! - `exchange`: serves the orders of managers. `send`, `receive`: the two sides of a transfer. `folder`: the files next
 //!   to the data of a volume. `replace`: gives several volumes their new content together.
+//! - `stamp`: the identity of the data in a folder. `inspect`: which data this node has.
 //! - `backup`, `restore`: the orders for backups. `stage`: a consistent local copy. `archive`, `extract`: convert folders
 //!   to a tar archive and back. `backup_folder`: a target on this node.
 //!
@@ -22,6 +23,7 @@ mod exchange;
 mod extract;
 mod folder;
 pub(crate) mod handle;
+mod inspect;
 mod pack;
 #[cfg(test)]
 mod pack_test;
@@ -30,7 +32,9 @@ mod replace;
 mod restore;
 mod send;
 mod stage;
+mod stamp;
 mod survey;
 mod unpack;
 
 pub use exchange::{TransferOpener, VolumeExchange};
+pub(crate) use inspect::InspectedData;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
+use common::object::data_stamp::{DataStamp, StampChange};
 use common::transport::TransportStream;
 use common::wire::codec;
 use common::wire::frame::{MessageError, read_frame, write_message};
@@ -30,10 +31,13 @@ const RECORDS_WAITING_MAX: usize = 32;
 /// Maximum duration of a transfer. The leader ends it much earlier if it makes no progress.
 const TRANSFER_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3_600);
 
+#[derive(Clone)]
 struct TargetVolume {
     name: String,
     history: u64,
     folder: VolumeFolder,
+    /// The stamp of the data on the source.
+    incoming: Option<DataStamp>,
     /// `true` if the volume only exists for this transfer, so that it is removed after an error.
     is_new: bool,
 }
@@ -69,7 +73,7 @@ impl VolumeExchange {
             let _ = unpacking.await; // the thread must have ended before its files are removed
         }
         let result = match built {
-            Ok(()) => self.replace(&mut volumes).await,
+            Ok(()) => self.replace(&mut volumes, transfer.stamp_change).await,
             failed => failed,
         };
         // Removing a large folder takes time, during which a moved service would still be stopped.
@@ -96,11 +100,6 @@ impl VolumeExchange {
         volumes: &mut Vec<TargetVolume>,
         unpacking: &mut Option<tokio::task::JoinHandle<()>>,
     ) -> OrderResult {
-        for (name, history) in &transfer.volumes {
-            if let Some(volume) = self.engine.find(name).await? {
-                self.check_replaceable(name, *history, folder_of(&volume)?).await?;
-            }
-        }
         let (sender, arrival) = oneshot::channel();
         self.expected.lock().expect("no holder panics").insert((transfer.peer, transfer.ticket), sender);
         report(&mut order.send, &VolumeReport::Ready).await?;
@@ -119,8 +118,12 @@ impl VolumeExchange {
                     name: name.clone(),
                     history: *history,
                     folder: folder_of(&volume)?,
+                    incoming: start.stamps.get(index).copied().flatten(),
                     is_new,
                 });
+            }
+            for volume in &*volumes {
+                self.check_replaceable(volume).await?;
             }
             unpack_stream(stream, volumes, start, unpacking).await
         };
@@ -133,9 +136,13 @@ impl VolumeExchange {
         timeout(VOLUME_STALL_MAX, proceed(&mut order.recv)).await?
     }
 
-    async fn replace(&self, volumes: &mut [TargetVolume]) -> OrderResult {
+    async fn replace(&self, volumes: &mut [TargetVolume], change: Option<StampChange>) -> OrderResult {
         for volume in &*volumes {
-            self.check_replaceable(&volume.name, volume.history, volume.folder.clone()).await?;
+            self.check_replaceable(volume).await?;
+            if let Some((change, incoming)) = change.zip(volume.incoming) {
+                let folder = volume.folder.clone();
+                blocking(move || folder.stamp_incoming(change.of(incoming.identity))).await?;
+            }
         }
         let folders: Vec<VolumeFolder> = volumes.iter().map(|volume| volume.folder.clone()).collect();
         blocking(move || VolumeFolder::replace_all(&folders)).await?;
@@ -146,10 +153,11 @@ impl VolumeExchange {
         Ok(())
     }
 
-    async fn check_replaceable(&self, name: &str, history: u64, folder: VolumeFolder) -> OrderResult {
-        if !blocking(move || folder.is_replaceable(history)).await? {
+    async fn check_replaceable(&self, volume: &TargetVolume) -> OrderResult {
+        let (name, checked) = (&volume.name, volume.clone());
+        if !blocking(move || checked.folder.is_replaceable(checked.history, checked.incoming)).await? {
             return Err(refused(format!(
-                "the node already has a volume {name} with other data, which is never overwritten. If this data is not \
+                "the node already has a volume {name} with other or newer data, which is never overwritten. If this data is not \
                  needed, delete it with `swarm volume rm {name} --node {}`",
                 self.engine.node()
             )));

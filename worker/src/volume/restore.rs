@@ -52,7 +52,7 @@ impl VolumeExchange {
         let guards = self.lock_all(&names).await?;
         let mut folders = Vec::new();
         let mut can_be_copied = true;
-        for RestoredVolume { name, kept_as } in volumes {
+        for RestoredVolume { name, kept_as, .. } in volumes {
             let volume = match self.engine.find(name).await? {
                 Some(volume) => volume,
                 None => self.engine.create(name, Default::default()).await?,
@@ -103,6 +103,9 @@ impl VolumeExchange {
         volumes: &[RestoredVolume],
         folders: &[VolumeFolder],
     ) -> OrderResult {
+        for (folder, stamp) in folders.iter().cloned().zip(volumes.iter().map(|volume| volume.stamp)) {
+            blocking(move || folder.stamp_incoming(stamp)).await?;
+        }
         let kept = self.create_kept(volumes).await?;
         self.check_all_unused(names).await?;
         let all = folders.to_vec();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use common::error_chain::Report;
 use common::limits::ENGINE_RETRY_MAX;
+use common::object::LocalData;
 use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
 use common::wire::codec;
@@ -28,6 +29,7 @@ use super::exchange::{
 };
 use super::folder::VolumeFolder;
 use super::handle::{invalid, remove};
+use super::inspect::InspectedData;
 use super::pack::{FolderPacker, PackPass, RecordSink, SentEntries};
 use super::survey::survey;
 use crate::runtime::docker::NamedVolumes;
@@ -78,6 +80,11 @@ impl VolumeExchange {
         report(&mut order.send, &VolumeReport::Ready).await?;
         timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
         let last = async {
+            if let Some(change) = transfer.stamp_change {
+                for folder in folders.iter().cloned() {
+                    blocking(move || folder.change_stamp(change)).await?;
+                }
+            }
             match is_move {
                 true => self.send_stopped(transfer, &mut outgoing, folders).await?,
                 false => self.send_paused(transfer, &mut outgoing, folders).await?,
@@ -102,10 +109,15 @@ impl VolumeExchange {
             ticket: transfer.ticket,
             total_bytes: 0,
             labels: Vec::new(),
+            stamps: Vec::new(),
             base_records_max: 0,
         };
         let mut folders = Vec::new();
-        for (name, _) in &transfer.volumes {
+        for ((name, _), expected) in transfer.volumes.iter().zip(&transfer.expected) {
+            let data = LocalData::Volume(name.clone());
+            let inspected = InspectedData::of(&self.engine, &data).await?;
+            expected.check(inspected.found).map_err(|fault| refused(format!("the {data} {fault}")))?;
+            start.stamps.push(inspected.take_into_use(expected).await?);
             let volume = self.engine.find(name).await?;
             let volume = volume.ok_or_else(|| refused(format!("the volume {name} does not exist")))?;
             folders.push(folder_of(&volume)?);

@@ -85,7 +85,7 @@ impl VolumeExchange {
                 }
                 StageMode::Pause => {
                     let volumes = names.iter().map(|name| (name.clone(), 0)).collect();
-                    let transfer = VolumeTransfer { peer: self.engine.node(), ticket: 0, volumes };
+                    let transfer = VolumeTransfer { peer: self.engine.node(), volumes, ..Default::default() };
                     self.send_paused(&transfer, &mut outgoing, folders.to_vec()).await?;
                 }
             }

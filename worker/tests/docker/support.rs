@@ -117,6 +117,7 @@ impl DockerTestNode {
             granted: Vec::new(),
             files: Vec::new(),
             addresses: Vec::new(),
+            data: Vec::new(),
         }
     }
 

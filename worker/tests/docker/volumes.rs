@@ -25,7 +25,7 @@ async fn a_container_gets_the_anonymous_volumes_of_its_predecessor() {
     let parallel = replacement(Predecessor::MayRun);
     node.run(&parallel).await;
     assert_eq!(node.inside(&parallel, "ls /declared /anonymous | grep -c file || true").await, "0");
-    node.runtime.remove(parallel.task).await.unwrap();
+    node.docker(&["rm", "-f", "-v", &parallel.name]);
 
     let next = replacement(Predecessor::EndsBefore);
     node.prepare(&next).await.unwrap();
@@ -40,6 +40,14 @@ async fn a_container_gets_the_anonymous_volumes_of_its_predecessor() {
     assert_eq!(names.split_whitespace().count(), 2);
     node.runtime.remove(next.task).await.unwrap();
     let left = node.docker(&["volume", "ls", "-q"]);
-    assert!(names.split_whitespace().all(|name| !left.contains(name)), "unused volumes must be removed");
+    assert!(names.split_whitespace().all(|name| left.contains(name)), "the data outlives its last container");
+    names.split_whitespace().for_each(|name| drop(node.docker(&["volume", "rm", name])));
+
+    let job = replacement(Predecessor::Unrelated);
+    node.run(&job).await;
+    let names = node.docker(&["inspect", "-f", "{{range .Mounts}}{{.Name}} {{end}}", &job.name]);
+    node.runtime.remove(job.task).await.unwrap();
+    let left = node.docker(&["volume", "ls", "-q"]);
+    assert!(names.split_whitespace().all(|name| !left.contains(name)), "the volumes of a job are removed");
     node.docker(&["rmi", &image]);
 }

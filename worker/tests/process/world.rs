@@ -249,6 +249,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
         granted: Vec::new(),
         files: Vec::new(),
         addresses: Vec::new(),
+        data: Vec::new(),
     }
 }
 

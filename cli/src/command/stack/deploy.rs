@@ -78,7 +78,12 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         return Ok(changes::print_plan(&stack, &result)?);
     }
     changes::print_changes(&stack, &result)?;
-    wait::wait(client, &args.wait, &stack, &result, WaitPurpose::Apply).await
+    let outcome = wait::wait(client, &args.wait, &stack, &result, WaitPurpose::Apply).await;
+    // Only nodes know the volumes that an image declares, so this warning follows the start of the tasks.
+    if let Ok(warnings) = crate::command::volume::anonymous_volume_warnings(client, &stack).await {
+        warnings.iter().for_each(|warning| note(warning));
+    }
+    outcome
 }
 
 #[derive(Clone, Copy)]

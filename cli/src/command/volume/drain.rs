@@ -49,7 +49,7 @@ fn warning(copies: &[VolumeCopySummary]) -> Option<String> {
     if !unbound.is_empty() {
         let slots = list(&unbound);
         lines.push(format!(
-            "Warning: These tasks start on other nodes without their data (swarm.volume.lost=empty): {slots}"
+            "Warning: These tasks start on other nodes without their data (anonymous volumes, or swarm.volume.lost=empty): {slots}"
         ));
     }
     (!lines.is_empty()).then(|| lines.join("\n"))
@@ -68,7 +68,7 @@ mod tests {
         };
         assert_eq!(warning(&[copy(&[], &[])]), None);
         let expected = "Warning: The data of db.1 is on this node. These tasks stop until the node is active again.\n\
-                        Warning: These tasks start on other nodes without their data (swarm.volume.lost=empty): cache.1";
+                        Warning: These tasks start on other nodes without their data (anonymous volumes, or swarm.volume.lost=empty): cache.1";
         assert_eq!(
             warning(&[copy(&["db.1"], &[]), copy(&[], &["cache.1", "db.1"])]).as_deref(),
             Some(expected)

@@ -5,7 +5,10 @@ mod backup;
 mod backup_content;
 pub mod drain;
 mod job;
+mod recover;
 mod target;
+
+use std::collections::BTreeSet;
 
 use clap::Subcommand;
 use common::engine_api::volume::{VolumeCopySummary, VolumeRequest};
@@ -15,7 +18,8 @@ use serde_json::{Value, json};
 use crate::client::ApiClient;
 use crate::load_view::rows::bytes;
 use crate::output::listing::{ListFlags, Listing};
-use crate::output::{human, note, print, print_line};
+use crate::output::problem::printable;
+use crate::output::{human, print, print_line};
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
@@ -32,8 +36,9 @@ pub enum Command {
         command: target::Command,
     },
     Cancel(CancelArgs),
-    Release(ReleaseArgs),
-    Recover(RecoverArgs),
+    Release(recover::ReleaseArgs),
+    Recover(recover::RecoverArgs),
+    Accept(recover::AcceptArgs),
     #[command(visible_alias = "remove")]
     Rm(RemoveVolumeArgs),
 }
@@ -143,37 +148,6 @@ pub struct RemoveVolumeArgs {
     pub node: Option<String>,
 }
 
-/// Start a service without its lost data
-///
-/// If the node with a volume is lost for good, the tasks that use the volume start on other nodes with an empty volume. The
-/// lost node keeps its copy. If it returns, `swarm volume recover` makes this copy the current one again.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "\
-Example:
-  swarm volume release shop_data")]
-pub struct ReleaseArgs {
-    /// Name of the volume, or absolute path of the folder
-    pub volume: String,
-}
-
-/// Use the copy of a volume on another node
-///
-/// Tasks that use the volume then run on this node. The copies on all other nodes become outdated, but are not deleted. This
-/// is also necessary if a machine has joined the cluster again as a new node.
-#[derive(Clone, Debug, clap::Args)]
-#[command(after_help = "\
-Examples:
-  swarm volume recover shop_data
-  swarm volume recover shop_data --node node2")]
-pub struct RecoverArgs {
-    /// Name of the volume, or absolute path of the folder
-    pub volume: String,
-
-    /// Name or ID of the node that has the data [default: the node with the standby copy]
-    #[arg(long, value_name = "NODE")]
-    pub node: Option<String>,
-}
-
 const LISTING: Listing<'_> = Listing {
     columns: &[
         ("Name", "NAME"),
@@ -197,7 +171,8 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::Clone(args) => {
             return copy(client, args.volume, Some(args.name), args.to, args.options).await;
         }
-        Command::Recover(args) => return recover(args, client).await,
+        Command::Recover(args) => return recover::recover(args, client).await,
+        Command::Accept(args) => return recover::accept(args, client).await,
         Command::Backup(args) => return backup::back_up(args, client).await,
         Command::Backups(args) => return backup::backups(args, client).await,
         Command::Restore(args) => return backup::restore(args, client).await,
@@ -209,6 +184,24 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
     let request = VolumeRequest { name, node: node.unwrap_or_default(), ..VolumeRequest::default() };
     client.post(&format!("{PATH}/{action}"), &request).await?;
     Ok(print_line(&request.name)?)
+}
+
+/// Returns a warning for each service of a stack whose image declares a volume that its Compose file does not name.
+pub async fn anonymous_volume_warnings(client: &ApiClient, stack: &str) -> anyhow::Result<BTreeSet<String>> {
+    let copies: Vec<VolumeCopySummary> = client.get(PATH).await?;
+    let in_use =
+        copies.iter().filter(|copy| !copy.unbound.is_empty() && copy.name.starts_with(&format!("{stack}_")));
+    let warnings = in_use.flat_map(|copy| {
+        let service = copy.name.rsplit_once('.').map_or("", |(service, _)| service);
+        copy.anonymous_volumes.keys().map(move |path| {
+            printable(&format!(
+                "warning: {service} stores {path} in an anonymous volume, which backups and copies do not contain. \
+                 If its node is lost or drained, it starts without this data. Mount a named volume there, or set the label \
+                 swarm.volume.lost to wait or empty"
+            ))
+        })
+    });
+    Ok(warnings.collect())
 }
 
 /// Moves a volume, or clones it if there is a new name.
@@ -228,22 +221,6 @@ async fn copy(
         job::wait(client, &id, options.quiet).await?;
     }
     Ok(print_line(&result)?)
-}
-
-async fn recover(args: RecoverArgs, client: &ApiClient) -> anyhow::Result<()> {
-    let request =
-        VolumeRequest { name: args.volume, node: args.node.unwrap_or_default(), ..VolumeRequest::default() };
-    let copies: Vec<VolumeCopySummary> = client.post_for(&format!("{PATH}/recover"), &request).await?;
-    for VolumeCopySummary { name, hostname, copied_at, .. } in copies {
-        print_line(&name)?;
-        if !copied_at.is_empty() {
-            let ago = human::ago(&copied_at, SystemClock.now()).to_lowercase();
-            note(&format!(
-                "The data on {hostname} was copied {ago}, at {copied_at}. Later changes are missing."
-            ));
-        }
-    }
-    Ok(())
 }
 
 fn status(copy: &VolumeCopySummary, now: Timestamp) -> String {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use cluster_state::store::{AppliedChange, Tables};
 use common::engine_api::event::{Actor, Event};
 use common::object::service::{UpdateCause, UpdateStatus};
-use common::object::{Network, Node, Payload, Service, ServiceMode, Task};
+use common::object::{Network, Node, Payload, Service, ServiceMode, Task, VolumeCopy};
 use common::time::Timestamp;
 
 use crate::lookup::full_task_name;
@@ -19,9 +19,9 @@ pub fn event_of(changed: &AppliedChange, tables: &Tables, at: Timestamp) -> Opti
     match changed {
         AppliedChange::Cluster { .. }
         | AppliedChange::StackRevision { .. }
-        | AppliedChange::VolumeCopy { .. }
         | AppliedChange::TrialRecord { .. }
         | AppliedChange::Attachment { .. } => None,
+        AppliedChange::VolumeCopy { before, after } => of_copy(before.as_deref()?, after.as_deref()?),
         AppliedChange::Payload { before, after } => of_payload(before.as_deref(), after.as_deref(), at),
         AppliedChange::Network { before, after } => of_network(before.as_deref(), after.as_deref(), at),
         AppliedChange::Node { before, after } => of_node(before.as_deref(), after.as_deref(), at),
@@ -179,6 +179,18 @@ fn of_network(before: Option<&Network>, after: Option<&Network>, at: Timestamp) 
     attributes.set("name", &shown.spec.name);
     let time = after.map_or(at, |after| after.meta.updated_at);
     attributes.event("network", shown.id.to_string(), action(before.is_some(), after.is_some()), time)
+}
+
+/// Reports that tasks continue without a copy of their data, which stays on its node.
+fn of_copy(before: &VolumeCopy, after: &VolumeCopy) -> Option<Event> {
+    if before.is_outdated || !after.is_outdated {
+        return None;
+    }
+    let mut attributes = EventAttributes::default();
+    attributes.set("name", after.data.name());
+    attributes.set("node", after.node);
+    attributes.set("hostname", &after.hostname);
+    attributes.event("volume", after.data.name().to_owned(), "outdated", after.meta.updated_at)
 }
 
 fn event_time(after: Option<&Node>, at: Timestamp) -> Timestamp {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::decide::place::FreeResources;
 use cluster_state::problems::PortWarnings;
+use cluster_state::store::ObjectWrite;
 use cluster_state::store::{ProposedChange, Tables};
 use common::engine_api::convert::{
     insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api,
@@ -15,6 +16,7 @@ use common::engine_api::service::{
     Service as ApiService, ServiceCreated, ServiceSpec as ApiServiceSpec, ServiceUpdated,
 };
 use common::limits::REGISTRY_AUTH_BYTES_MAX;
+use common::object::ServiceMode;
 use common::object::registry::registry_of;
 use common::object::sensitive::Sensitive;
 use common::object::{AccessRole, Service, ServiceId, ServiceSpec, TaskSpec};
@@ -87,6 +89,9 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let id = ServiceId::generate(&mut SystemRandom);
     let mut warnings = rules::warnings(&control.local_tables(), &spec);
     let author = call.caller.author().await;
+    let agent = call.headers().get(hyper::header::USER_AGENT);
+    let keeps_dockers_meaning = !agent.is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
+        && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
     let made = change(&*control, |tables| {
         if nameless {
             spec.name = free_name(tables);
@@ -100,13 +105,18 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         };
         let created = rules::create(tables, id, spec.clone(), control.now());
         let mut changes = vec![created.map_err(ApiError::with_code)?];
+        if let [ProposedChange::Service(ObjectWrite::Create(service))] = &mut changes[..] {
+            Arc::make_mut(service).replicas_may_share_data = keeps_dockers_meaning;
+        }
         privileges::authorize(call.role(), tables, &mut changes)?;
         record_control(call.role(), tables, &mut changes);
         record_author(&author, tables, &mut changes);
-        Ok((changes, ()))
+        let warning = rules::scaling_warning(tables, &changes[0]);
+        Ok((changes, warning))
     });
-    if let Err(error) = made.await {
-        return Err(explain_unknown_network(context, error, &spec.task).await);
+    match made.await {
+        Ok(warning) => warnings.extend(warning),
+        Err(error) => return Err(explain_unknown_network(context, error, &spec.task).await),
     }
     warnings.extend(forecast(context, id.to_string()).await);
     response::created(&ServiceCreated { id: id.to_string(), warnings })
@@ -157,13 +167,15 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         record_control(call.role(), tables, &mut changes);
         record_author(&author, tables, &mut changes);
         seen = Some(version);
-        Ok((changes, ()))
+        let warning = rules::scaling_warning(tables, &changes[0]);
+        Ok((changes, warning))
     });
-    if let Err(error) = made.await {
-        return Err(match &wanted {
-            RequestedSpec::New(spec) => explain_unknown_network(context, error, &spec.task).await,
-            RequestedSpec::RollBack | RequestedSpec::RollBackTo(_) => error,
-        });
+    match (made.await, &wanted) {
+        (Ok(warning), _) => warnings.extend(warning),
+        (Err(error), RequestedSpec::New(spec)) => {
+            return Err(explain_unknown_network(context, error, &spec.task).await);
+        }
+        (Err(error), RequestedSpec::RollBack | RequestedSpec::RollBackTo(_)) => return Err(error),
     }
     warnings.extend(forecast(context, name.clone()).await);
     response::json(&ServiceUpdated { warnings })

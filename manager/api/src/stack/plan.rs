@@ -66,6 +66,8 @@ pub fn deploy(
         let planned = draft.service(spec.clone()).and_then(|()| draft.check_writers(spec));
         draft.note("service", &spec.name, planned);
     }
+    draft.check_groups(&content.services);
+    draft.warn_about_unused_data();
     draft.result.changes.rotate_left(removed);
     draft.forecast();
     draft.finish(options)

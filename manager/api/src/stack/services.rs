@@ -61,6 +61,7 @@ impl StackDraft<'_> {
             None => {
                 let id = ServiceId::generate(self.context.random);
                 let change = rules::create(&self.after, id, spec, self.context.now)?;
+                self.warn_about_scaling(&name, &change);
                 self.push(change, stack_change("service", &name, id, "create"))
             }
         }
@@ -93,7 +94,14 @@ impl StackDraft<'_> {
             replaces_tasks: has_new_content && self.replaces_tasks(current, &next),
             ..stack_change("service", current.name(), current.id, "update")
         };
+        self.warn_about_scaling(current.name(), &next);
         self.push(next, about)
+    }
+
+    fn warn_about_scaling(&mut self, service: &str, change: &ProposedChange) {
+        if let Some(warning) = rules::scaling_warning(self.before, change) {
+            self.warn("service", service, &warning);
+        }
     }
 
     /// Replaces only the registry credentials of a service. Unlike an update, this does not run a job again, continue a

@@ -1,17 +1,23 @@
-//! Refuses a deployment that starts a second writer next to a service that the file no longer contains. Pure.
+//! Checks what a deployment does to existing data: second writers, split groups, and data that is left behind. Pure.
 //!
-//! This happens if a service is renamed. Only services of the same Compose file have declared that they share data.
+//! A second writer appears if a service or a project's folder is renamed. Only services of the same Compose file have
+//! declared that they share data.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::writers::written_data;
-use common::object::{LocalData, Service, ServiceSpec};
+use cluster_state::decide::place;
+use cluster_state::decide::volume_jobs::CopyUser;
+use cluster_state::store::Tables;
+use common::object::lease::WRITERS_LABEL;
+use common::object::writers::{may_share, repository, written_data};
+use common::object::{LocalData, Service, ServiceSpec, VolumeCopy};
 
 use super::draft::StackDraft;
 use crate::http::error::ApiError;
 
 impl StackDraft<'_> {
-    /// Returns an error if the service begins to write to the data of a leftover service.
+    /// Returns an error if the service begins to write to the data of a leftover service, or of a service outside of the
+    /// stack that has the same image.
     pub fn check_writers(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
         let written = |service: &Service| written_data(service.spec(), service.id, 1);
         let [before, after]: [BTreeSet<LocalData>; 2] = [self.before, &self.after].map(|tables| {
@@ -27,6 +33,66 @@ impl StackDraft<'_> {
                 )));
             }
         }
+        let others = self.after.services.iter().filter(|other| !other.removed && !added.is_empty());
+        for other in others.filter(|other| is_same_server(spec, other.spec())) {
+            if let Some(data) =
+                written(other).intersection(&added).find(|data| !may_share(spec, other.spec(), data))
+            {
+                return Err(ApiError::conflict(format!(
+                    "cannot write to the {data}, because {} has the same image and also writes to it. Remove that \
+                     service first. If both can safely write to the same files, add the label {WRITERS_LABEL}=many",
+                    other.name()
+                )));
+            }
+        }
         Ok(())
     }
+
+    /// Adds a warning for each volume that the deployment takes away from its last service. A service that was renamed, or
+    /// whose volume was renamed, starts without this data.
+    pub fn warn_about_unused_data(&mut self) {
+        let is_used = |tables: &Tables, copy: &VolumeCopy| {
+            let mut services = tables.services.iter().filter(|service| !service.removed);
+            services.any(|service| {
+                let mut slots = copy.users.values().flatten();
+                slots.any(|slot| CopyUser { service, spec: service.spec(), slot: *slot }.uses(&copy.data))
+            })
+        };
+        let prefix = format!("{}_", self.stack);
+        let current =
+            self.before.volume_copies.iter().filter(|copy| !copy.is_outdated && !copy.data.is_project());
+        for copy in current.filter(|copy| copy.users.keys().any(|name| name.starts_with(&prefix))) {
+            if is_used(self.before, copy) && !is_used(&self.after, copy) {
+                self.result.warnings.push(format!(
+                    "no service uses the {} any more. Its data stays on {}, and a service with another volume does \
+                     not get it",
+                    copy.data, copy.hostname
+                ));
+            }
+        }
+    }
+
+    /// Reports the services that would have to share data although they have data on different nodes.
+    pub fn check_groups(&mut self, specs: &[ServiceSpec]) {
+        let split = |tables: &Tables| -> BTreeMap<String, String> {
+            let services = specs.iter().filter_map(|spec| tables.service_by_name(&spec.name));
+            let split = place::split_groups(tables, services.map(|service| &**service));
+            split.into_iter().map(|(service, reason)| (service.name().into(), reason)).collect()
+        };
+        let before = split(self.before);
+        if let Some((name, reason)) =
+            split(&self.after).into_iter().find(|(name, _)| !before.contains_key(name))
+        {
+            let text = format!(
+                "services that share data must run on one node: {reason}. Use `swarm volume move` before the deployment"
+            );
+            self.note("service", &name, Err(ApiError::conflict(text)));
+        }
+    }
+}
+
+/// Returns `true` if both services run the same image, and their constraints do not select different nodes for them.
+fn is_same_server(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [first, second] = [one, other].map(|spec| &spec.task.placement.constraints);
+    repository(one) == repository(other) && (first == second || first.is_empty() || second.is_empty())
 }

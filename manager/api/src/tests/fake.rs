@@ -17,6 +17,7 @@ use common::engine_api::mesh::MeshView;
 use common::engine_api::system::{GossipMember, RaftStatus};
 use common::identity::UnlockKey;
 use common::object::cluster::Authority;
+use common::object::data_stamp::FoundData;
 use common::object::node::{
     EngineDescription, ManagerRecord, NodeResources, NodeStatus, NodeTlsInfo, Platform,
 };
@@ -59,6 +60,8 @@ pub struct FakeCluster {
     pub load: LeaderLoad,
     /// Nodes that accept requests for the containers of their tasks.
     pub containers: Mutex<BTreeMap<NodeId, TaskContainerServer>>,
+    /// What nodes find if they inspect any volume or folder. Other nodes and orders get no response.
+    pub found_data: Mutex<BTreeMap<NodeId, FoundData>>,
     tasks: BackgroundTasks,
 }
 
@@ -86,6 +89,7 @@ impl FakeCluster {
             received_log_calls: tokio::sync::Mutex::new(log_asked),
             load: LeaderLoad::default(),
             containers: Mutex::default(),
+            found_data: Mutex::default(),
             tasks: BackgroundTasks::new(),
         };
         cluster
@@ -138,6 +142,11 @@ impl FakeCluster {
 }
 
 impl ClusterControl for FakeCluster {
+    fn open_volumes(&self, node: NodeId, _: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
+        let found = self.found_data.lock().unwrap().get(&node).copied();
+        async move { Ok(super::volumes::node_that_finds(found.ok_or("no response")?, &self.tasks)) }.boxed()
+    }
+
     fn local_tables(&self) -> Tables {
         self.store.snapshot()
     }
@@ -516,6 +525,7 @@ fn node(number: u8, role: NodeRole, hostname: &str, state: NodeState) -> Node {
             runtimes: vec!["process".into()],
             problems: Vec::new(),
             network_folders: Vec::new(),
+            inventory: Default::default(),
             reverted_raft_id: None,
         }),
         status: NodeStatus { state, addr: format!("10.0.0.{number}"), ..NodeStatus::default() },

@@ -1,8 +1,13 @@
 //! Tests of `/swarm/x/volumes`: releasing and recovering the data of services.
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
+use common::object::data_stamp::{DataStamp, FoundData};
 use common::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
+use common::shutdown::BackgroundTasks;
 use common::time::Timestamp;
+use common::transport::TransportStream;
+use common::wire::frame::{expect_message, write_message};
+use common::wire::volumes::{VolumeOrder, VolumeReport};
 use serde_json::json;
 
 use super::client::TestApi;
@@ -11,11 +16,23 @@ use super::work::create_service;
 
 const PATH: &str = "/swarm/x/volumes";
 
+/// Returns a stream to a node that only answers `Inspect`.
+pub fn node_that_finds(found: FoundData, tasks: &BackgroundTasks) -> TransportStream {
+    let (near, mut far) = tokio::io::duplex(1 << 10);
+    tasks.spawn_until_stopped(async move {
+        if let Ok(VolumeOrder::Inspect { .. }) = expect_message(&mut far, 1 << 10).await {
+            write_message(&mut far, &VolumeReport::Found(found)).await.unwrap();
+        }
+    });
+    let (recv, send) = tokio::io::split(near);
+    TransportStream { send: Box::new(send), recv: Box::new(recv) }
+}
+
 #[tokio::test]
 async fn data_is_released_and_recovered_without_deleting_a_copy() {
     let cluster = FakeCluster::new();
     let lost = cluster.add(2, NodeRole::Worker, "host-2", NodeState::Ready);
-    cluster.add(3, NodeRole::Worker, "host-3", NodeState::Ready);
+    let other = cluster.add(3, NodeRole::Worker, "host-3", NodeState::Ready);
     let api = TestApi::new(FakeHost::manager(&cluster));
     let mounts = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
     let template = json!({ "ContainerSpec": { "Image": "postgres", "Mounts": mounts } });
@@ -49,8 +66,16 @@ async fn data_is_released_and_recovered_without_deleting_a_copy() {
     let shown = api.get(&format!("/tasks/{}", task.id)).await.json();
     assert_eq!(shown["Status"]["Err"], json!(null), "the task no longer waits");
 
-    // A machine has joined again as another node.
-    assert_eq!(request("recover", "data", "host-3").await.status, 200);
+    // A user has copied the files to another node by hand.
+    let finds = |node, found| cluster.found_data.lock().unwrap().insert(node, found);
+    finds(other, FoundData::Missing);
+    for action in ["recover", "accept"] {
+        assert!(request(action, "data", "host-3").await.error().1.contains("is missing or empty"));
+    }
+    finds(other, FoundData::Stamped(DataStamp { identity: 1, generation: 0, is_retired: false }));
+    assert!(request("recover", "data", "host-3").await.error().1.contains("swarm volume accept data"));
+    assert_eq!(request("accept", "data", "host-3").await.status, 200);
+    finds(lost, FoundData::Unverifiable);
     assert_eq!(copies().await, "host-2 true [db.1], host-3 false [db.1]");
     assert_eq!(request("recover", "data", "host-2").await.status, 200);
     assert_eq!(copies().await, "host-2 false [db.1], host-3 true [db.1]");
@@ -89,9 +114,37 @@ async fn standby_copies_are_recovered_together_and_a_failed_removal_changes_noth
     assert_eq!(api.get(PATH).await.json(), before);
 
     cluster.set_node_state(nodes[0], NodeState::Down);
-    // No node of this cluster answers, so the copy cannot be verified.
+    cluster.found_data.lock().unwrap().insert(nodes[1], FoundData::Unverifiable);
+    // The node does not confirm that the copy is unchanged.
     assert!(request("recover", "").await.error().1.contains("To use it anyway, add --node"));
     assert_eq!(request("recover", "host-3").await.json()[1]["CopiedAt"], json!(Timestamp(1).to_rfc3339()));
     let copies = api.get(PATH).await.json();
     assert_eq!([0, 1, 2, 3].map(|index| copies[index]["Outdated"] == true), [true, false, true, false]);
+}
+
+#[tokio::test]
+async fn recovery_needs_a_confirmation_unless_a_lease_stops_the_old_task() {
+    for (labels, needs_confirmation) in [
+        (json!({ "swarm.copy": "5m" }), true),
+        (json!({ "swarm.copy": "5m", "swarm.volume.writers": "one" }), false),
+    ] {
+        let cluster = FakeCluster::new();
+        let lost = cluster.add(2, NodeRole::Worker, "host-2", NodeState::Ready);
+        let standby = cluster.add(3, NodeRole::Worker, "host-3", NodeState::Ready);
+        cluster.found_data.lock().unwrap().insert(standby, FoundData::Unverifiable);
+        let api = TestApi::new(FakeHost::manager(&cluster));
+        let mounts = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
+        let template = json!({ "ContainerSpec": { "Image": "postgres", "Mounts": mounts } });
+        create_service(&api, &json!({ "Name": "db", "Labels": labels, "TaskTemplate": template })).await;
+        cluster.task("db", 1, TaskSlot::Number(1), Some(2), TaskState::Running);
+        cluster.set_node_state(lost, NodeState::Down);
+        let recover = async |is_off: bool| {
+            let body = json!({ "Name": "data", "Node": "host-3", "NodeIsOff": is_off });
+            api.post(&format!("{PATH}/recover"), &body.to_string()).await
+        };
+        if needs_confirmation {
+            assert!(recover(false).await.error().1.contains("db.1 can still run and accept writes"));
+        }
+        assert_eq!(recover(needs_confirmation).await.status, 200);
+    }
 }

@@ -22,6 +22,7 @@ use common::wire::volumes::{VolumeOrder, VolumeReport};
 use tracing::warn;
 use zeroize::Zeroizing;
 
+use super::inspect::NodeFindings;
 use super::targets::in_time;
 use super::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, jobs, new_copy, select_copy};
 use crate::context::{ApiCall, ApiContext, change};
@@ -131,7 +132,9 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let VolumeReport::Key(node_key) = order.next_in_time().await.map_err(refused)? else {
         return Err(refused("unexpected response from its node".into()));
     };
+    let findings = NodeFindings::of(&*control, &control.read().await?, &selected.data).await?;
     let job = RestoreJob {
+        replaces_lost_data: findings.fault(&selected).is_some(),
         target: backup.target,
         backup: backup.name,
         size_bytes: backup.size_bytes,

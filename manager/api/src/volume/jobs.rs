@@ -10,12 +10,11 @@ use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use common::object::{TaskSlot, TaskState, VolumeCopy};
 use common::random::{Random, SystemRandom};
 
-use super::{find, select_copy};
+use super::{find, ready_node, select_copy};
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
-use crate::lookup;
 
 pub(crate) async fn start_move(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     start(context, &call.json(context).await?, VolumeJobKind::Move).await
@@ -32,7 +31,7 @@ async fn start(context: &ApiContext, request: &VolumeRequest, kind: VolumeJobKin
         let copy = select_copy(tables, request, "--from", |copy| !copy.is_outdated)?;
         let target = match request.to.as_str() {
             "" => (kind != VolumeJobKind::Move).then_some(copy.node),
-            name => Some(lookup::node(tables, name)?.id),
+            name => Some(ready_node(tables, name)?.id),
         };
         let action = format!("cannot {} the {}", kind_word(&kind), copy.data);
         let changes =

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cluster_state::decide::place::policy_of;
 use cluster_state::decide::volume_jobs::{self, CopyUser};
 use cluster_state::store::Tables;
 use common::engine_api::volume::VolumeCopySummary;
-use common::object::volume::{LostDataPolicy, lost_data_policy};
+use common::object::volume::LostDataPolicy;
 use common::object::{LocalData, NodeId, NodeState, TaskSlot, VolumeCopy};
 use common::time::Timestamp;
 use common::wire::volumes::{VolumeOrder, VolumeReport};
@@ -69,14 +70,22 @@ async fn measure(
 
 pub(super) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
     let node = tables.nodes.get(copy.node);
-    let used_by =
-        copy.users.iter().flat_map(|(name, slots)| slots.iter().map(move |slot| format!("{name}.{slot}")));
+    let slots = copy.users.iter().flat_map(|(name, slots)| slots.iter().map(move |slot| (name, *slot)));
+    // A removed service stays in the list, because it finds the data again when it is deployed again.
+    let used_by = slots
+        .filter(|(name, slot)| {
+            let service = tables.service_by_name(name).filter(|_| !copy.data.is_project());
+            service.is_none_or(|service| {
+                CopyUser { service, spec: service.spec(), slot: *slot }.uses(&copy.data)
+            })
+        })
+        .map(|(name, slot)| format!("{name}.{slot}"));
     let mut users = if copy.is_outdated { Vec::new() } else { volume_jobs::users(tables, copy) };
     users.retain(|user| {
         tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot)).any(|task| task.should_run())
     });
     let with_policy = |policy: LostDataPolicy| {
-        let users = users.iter().filter(|user| lost_data_policy(user.spec, &copy.data) == policy);
+        let users = users.iter().filter(|user| policy_of(user.service, user.spec, &copy.data) == policy);
         users.map(CopyUser::name).collect::<BTreeSet<_>>().into_iter().collect()
     };
     VolumeCopySummary {
@@ -91,6 +100,7 @@ pub(super) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
         unbound: with_policy(LostDataPolicy::Empty),
         standby: copy.is_standby,
         copied_at: copy.copied_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
+        anonymous_volumes: copy.anonymous.clone(),
         size_bytes: None,
         job: copy.job.as_ref().map(|job| jobs::status(tables, job)),
         last_backup_at: copy.backups.last_at.map(Timestamp::to_rfc3339).unwrap_or_default(),

@@ -10,7 +10,7 @@ use cluster_state::decide::volume_jobs::{self, tasks_using};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::volume::VolumeRequest;
 use common::object::volume::{is_volume_name, local_data};
-use common::object::{LocalData, NodeId, VolumeCopy};
+use common::object::{LocalData, NodeId, Service, TaskSlot, VolumeCopy};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
 use super::{NodeOrder, select_copy};
@@ -40,9 +40,18 @@ pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult
         };
     check_unneeded(&tables, &data, node)?;
     // Only the record is removed for a folder, and for a node that has left the cluster.
-    let is_deleted = data.is_project() || matches!(&data, LocalData::Volume(name) if is_volume_name(name));
-    if is_deleted && tables.nodes.get(node).is_some() {
-        delete(&*control, &data, node).await?;
+    let orders = match &data {
+        _ if tables.nodes.get(node).is_none() => Vec::new(),
+        LocalData::Volume(name) if is_volume_name(name) => vec![VolumeOrder::Remove { name: name.clone() }],
+        LocalData::Volume(_) | LocalData::Folder(_) => Vec::new(),
+        LocalData::Project(name) => vec![VolumeOrder::RemoveProjectFolder { name: name.clone() }],
+        LocalData::Anonymous(_) => {
+            let names = tables.copy_on(&data, node).into_iter().flat_map(|copy| copy.anonymous.values());
+            names.map(|name| VolumeOrder::Remove { name: name.clone() }).collect()
+        }
+    };
+    for order in orders {
+        delete(&*control, &data, node, order).await?;
     }
     change(&*control, |tables| {
         let removal =
@@ -54,15 +63,14 @@ pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult
     Ok(response::no_content())
 }
 
-async fn delete(control: &dyn ClusterControl, data: &LocalData, node: NodeId) -> Result<(), ApiError> {
+async fn delete(
+    control: &dyn ClusterControl,
+    data: &LocalData,
+    node: NodeId,
+    remove: VolumeOrder,
+) -> Result<(), ApiError> {
     let refused =
         |reason| ApiError::conflict(format!("cannot remove the {data}: {reason}. Nothing was deleted"));
-    let name = data.name().into();
-    let remove = if data.is_project() {
-        VolumeOrder::RemoveProjectFolder { name }
-    } else {
-        VolumeOrder::Remove { name }
-    };
     let mut order = NodeOrder::send(control, node, &remove).await.map_err(refused)?;
     order.expect(VolumeReport::Ready, CHECK_WAIT).await.map_err(refused)?;
     check_unneeded(&control.read().await?, data, node)?;
@@ -74,7 +82,8 @@ async fn delete(control: &dyn ClusterControl, data: &LocalData, node: NodeId) ->
 
 /// Returns an error if a task, a service or a job needs the data on this node.
 fn check_unneeded(tables: &Tables, data: &LocalData, node: NodeId) -> Result<(), ApiError> {
-    let current = tables.copies_of(data).find(|copy| copy.node == node && !copy.is_outdated);
+    let current =
+        tables.copy_on(data, node).filter(|copy| !copy.is_outdated && !is_of_removed_replica(tables, copy));
     let users =
         current.into_iter().flat_map(|copy| volume_jobs::users(tables, copy)).map(|user| user.service);
     let waiting = tables.services.iter().filter(|service| {
@@ -96,4 +105,16 @@ fn check_unneeded(tables: &Tables, data: &LocalData, node: NodeId) -> Result<(),
         return Ok(());
     };
     Err(ApiError::conflict(format!("cannot remove the {data} on {}: {reason}", tables.hostname_or_id(node))))
+}
+
+/// Returns `true` if only replicas other than the first one have used the copy, and scaling down has removed them.
+fn is_of_removed_replica(tables: &Tables, copy: &VolumeCopy) -> bool {
+    let is_removed = |name: &str, slot: u64| {
+        let has_slot = |service: &Arc<Service>| {
+            tables.tasks_of_slot(service.id, TaskSlot::Number(slot)).next().is_some()
+        };
+        slot > 1 && !tables.service_by_name(name).is_some_and(has_slot)
+    };
+    !copy.users.is_empty()
+        && copy.users.iter().all(|(name, slots)| slots.iter().all(|slot| is_removed(name, *slot)))
 }

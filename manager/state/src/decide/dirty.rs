@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::{NodeId, ServiceId, TaskId, TaskSlot};
+use common::object::{NodeId, ServiceId, TaskId, TaskSlot, VolumeCopy};
 
 use super::pass::WakeTarget;
 
@@ -62,6 +62,20 @@ impl DirtyObjects {
             || !self.progress.is_empty()
             || !self.nodes.is_empty()
             || !self.unfinished.is_empty()
+    }
+
+    /// Marks what the change of a volume's record affects.
+    pub fn copy(&mut self, before: Option<&VolumeCopy>, after: Option<&VolumeCopy>) {
+        self.placement.copies = true;
+        let excludes_tasks = |copy: Option<&VolumeCopy>| {
+            copy.and_then(VolumeCopy::active_job).is_some_and(|job| job.excludes_tasks())
+        };
+        self.copies |= excludes_tasks(after) && !excludes_tasks(before);
+        // Another copy has become the current one, so tasks that wait for their data may start. This is rare.
+        if before.is_some_and(|before| Some(before.is_outdated) != after.map(|after| after.is_outdated)) {
+            self.all = true;
+            self.copies = true;
+        }
     }
 
     pub fn item(&mut self, item: WakeTarget) {

@@ -41,6 +41,7 @@ pub mod health;
 pub mod leases;
 pub mod liveness;
 mod mode;
+mod newer_copies;
 pub mod nodes;
 mod pass;
 pub mod place;

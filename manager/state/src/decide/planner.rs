@@ -9,9 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::object::task_error::TaskError;
-use common::object::volume::local_data;
 use common::object::{
-    Cluster, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
+    Cluster, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskSlot, TaskState,
 };
 use common::time::Timestamp;
 use common::wire::assignment::TaskReport;
@@ -25,7 +24,8 @@ use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::up_to_date::ServiceContext;
 use super::{
-    allocate, attachment, enforce, reap, rebalance, rollout, slot, start_order, update, volume_jobs, volumes,
+    allocate, attachment, enforce, newer_copies, reap, rebalance, rollout, slot, start_order, update,
+    volume_jobs, volumes,
 };
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
@@ -128,15 +128,7 @@ impl Planner {
             }
             AppliedChange::Task { before, after } => self.noted_task(before.as_deref(), after.as_deref()),
             AppliedChange::VolumeCopy { before, after } => {
-                self.dirty.placement.copies = true;
-                let excludes_tasks = |copy: &Option<Arc<VolumeCopy>>| {
-                    copy.as_ref().and_then(|copy| copy.active_job()).is_some_and(|job| job.excludes_tasks())
-                };
-                self.dirty.copies |= excludes_tasks(after) && !excludes_tasks(before);
-                let is_outdated = |copy: &Arc<VolumeCopy>| copy.is_outdated;
-                // A user has decided about the data, so tasks that wait for a lost node may start. This is rare.
-                self.dirty.all |=
-                    before.is_some() && before.as_ref().map(is_outdated) != after.as_ref().map(is_outdated);
+                self.dirty.copy(before.as_deref(), after.as_deref())
             }
             AppliedChange::Attachment { after: Some(after), .. } => {
                 self.reports.written(after.id, after.node, &after.status)
@@ -163,7 +155,7 @@ impl Planner {
                 | ProposedChange::Network(_)
                 | ProposedChange::TrialRecord(_)
                 | ProposedChange::StackRevision(_) => {}
-                ProposedChange::VolumeCopy(_) => self.dirty.copies = true,
+                ProposedChange::VolumeCopy(_) => self.check_all(),
                 ProposedChange::Node(write) => drop(self.dirty.nodes.insert(write.id())),
                 ProposedChange::Service(write) => {
                     self.dirty.placement.services.insert(write.id());
@@ -225,6 +217,10 @@ impl Planner {
         self.dirty.slots.extend(reported);
         let all_copies = std::mem::take(&mut self.dirty.copies);
         volumes::record(&mut pass, all_copies);
+        newer_copies::check_nodes(&mut pass, &self.dirty.nodes);
+        if all_copies {
+            volumes::replace_misplaced_tasks(&mut pass, &mut self.dirty.slots);
+        }
         if all_copies || self.has_stopping_moves {
             self.has_stopping_moves = volume_jobs::stop_tasks(&mut pass, &mut self.dirty.slots);
         }
@@ -413,7 +409,7 @@ impl Planner {
         if is_requested || has_returned_node {
             self.sync_touched(pass);
             // Tasks with data stay on their nodes.
-            if local_data(&context.service.spec().task.container).is_empty() {
+            if !place::has_data(pass.tables(), &context.service) {
                 self.pending_moves.rebalance.extend(rebalance::crowded(pass, context, &self.placement));
             }
             self.rebalancing.insert(id, request);
@@ -517,6 +513,7 @@ impl Planner {
         }
         self.dirty.nodes.insert(node.id);
         self.dirty.placement.nodes.insert(node.id);
+        self.dirty.placement.copies = true; // tasks can wait for the copies of this node
     }
 
     fn noted_service(&mut self, before: Option<&Service>, after: Option<&Service>) {

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus};
 use common::time::Timestamp;
 use common::wire::assignment::TaskReport;
+use common::wire::codec;
 
 use super::attachment;
 use super::pass::PlanningPass;
@@ -18,6 +19,8 @@ use super::pass::PlanningPass;
 const TASK_TEXT_BYTES_MAX: usize = 1024;
 /// Maximum number of host ports that managers store for one task.
 const TASK_PORTS_MAX: usize = 256;
+/// Maximum size of the stamps and anonymous volumes of one task. Managers ignore larger reports of them.
+const TASK_DATA_BYTES_MAX: usize = 32 << 10;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingReports {
@@ -106,7 +109,11 @@ impl PendingReports {
             }
             let has_started = |state| state >= TaskState::Starting && state != TaskState::Rejected;
             let before = task.as_ref().map_or(TaskState::Running, |task| task.status.state);
-            if (!has_started(before) && has_started(next.state)) || next.changed_files.is_some() {
+            let has_new_data = task.as_ref().is_some_and(|task| task.status.data != next.data);
+            if (!has_started(before) && has_started(next.state))
+                || has_new_data
+                || next.changed_files.is_some()
+            {
                 pass.started.push(id);
             }
             if let Some(task) = task.filter(|task| next.state.is_final() || is_followed(task.service)) {
@@ -156,6 +163,7 @@ fn bounded(mut status: TaskStatus) -> TaskStatus {
         *ports = kept.into();
     }
     status.changed_files = status.changed_files.map(|changes| Box::new(changes.bounded()));
+    status.data = status.data.filter(|data| codec::encode(data).len() <= TASK_DATA_BYTES_MAX);
     status
 }
 

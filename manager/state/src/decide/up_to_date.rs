@@ -10,6 +10,7 @@ use std::sync::Arc;
 use common::object::container::ContainerSpec;
 use common::object::fixed_address::fixed_addresses;
 use common::object::lease::leased_data;
+use common::object::replica_data::declared_as_shared;
 use common::object::slot_order::SlotOrder;
 use common::object::{Node, Service, ServiceSpec, Task};
 
@@ -121,7 +122,9 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && earlier.endpoint.clone().unwrap_or_default() == current.endpoint.clone().unwrap_or_default();
     match same {
         false => SpecComparison::Different,
-        true if a.placement != b.placement => SpecComparison::PlacementOnly,
+        true if a.placement != b.placement || declared_as_shared(earlier) != declared_as_shared(current) => {
+            SpecComparison::PlacementOnly
+        }
         true => SpecComparison::Same,
     }
 }

@@ -18,6 +18,7 @@ use common::object::volume::{has_single_writer, local_data};
 use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
+use super::place;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
 use super::{deployment, rollout, slot, slot_order};
@@ -221,7 +222,9 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
     }
     let running = wanted.iter().find(|task| task.status.state == TaskState::Running).map(|task| task.id);
     // A new task with local data can only start on the node of the old task, which must be free before a drain ends.
-    let is_bound = moves && !local_data(&context.service.spec().task.container).is_empty();
+    // It only gets the anonymous volumes of the old task after that task has stopped.
+    let is_bound = (moves && !local_data(&context.service.spec().task.container).is_empty())
+        || place::has_anonymous_volumes(pass.tables(), &context.service);
     let kept = running.filter(|_| starts_first(context) && !is_bound);
     wanted.iter().filter(|task| Some(task.id) != kept).for_each(|task| pass.stop(task.id));
     let alive = tasks.iter().any(|task| pass.is_alive(task));

@@ -3,23 +3,26 @@
 //! Pure. The records outlive tasks and services, so that a service that is deployed again finds its data. Until a record is
 //! written, `place` derives the location of the data from the tasks on nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::volume::{LostDataPolicy, local_data, local_data_of_slot, lost_data_policy};
-use common::object::{Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
+use common::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
+use common::object::volume::{LostDataPolicy, local_data};
+use common::object::{
+    LocalData, NodeId, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
+};
 
 use super::pass::PlanningPass;
-use super::project_changes;
+use super::restart::{self, RestartCause};
+use super::up_to_date::ServiceContext;
+use super::{place, project_changes, volume_jobs};
+use crate::store::Tables;
 
 /// Records the data of all tasks that have started since the last pass, or of all started tasks if `all` is `true`.
 pub(super) fn record(pass: &mut PlanningPass, all: bool) {
     let mut started = std::mem::take(&mut pass.started);
     if all {
-        let tables = pass.tables();
-        let services =
-            tables.services.iter().filter(|service| !local_data(&service.spec().task.container).is_empty());
-        let tasks = services.flat_map(|service| tables.tasks_of_service(service.id));
-        let running = tasks.filter(|task| task.is_on_node() && task.status.state >= TaskState::Starting);
+        let running = tasks_with_data(pass.tables()).filter(|task| task.status.state >= TaskState::Starting);
         started.extend(running.map(|task| task.id));
     }
     for id in started {
@@ -29,55 +32,115 @@ pub(super) fn record(pass: &mut PlanningPass, all: bool) {
     }
 }
 
-fn record_task(pass: &mut PlanningPass, task: &Task) {
-    let (Some(node), TaskSlot::Number(slot)) = (task.node, task.slot) else { return };
-    let service = pass.tables().services.get(task.service);
-    let Some(spec) = service.and_then(|service| service.spec_at(task.spec)).cloned() else { return };
-    if spec.task.container.mounts.is_empty() {
-        return;
+/// Replaces the tasks whose data is no longer on their node, and adds their slots to `slots`. Such a task waits for data
+/// that a user has recovered elsewhere, or it runs on a copy that has turned out to be outdated.
+pub(super) fn replace_misplaced_tasks(pass: &mut PlanningPass, slots: &mut BTreeSet<(ServiceId, TaskSlot)>) {
+    let is_misplaced = |task: &&Arc<Task>| {
+        let data = place::assigned_data(pass.tables(), task);
+        // `slot` replaces the tasks of lost nodes.
+        task.should_run()
+            && !pass.node_state(task).is_lost()
+            && data.iter().any(|data| data.requirement == DataRequirement::Elsewhere)
+    };
+    let misplaced: Vec<_> = tasks_with_data(pass.tables()).filter(is_misplaced).cloned().collect();
+    for task in misplaced {
+        let Some(service) = pass.tables().services.get(task.service).cloned() else { continue };
+        if service.job.is_some() {
+            restart::restart(pass, &mut ServiceContext::new(service), &task, RestartCause::Lost);
+        } else {
+            volume_jobs::replace_task(pass, &task, "task stops because its copy of the data is outdated");
+        }
+        slots.insert((task.service, task.slot));
     }
-    for data in local_data_of_slot(&spec, task.service, slot) {
-        let tables = pass.tables();
-        let found = tables.nodes.get(node);
-        let description = found.and_then(|node| node.description.as_ref());
-        if data.is_project() || description.is_some_and(|node| data.is_on_network(node)) {
-            continue;
-        }
-        let hostname = found.map(|node| node.hostname_or_id()).unwrap_or_default();
-        let others: Vec<_> = tables.copies_of(&data).cloned().collect();
-        let own = others.iter().find(|copy| copy.node == node);
-        let mut copy = match own {
-            Some(copy) => VolumeCopy::clone(copy),
-            None => VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node),
-        };
-        copy.hostname = hostname;
-        let may_be_lost = lost_data_policy(&spec, &data) == LostDataPolicy::Empty;
-        if copy.is_outdated {
-            // A task that was replaced can still run on a lost node. Only a cache can return to an outdated copy.
-            if !may_be_lost || !task.should_run() {
-                continue;
+}
+
+fn tasks_with_data(tables: &Tables) -> impl Iterator<Item = &Arc<Task>> {
+    let tasks = tables.services.iter().flat_map(|service| {
+        let has_mounts = !local_data(&service.spec().task.container).is_empty();
+        tables.tasks_of_service(service.id).filter(move |task| has_mounts || task.status.data.is_some())
+    });
+    tasks.filter(|task| task.is_on_node())
+}
+
+fn record_task(pass: &mut PlanningPass, task: &Task) {
+    let (Some(node), Some(service)) = (task.node, pass.tables().services.get(task.service).cloned()) else {
+        return;
+    };
+    let mut all = place::data_of_task(pass.tables(), task);
+    let anonymous = task.status.data.as_ref().map(|data| &data.anonymous);
+    if anonymous.is_some_and(|volumes| !volumes.is_empty())
+        && matches!(service.spec().mode, ServiceMode::Replicated { .. })
+    {
+        all.insert(LocalData::anonymous(service.name(), task.slot.number()));
+    }
+    for data in all.into_iter().filter(|data| !data.is_project()) {
+        match anonymous {
+            None if data.is_anonymous() => {}
+            // The new image or spec of the task no longer has these volumes.
+            Some(volumes) if data.is_anonymous() && volumes.is_empty() => {
+                retire(pass, task, &service, &data, None)
             }
-            copy.revive(pass.random.next_u64());
-        }
-        copy.users.entry(spec.name.clone()).or_default().insert(slot);
-        if own.is_none_or(|own| **own != copy) {
-            pass.draft.set_copy(copy);
-        }
-        // The task has started without the data of another node, so this data must not be used again.
-        if may_be_lost && task.should_run() {
-            others
-                .iter()
-                .filter(|copy| copy.node != node)
-                .for_each(|copy| retire(pass, copy, &spec.name, slot));
+            _ => record_copy(pass, task, &service, data, node),
         }
     }
 }
 
-/// Marks a copy as outdated if only this slot has used it.
-fn retire(pass: &mut PlanningPass, copy: &Arc<VolumeCopy>, service: &str, slot: u64) {
-    let is_sole_user =
-        copy.users.iter().all(|(name, slots)| name == service && slots.iter().all(|other| *other == slot));
-    if is_sole_user && !copy.is_outdated {
-        pass.draft.set_copy(VolumeCopy { is_outdated: true, ..VolumeCopy::clone(copy) });
+fn record_copy(pass: &mut PlanningPass, task: &Task, service: &Service, data: LocalData, node: NodeId) {
+    let Some(spec) = service.spec_at(task.spec) else { return };
+    let may_be_lost = place::policy_of(service, spec, &data) == LostDataPolicy::Empty;
+    let stored = pass.tables().copy_on(&data, node).cloned();
+    let mut copy = match &stored {
+        Some(copy) => VolumeCopy::clone(copy),
+        None if !may_be_lost && place::is_elsewhere(pass.tables(), service, task, &data, node) => return,
+        None => VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node),
+    };
+    copy.hostname = pass.tables().hostname_or_id(node);
+    if copy.is_outdated {
+        // A task that was replaced can still run on a lost node. Only a cache can return to an outdated copy.
+        if !may_be_lost || !task.should_run() {
+            return;
+        }
+        copy.revive(pass.random.next_u64());
+    }
+    copy.users.entry(spec.name.clone()).or_default().insert(task.slot.number());
+    if let Some(used) = &task.status.data {
+        if let Some(stamp) = used.stamps.get(&data) {
+            copy.expected = expected_after_start(copy.expected, stamp, may_be_lost);
+        }
+        if data.is_anonymous() {
+            copy.anonymous.extend(used.anonymous.clone());
+        }
+    }
+    if stored.is_none_or(|stored| *stored != copy) {
+        pass.draft.set_copy(copy);
+    }
+    // The task has started without the data of another node, so this data must not be used again.
+    if may_be_lost && matches!(task.slot, TaskSlot::Number(_)) {
+        retire(pass, task, service, &data, Some(node));
+    }
+}
+
+/// Adopts the stamp of data at its first use. A cache can start again with new data at any time.
+fn expected_after_start(before: ExpectedData, stamp: &DataStamp, may_be_lost: bool) -> ExpectedData {
+    match before.identity {
+        Some(identity) if identity == stamp.identity || !may_be_lost => before,
+        Some(_) | None => {
+            ExpectedData { issued: before.issued.max(stamp.generation), ..ExpectedData::from(*stamp) }
+        }
+    }
+}
+
+/// Marks the copies as outdated that only the slot of the task has used, except for the one on the node `kept`.
+fn retire(pass: &mut PlanningPass, task: &Task, service: &Service, data: &LocalData, kept: Option<NodeId>) {
+    let is_sole_user = |copy: &VolumeCopy| {
+        let mut users = copy.users.iter();
+        users.all(|(name, slots)| {
+            name == service.name() && slots.iter().all(|slot| *slot == task.slot.number())
+        })
+    };
+    let copies = pass.tables().copies_of(data).filter(|copy| task.should_run() && Some(copy.node) != kept);
+    let retired: Vec<_> = copies.filter(|copy| !copy.is_outdated && is_sole_user(copy)).cloned().collect();
+    for copy in retired {
+        pass.draft.set_copy(VolumeCopy { is_outdated: true, ..VolumeCopy::clone(&copy) });
     }
 }

@@ -53,6 +53,7 @@ pub(super) fn next_command(
         Some(TaskCause::UnmetConstraints) => other_constraints(service),
         Some(TaskCause::InsufficientResources) => other_reservation(tables, service),
         Some(TaskCause::MissingSecret) => inspect_secrets(tables, service),
+        Some(TaskCause::UnusableData) => command("Inspect", "swarm volume ls".into()),
         Some(TaskCause::DiskFull) => {
             let node = task.and_then(|task| tables.nodes.get(task.node?));
             node.map_or_else(|| explain(service), |node| inspect_node(tables, node))

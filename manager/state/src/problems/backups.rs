@@ -54,7 +54,7 @@ fn failed(copy: &VolumeCopy, job: &str, failure: &JobFailure) -> Problem {
     }
 }
 
-fn problem(copy: &VolumeCopy, kind: &str, summary: String, since: Timestamp) -> Problem {
+pub(super) fn problem(copy: &VolumeCopy, kind: &str, summary: String, since: Timestamp) -> Problem {
     Problem {
         kind: kind.into(),
         severity: ProblemSeverity::Error,

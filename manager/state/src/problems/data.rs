@@ -10,6 +10,7 @@ use common::time::Timestamp;
 
 use super::advice::command;
 use super::causes::problem;
+use super::copies::{recover_all, successor};
 use super::{ProblemView, words};
 use crate::decide::place;
 use crate::store::Tables;
@@ -52,10 +53,20 @@ pub(super) fn missing_data(
         }
         None => format!("`swarm volume release {name}` starts it elsewhere without this data"),
     };
+    let (effect, next) =
+        match tables.copy_on(&first.data, first.node).and_then(|copy| successor(tables, copy)) {
+            Some(node) => {
+                ("Its machine has joined the cluster again as a new node.".into(), recover_all(tables, node))
+            }
+            None => (
+                format!("It starts as soon as the node returns. If the node is lost, {remedy}."),
+                command("Inspect", "swarm volume ls".into()),
+            ),
+        };
     Some(Problem {
         summary: words::waits_for_data(waiting.len(), total, &reason),
-        effect: format!("It starts as soon as the node returns. If the node is lost, {remedy}."),
-        command: command("Inspect", "swarm volume ls".into()),
+        effect,
+        command: next,
         tasks: waiting.len() as u64,
         ..problem(service, "data-unavailable", ProblemSeverity::Error, first.since)
     })

@@ -2,7 +2,7 @@
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::object::Service;
-use common::object::data_labels::ineffective_labels;
+use common::object::data_labels::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
 
 use super::ProblemView;
 use super::advice::command;
@@ -10,7 +10,11 @@ use super::causes::problem;
 
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let of_service = |service: &Service| {
-        let found = ineffective_labels(service.spec(), view.tables.cluster().map(|cluster| &**cluster));
+        let mut found = ineffective_labels(service.spec(), view.tables.cluster().map(|cluster| &**cluster));
+        let anonymous = view.tables.tasks_of_service(service.id).filter(|task| task.should_run());
+        let paths = anonymous.flat_map(|task| task.status.data.iter().flat_map(|data| data.anonymous.keys()));
+        let hidden = paths.filter(|path| is_inside_protected_volume(service.spec(), path));
+        found.extend(hidden.map(|path| IneffectiveLabel::AnonymousVolume { path: path.clone() }));
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         (!texts.is_empty()).then(|| Problem {
             summary: texts.join("; "),
@@ -27,10 +31,29 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::{ServiceId, ServiceSpec};
+    use common::object::container::Mount;
+    use common::object::data_stamp::TaskData;
+    use common::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
 
     use super::super::testing::{TestView, ago};
     use super::*;
+
+    #[test]
+    fn volume_of_the_image_inside_a_protected_volume_is_reported() {
+        for (path, is_reported) in [("/pg/data", true), ("/pgdata", false)] {
+            let mut view = TestView::new(1, 0);
+            let labels = [("swarm.copy".into(), "5m".into())].into();
+            let mut spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };
+            spec.task.container.mounts =
+                vec![Mount { source: "data".into(), target: "/pg".into(), ..Mount::default() }];
+            view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(5)))));
+            let mut task = Task::new(TaskId(1), ServiceId(1), TaskSlot::Number(1), 1, TaskState::Running);
+            let anonymous = [(path.into(), "0a1b".into())].into();
+            task.status.data = Some(TaskData { anonymous, ..TaskData::default() }.into());
+            view.tables.set(task.id, Some(Arc::new(task)));
+            assert_eq!(view.summaries(problems).len(), usize::from(is_reported), "{path}");
+        }
+    }
 
     #[test]
     fn label_for_a_standby_copy_without_a_volume_is_reported() {

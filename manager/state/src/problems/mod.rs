@@ -6,7 +6,7 @@
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
 //! - `backups`: late and failed backups of volumes, and failed restores. `labels`: labels for data that have no effect.
-//! - `writers`: services that write to the data of another service.
+//! - `writers`: services that write to the data of another service. `copies`: data that was deleted, or that a new node has.
 //! - `jobs`: failed and late runs of scheduled jobs.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
@@ -18,6 +18,7 @@ pub(crate) mod backups;
 mod capacity;
 mod causes;
 mod cluster;
+mod copies;
 mod data;
 mod faults;
 mod jobs;
@@ -65,6 +66,8 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         nodes::problems,
         services::problems,
         data::failed_standby_copies,
+        copies::lost_copies,
+        copies::rejoined_nodes,
         backups::problems,
         labels::problems,
         writers::problems,

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::object::lease::WRITERS_LABEL;
-use common::object::stack::STACK_LABEL;
-use common::object::volume::label;
-use common::object::writers::written_data;
-use common::object::{LocalData, NodeId, Service, ServiceSpec, TaskState};
+use common::object::writers::{may_share, repository, written_data};
+use common::object::{LocalData, NodeId, Service, TaskState};
 use common::time::Timestamp;
 
 use super::ProblemView;
@@ -37,7 +35,9 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let mut problems = BTreeMap::new();
     for ((node, data, _), writers) in by_data {
         let Some(first) = writers.iter().min_by_key(|writer| writer.since) else { continue };
-        for second in writers.iter().filter(|second| !is_declared(first.service, second.service, &data)) {
+        for second in
+            writers.iter().filter(|second| !may_share(first.service.spec(), second.service.spec(), &data))
+        {
             let (other, hostname) = (first.service.name(), view.tables.hostname_or_id(node));
             problems.entry(second.service.id).or_insert_with(|| Problem {
                 summary: format!("{other} has the same image, and also writes to the {data} on {hostname}"),
@@ -53,28 +53,13 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     problems.into_values().collect()
 }
 
-/// Returns `true` if the user has declared that both services share the data: in one stack, or with a label.
-fn is_declared(one: &Service, other: &Service, data: &LocalData) -> bool {
-    let specs = [one.spec(), other.spec()];
-    let [stack, other_stack] = specs.map(|spec| spec.labels.get(STACK_LABEL));
-    one.id == other.id
-        || (stack.is_some() && stack == other_stack)
-        || specs.iter().any(|spec| label(spec, data, WRITERS_LABEL).is_some_and(|value| value == "many"))
-}
-
-/// Returns the image without its tag and digest, because two versions of a server are as dangerous as one.
-fn repository(spec: &ServiceSpec) -> &str {
-    let image = &spec.task.container.image;
-    let tagged = image.split_once('@').map_or(image.as_str(), |(tagged, _)| tagged);
-    tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |(name, _)| name)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
     use common::object::container::Mount;
-    use common::object::{ServiceId, ServiceMode, Task, TaskId, TaskSlot};
+    use common::object::stack::STACK_LABEL;
+    use common::object::{ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot};
 
     use super::super::testing::{TestView, ago};
     use super::*;

@@ -139,10 +139,18 @@ impl StoreIndexes {
         }
     }
 
-    pub(super) fn copies_of(&self, data: &LocalData) -> impl Iterator<Item = VolumeCopyId> {
-        let data = Arc::new(data.clone());
-        let range = (data.clone(), NodeId(u128::MIN))..=(data, NodeId(u128::MAX));
+    /// Returns the copies of all data between two values.
+    pub(super) fn copies_between(
+        &self,
+        first: LocalData,
+        last: LocalData,
+    ) -> impl Iterator<Item = VolumeCopyId> {
+        let range = (Arc::new(first), NodeId(u128::MIN))..=(Arc::new(last), NodeId(u128::MAX));
         self.copies.range(range).map(|(_, copy)| *copy)
+    }
+
+    pub(super) fn copy_on(&self, data: &LocalData, node: NodeId) -> Option<VolumeCopyId> {
+        self.copies.get(&(Arc::new(data.clone()), node)).copied()
     }
 
     pub(super) fn ingress(&self) -> Option<NetworkId> {

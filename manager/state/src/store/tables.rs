@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use common::object::data_stamp::DataStamp;
 use common::object::{
-    Attachment, Cluster, FeatureLevel, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadKind,
-    Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version, VolumeCopy,
+    Attachment, Cluster, FeatureLevel, LocalData, Network, NetworkId, Node, NodeId, NodeState, Payload,
+    PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version, VolumeCopy,
 };
 use common::time::Timestamp;
 
@@ -93,7 +94,35 @@ impl Tables {
 
     /// Returns the copies of a volume or folder on all nodes, including outdated ones.
     pub fn copies_of<'a>(&'a self, data: &'a LocalData) -> impl Iterator<Item = &'a Arc<VolumeCopy>> {
-        objects(&self.volume_copies, self.indexes.copies_of(data))
+        objects(&self.volume_copies, self.indexes.copies_between(data.clone(), data.clone()))
+    }
+
+    pub fn copy_on(&self, data: &LocalData, node: NodeId) -> Option<&Arc<VolumeCopy>> {
+        self.volume_copies.get(self.indexes.copy_on(data, node)?)
+    }
+
+    /// Returns the copies of the anonymous volumes of all slots of a service.
+    pub fn anonymous_copies_of(&self, service: &str) -> impl Iterator<Item = &Arc<VolumeCopy>> {
+        // A colon follows the digits in ASCII.
+        let bounds = || ['0', ':'].map(|end| LocalData::Anonymous(format!("{service}.{end}")));
+        let bounds = (!self.volume_copies.is_empty()).then(bounds);
+        let ids = bounds.into_iter().flat_map(|[first, last]| self.indexes.copies_between(first, last));
+        objects(&self.volume_copies, ids)
+    }
+
+    /// Returns the stamps that nodes report for a volume, whether it has a record or not.
+    pub fn reported_stamps<'a>(
+        &'a self,
+        data: &'a LocalData,
+    ) -> impl Iterator<Item = (NodeId, &'a DataStamp)> {
+        self.nodes
+            .iter()
+            .filter_map(|node| Some((node.id, node.description.as_ref()?.inventory.stamp_of(data)?)))
+    }
+
+    /// Returns `true` if a node is down or was removed from the cluster.
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.nodes.get(node).is_none_or(|node| node.status.state == NodeState::Down)
     }
 
     /// Returns the stored revisions of a stack, oldest first.

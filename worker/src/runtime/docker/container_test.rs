@@ -37,6 +37,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         granted: Vec::new(),
         files: Vec::new(),
         addresses: Vec::new(),
+        data: Vec::new(),
     }
 }
 

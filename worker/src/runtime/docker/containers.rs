@@ -128,7 +128,7 @@ impl TaskContainers {
     }
 
     async fn create(&self, setup: &TaskSetup, mut body: ContainerCreateBody) -> Result<(), RunError> {
-        volumes::inherit(self, setup.predecessor, &mut body).await?;
+        volumes::inherit(self, setup, &mut body).await?;
         let options = CreateContainerOptionsBuilder::default().name(&setup.name).build();
         let created = self
             .engine
@@ -226,8 +226,13 @@ impl TaskContainers {
         };
         for id in ids {
             let found = self.inspect(&id).await?;
-            let inherited = found.as_ref().map(volumes::inherited_volumes).unwrap_or_default();
-            let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
+            let disposable = found.as_ref().filter(|found| volumes::are_disposable(found));
+            let inherited = disposable.map(volumes::inherited_volumes).unwrap_or_default();
+            // The new volumes of a container that has never run only contain files of its image.
+            let has_never_run =
+                found.as_ref().is_some_and(|found| stage(found) == Ok(ContainerStage::Created));
+            let with_volumes = disposable.is_some() || has_never_run;
+            let options = RemoveContainerOptionsBuilder::default().force(true).v(with_volumes).build();
             let removed = self
                 .engine
                 .call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, async |client: bollard::Docker| {

@@ -4,7 +4,8 @@
 //!   converts the state of a container to the state of its task.
 //! - `names`: labels that identify the container of a task. `containers`: creates, starts, stops and removes
 //!   containers. `volumes`: anonymous volumes that a container inherits from its predecessor. `named_volumes`: volumes
-//!   that are copied to other nodes. `project`: project files of stacks.
+//!   that are copied to other nodes. `data_check`: whether the node has the data of a task. `project`: project files of
+//!   stacks.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use bollard::models::ContainerInspectResponse;
 use common::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
+use common::object::data_stamp::TaskData;
 use common::object::project::ChangedFiles;
 use common::object::service::RuntimeKind;
 use common::object::{NodeId, TaskId};
@@ -67,6 +69,7 @@ mod container_state;
 #[cfg(test)]
 mod container_test;
 mod containers;
+mod data_check;
 mod engine;
 mod frames;
 mod host;
@@ -255,6 +258,24 @@ impl TaskRuntime for DockerRuntime {
                 async move { project::provide(&volumes, exchange.cluster_nodes(), &original).await };
             self.steps.run(setup.task, provide).await?;
             self.create(setup, mounts, image).await
+        })
+    }
+
+    fn check_data<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
+        Box::pin(async move { data_check::check(&self.named_volumes(), setup).await })
+    }
+
+    fn take_data_into_use<'a>(
+        &'a self,
+        setup: &'a TaskSetup,
+    ) -> BoxFuture<'a, Result<Option<TaskData>, RunError>> {
+        Box::pin(async move {
+            let mut used = data_check::take_into_use(&self.named_volumes(), setup).await?;
+            if volumes::are_kept(setup) {
+                let found = self.containers.find(setup.task).await?;
+                used.anonymous = volumes::anonymous_volumes(found.and_then(|found| found.mounts).as_deref());
+            }
+            Ok((!setup.data.is_empty() || !used.anonymous.is_empty()).then_some(used))
         })
     }
 

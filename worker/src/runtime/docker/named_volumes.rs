@@ -68,14 +68,16 @@ impl NamedVolumes {
     /// Returns the volumes that this node has created.
     pub async fn list(&self) -> Result<Vec<EngineVolume>, EngineCallError> {
         let options = ListVolumesOptionsBuilder::default().filters(&names::filter(self.node, None)).build();
-        let list = async |client: bollard::Docker| client.list_volumes(Some(options)).await;
-        let listed = self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, list).await?;
-        Ok(listed.volumes.into_iter().flatten().map(volume).collect())
+        self.list_with(options).await
     }
 
-    /// Returns all volumes, also those that a user has created.
+    /// Returns all volumes of the engine. A machine that has joined again has created its volumes as another node.
     pub async fn list_all(&self) -> Result<Vec<EngineVolume>, EngineCallError> {
-        let list = async |client: bollard::Docker| client.list_volumes(None::<ListVolumesOptions>).await;
+        self.list_with(ListVolumesOptions::default()).await
+    }
+
+    async fn list_with(&self, options: ListVolumesOptions) -> Result<Vec<EngineVolume>, EngineCallError> {
+        let list = async |client: bollard::Docker| client.list_volumes(Some(options)).await;
         let listed = self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, list).await?;
         Ok(listed.volumes.into_iter().flatten().map(volume).collect())
     }

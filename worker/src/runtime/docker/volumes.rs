@@ -3,7 +3,9 @@
 //! restart would start with empty volumes.
 //!
 //! Two containers never write to the same volume: if the old container runs until the new one is ready, the new one gets
-//! new volumes. The engine removes an anonymous volume together with the last container that uses it.
+//! new volumes. Managers prevent this as soon as they know the volumes.
+//!
+//! The volumes can contain a database, so they outlive their containers, unless they belong to a job or a cache.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,13 +14,17 @@ use bollard::models::{
 };
 use bollard::query_parameters::RemoveVolumeOptions;
 use common::limits::ENGINE_CALL_TIME_MAX;
+use common::object::volume::discards_anonymous_volumes;
 use common::time::Timestamp;
 
 use super::container_state::{ContainerStage, stage};
 use super::containers::TaskContainers;
 use super::engine::{CONFLICT, EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::{names, watch};
-use crate::runtime::{Predecessor, RunError};
+use crate::runtime::{Predecessor, RunError, TaskSetup};
+
+/// Label of containers whose anonymous volumes are removed with them.
+const DISPOSABLE_LABEL: &str = "swarm.volumes.disposable";
 
 /// A container with anonymous volumes that ran an earlier task of the same slot.
 #[derive(Clone, Debug)]
@@ -30,13 +36,27 @@ struct EarlierContainer {
     volumes: BTreeMap<String, String>,
 }
 
+/// Returns `true` if the anonymous volumes of the task count as data.
+pub fn are_kept(setup: &TaskSetup) -> bool {
+    setup.predecessor != Predecessor::Unrelated && !discards_anonymous_volumes(&setup.service_labels)
+}
+
+/// Returns `true` if the anonymous volumes of the container may be removed with it.
+pub fn are_disposable(found: &ContainerInspectResponse) -> bool {
+    let labels = found.config.as_ref().and_then(|config| config.labels.as_ref());
+    labels.is_some_and(|labels| labels.contains_key(DISPOSABLE_LABEL))
+}
+
 /// Adds the anonymous volumes of earlier containers in the same slot to the description of a new container.
 pub async fn inherit(
     containers: &TaskContainers,
-    predecessor: Predecessor,
+    setup: &TaskSetup,
     body: &mut ContainerCreateBody,
 ) -> Result<(), RunError> {
-    if predecessor == Predecessor::Unrelated {
+    if !are_kept(setup) {
+        body.labels.get_or_insert_default().insert(DISPOSABLE_LABEL.into(), String::new());
+    }
+    if setup.predecessor == Predecessor::Unrelated {
         return Ok(());
     }
     let mut earlier = Vec::new();
@@ -49,7 +69,10 @@ pub async fn inherit(
             earlier.push(EarlierContainer { is_running, ended_at, volumes });
         }
     }
-    let available = available_volumes(earlier, predecessor);
+    let mut available = available_volumes(earlier, setup.predecessor);
+    // The managers also know the volumes of containers that no longer exist.
+    let recorded = setup.data.iter().flat_map(|data| data.anonymous.clone());
+    available.extend(recorded.filter(|(_, name)| is_anonymous(name)));
     if available.is_empty() {
         return Ok(());
     }
@@ -83,7 +106,8 @@ pub async fn check_unused(
         if other.id != found.id && stage(&other)? == ContainerStage::Running && is_shared() {
             return Err(RunError::Temporary(
                 format!(
-                    "the previous container {} is still running and uses the same volume",
+                    "the previous container {} is still running and uses the same anonymous volume. If the volume is a \
+                     cache, add the label swarm.volume.lost=empty",
                     other.name.unwrap_or_default().trim_start_matches('/')
                 )
                 .into(),
@@ -144,7 +168,7 @@ pub fn anonymous_volumes(mounts: Option<&[MountPoint]>) -> BTreeMap<String, Stri
 }
 
 /// Returns `true` for a name that the engine has generated.
-fn is_anonymous(volume: &str) -> bool {
+pub fn is_anonymous(volume: &str) -> bool {
     volume.len() == 64 && volume.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 

@@ -278,6 +278,7 @@ pub mod tests {
             granted: Vec::new(),
             files: Vec::new(),
             addresses: Vec::new(),
+            data: Vec::new(),
         }
     }
 

@@ -8,21 +8,28 @@ use common::object::TaskState;
 use common::object::lease::leased_data;
 use common::object::task_error::{TaskCause, TaskError};
 use common::wire::lease::LEASE_TIME;
-use tokio::time::timeout;
 use tracing::info;
 
-use super::{TaskRunner, truncated_error, with_timeout};
+use super::{TaskRunner, with_timeout};
 use crate::lease::{Leases, RENEWAL_PAUSE};
 use crate::runtime::{RunError, TaskRuntime, TaskSetup};
 use crate::task::next_step::StatusChange;
 use crate::task::order::intent_changed;
+use crate::task::writers::OtherWriter;
 
 impl TaskRunner {
-    /// Waits until the earlier task of the slot has stopped, if it writes to the same local data. Two databases on the same
-    /// files would destroy them. Returns `false` without waiting if there is no such task.
+    /// Waits until another task has stopped that must not write to the same local data at the same time. Two databases on
+    /// the same files would destroy them. Returns `false` without waiting if there is no such task.
     pub(super) async fn waited_for_writer(&mut self) -> bool {
-        let Some(mut other) = self.shared.other_writer(self.task) else { return false };
-        info!(task.id = %self.task, "waiting until the previous task has stopped writing to the same data");
+        let Some(OtherWriter { status: mut other, reason }) = self.shared.claim_data(self.task) else {
+            // The lease reports its own reason with this cause.
+            if !self.needs_lease() {
+                self.clear_error(TaskCause::WaitingForData);
+            }
+            return false;
+        };
+        info!(task.id = %self.task, "waiting until another task has stopped writing to the same data");
+        self.set_error(TaskError::new(TaskCause::WaitingForData, reason));
         let intent = self.desired.intent();
         tokio::select! {
             _ = other.wait_for(|status| status.state.is_final()) => {}
@@ -39,18 +46,12 @@ impl TaskRunner {
         }
         let leases = self.leases().ok_or_else(|| RunError::Temporary("the node is starting".into()))?;
         let group = with_timeout(LOOK_TIME_MAX, "look", runtime.process_group(self.task)).await?;
-        let reason = leases.acquire(self.task, &group).await.err().unwrap_or_default();
-        let error = truncated_error(TaskError::new(TaskCause::WaitingForData, reason));
-        if error != self.status.error {
-            self.status.error = error;
-            self.publish();
-        }
-        let must_wait = !self.status.error.is_empty();
-        if must_wait {
-            let _ = timeout(RENEWAL_PAUSE, intent_changed(&mut self.desired_updates, self.desired.intent()))
-                .await;
-        }
-        Ok(must_wait)
+        let Err(reason) = leases.acquire(self.task, &group).await else {
+            self.clear_error(TaskCause::WaitingForData);
+            return Ok(false);
+        };
+        self.wait_with_error(TaskError::new(TaskCause::WaitingForData, reason), RENEWAL_PAUSE).await;
+        Ok(true)
     }
 
     /// Starts the task, unless its lease was not renewed while the task was waiting for its turn.

@@ -29,6 +29,7 @@ use std::sync::Arc;
 use cluster_state::decide::{has_same_program, has_same_tasks, schedule};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
+use common::object::replica_data::scale_up_warning;
 use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Service, ServiceId, ServiceSpec, Version};
@@ -42,6 +43,12 @@ pub use spec::{check, warnings};
 
 use crate::access::redact;
 use crate::http::error::ApiError;
+
+/// Returns a warning if a change adds replicas that do not get the data of the existing ones.
+pub fn scaling_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {
+    let ProposedChange::Service(write) = change else { return None };
+    scale_up_warning(tables.services.get(write.id()).map(|service| &**service), write.value()?)
+}
 
 /// Validates a spec and returns the change that creates the service. The store checks whether the name is unique.
 pub fn create(

@@ -1,5 +1,7 @@
 //! Tests of services that write to the volume of a service that is no longer in the file.
 
+use common::object::{LocalData, NodeId, ServiceId, ServiceSpec, VolumeCopy, VolumeCopyId};
+
 use super::*;
 
 /// Returns a request whose services mount the volume `data`. Their names select a read-only mount, or a job.
@@ -43,4 +45,73 @@ fn rollback_of_a_rename_removes_the_new_service() {
     fixture.deploy(with_services("pg", true)).unwrap();
     let result = fixture.roll_back(None).unwrap();
     assert_eq!(changes(&result), ["create service shop_db", "remove service shop_pg"]);
+}
+
+/// Records that `service` has used the volume `name` on a node.
+fn record(fixture: &StackFixture, name: &str, node: u128, service: &str) {
+    let mut copy = VolumeCopy::new(VolumeCopyId(node), LocalData::Volume(name.into()), NodeId(node));
+    copy.hostname = format!("n{node}");
+    copy.users.insert(service.into(), [1].into());
+    fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]);
+}
+
+fn volumes_of(request: &mut Value, service: usize, names: &[&str]) {
+    let mounts =
+        names.iter().map(|name| json!({"Type": "volume", "Source": name, "Target": format!("/{name}")}));
+    request["Services"][service]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts.collect();
+}
+
+#[test]
+fn same_server_outside_of_the_stack_requires_a_label() {
+    for (image, writers, is_accepted) in [("db:2", "", false), ("db:2", "many", true), ("backup", "", true)] {
+        let mut fixture = StackFixture::new();
+        fixture.deploy(with_services("db", false)).unwrap();
+        let mut spec =
+            ServiceSpec { name: "other".into(), ..ServiceSpec::clone(fixture.service("shop_db").spec()) };
+        fixture.remove().unwrap();
+        spec.task.container.image = image.into();
+        spec.labels = [("swarm.volume.writers".into(), writers.into())].into();
+        fixture.write(vec![ProposedChange::Service(ObjectWrite::create(Service::new(
+            ServiceId(9),
+            spec,
+            NOW,
+        )))]);
+        let error = fixture.deploy(with_services("pg", false)).err().map(|error| error.message);
+        assert_eq!(error.is_none(), is_accepted, "{image}: {error:?}");
+        assert!(error.is_none_or(|message| message.contains("other has the same image")));
+    }
+}
+
+#[test]
+fn volume_that_loses_its_last_service_causes_one_warning() {
+    let mut fixture = StackFixture::new();
+    let mut warnings = |request: Value| {
+        let warnings = fixture.deploy(request).unwrap().warnings;
+        if fixture.store.snapshot().volume_copies.is_empty() {
+            record(&fixture, "data", 1, "shop_db");
+        }
+        warnings.iter().filter(|warning| warning.contains("no service uses the volume data")).count()
+    };
+    assert_eq!(warnings(with_services("db", false)), 0);
+    assert_eq!(warnings(with_services("pg", true)), 0);
+    let mut renamed = with_services("pg", false);
+    volumes_of(&mut renamed, 0, &["pgdata"]);
+    assert_eq!(warnings(renamed.clone()), 1);
+    assert_eq!(warnings(renamed), 0);
+}
+
+#[test]
+fn services_with_data_on_different_nodes_cannot_begin_to_share_a_volume() {
+    let mut fixture = StackFixture::new();
+    let mut request = with_services("db pg", false);
+    volumes_of(&mut request, 0, &["one"]);
+    volumes_of(&mut request, 1, &["two"]);
+    fixture.deploy(request.clone()).unwrap();
+    record(&fixture, "one", 1, "shop_db");
+    record(&fixture, "two", 2, "shop_pg");
+    volumes_of(&mut request, 0, &["one", "dumps"]);
+    fixture.deploy(request.clone()).unwrap();
+    volumes_of(&mut request, 1, &["two", "dumps"]);
+    let error = fixture.deploy(request).unwrap_err().message;
+    assert!(error.contains("services that share data must run on one node"), "{error}");
 }

@@ -13,7 +13,7 @@ use common::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot, TaskState};
 use super::{ModeProgress, ModeRules};
 use crate::decide::pass::{NewTask, PlanningPass, newest_first};
 use crate::decide::up_to_date::ServiceContext;
-use crate::decide::{reap, rollout, slot};
+use crate::decide::{place, reap, rollout, slot};
 
 pub(super) struct Replicated;
 
@@ -68,6 +68,9 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
     if looked {
         tasks = by_slot(pass, service);
     }
+    // Each slot has its own data, and members of a cluster know each other by their slots. Only the number then decides
+    // which slots are removed.
+    let is_ordered = context.slot_order().is_some() || place::has_data(pass.tables(), &context.service);
     let (mut filled, mut dead) = (Vec::new(), BTreeSet::new());
     for tasks in slots(&tasks) {
         let slot = tasks[0].slot;
@@ -75,8 +78,6 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
             let runs = tasks.iter().any(|task| task.should_run() && task.status.state == TaskState::Running);
             let mut wanted = tasks.iter().filter(|task| task.should_run());
             let node = wanted.next().and_then(|task| task.node).filter(|_| wanted.next().is_none());
-            // Members of a cluster know each other by their slots, so only the number decides which slots are removed.
-            let is_ordered = context.slot_order().is_some();
             filled.push(Filled { slot, runs: runs || is_ordered, node: node.filter(|_| !is_ordered) });
         } else {
             dead.insert(slot);

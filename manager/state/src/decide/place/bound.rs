@@ -1,10 +1,12 @@
 //! Assigns tasks with local data: each slot runs on a node that has its data, or waits for this node.
 
+use common::object::lease::WRITERS_LABEL;
 use common::object::task_error::{TaskCause, TaskError};
-use common::object::{LocalData, NodeId, NodeState, ServiceSpec};
+use common::object::{LocalData, NodeId, NodeState, Service, ServiceSpec};
 
 use super::PlacementState;
-use super::data::DataLocation;
+use super::copies::Exclusion;
+use super::data::{DataLocation, DataUsers, spec_with_data};
 use super::explain::no_suitable_node;
 use super::filter::explain_failure;
 use super::groups::QueuedTask;
@@ -22,7 +24,10 @@ impl PlacementState {
         spec: &ServiceSpec,
         tables: &Tables,
     ) -> (Vec<QueuedTask>, TaskError) {
-        let service = self.groups.get(turn.group).map(|group| group.key.0).unwrap_or_default();
+        let Some(service) = self.groups.get(turn.group).and_then(|group| tables.services.get(group.key.0))
+        else {
+            return (turn.queue.clone().copied().collect(), TaskError::default());
+        };
         let has_tasks = self.services.get(turn.service).is_some_and(|service| !service.counts.is_empty());
         // For the first task of a service, the shared ranking is valid. Most services with data only have one task.
         let mut ranking = match turn.failures.is_empty() && !has_tasks && turn.queue.len() == 1 {
@@ -84,8 +89,12 @@ impl PlacementState {
     ) -> TaskError {
         let reason = match location {
             DataLocation::Anywhere { excluded } if ranking.passing() > 0 => {
-                match excluded.first_key_value() {
-                    Some((node, data)) => describe_exclusion(tables, data, *node),
+                let is_suitable = |node: NodeId| {
+                    let position = self.nodes.number(node).map(|index| self.nodes.entry(index).position);
+                    position.is_some_and(|position| ranking.rank(position).is_some())
+                };
+                match excluded.iter().find(|(node, _)| is_suitable(**node)) {
+                    Some((node, exclusion)) => describe_exclusion(tables, exclusion, *node),
                     None => return no_suitable_node(ranking),
                 }
             }
@@ -94,7 +103,7 @@ impl PlacementState {
                 Some(node) => self.unavailable(turn, tables, data, *node),
                 None => return no_suitable_node(ranking),
             },
-            DataLocation::Excluded { node, data } => describe_exclusion(tables, data, *node),
+            DataLocation::Excluded { node, exclusion } => describe_exclusion(tables, exclusion, *node),
             DataLocation::Split { .. } => describe_split(tables, location),
         };
         TaskError::new(TaskCause::WaitingForData, format!("no suitable node ({reason})"))
@@ -132,18 +141,43 @@ pub fn awaited_data_text(tables: &Tables, data: &LocalData, node: NodeId) -> Str
     format!("waits for {}, which {state} and has the {data}", hostname_of_copy(tables, data, node))
 }
 
-fn describe_exclusion(tables: &Tables, data: &LocalData, node: NodeId) -> String {
-    match tables
-        .copies_of(data)
-        .find(|copy| copy.node == node && !copy.is_outdated)
-        .and_then(|copy| copy.active_job())
-    {
-        Some(job) if job.kind.backup_target().is_some() => {
-            format!("the {data} is being backed up or restored")
+fn describe_exclusion(tables: &Tables, exclusion: &Exclusion, node: NodeId) -> String {
+    let hostname = tables.hostname_or_id(node);
+    match exclusion {
+        Exclusion::Outdated(data) => format!("{hostname} has an outdated copy of the {data}"),
+        Exclusion::Copying(data) => match tables.copy_on(data, node).and_then(|copy| copy.active_job()) {
+            Some(job) if job.kind.backup_target().is_none() => {
+                format!("the {data} is moving to {}", tables.hostname_or_id(job.target))
+            }
+            _ => format!("the {data} is being backed up or restored"),
+        },
+        Exclusion::Unconfirmed(data, standby) => {
+            format!(
+                "{} has not reported yet whether its copy of the {data} is newer",
+                tables.hostname_or_id(*standby)
+            )
         }
-        Some(job) => format!("the {data} is moving to {}", tables.hostname_or_id(job.target)),
-        None => format!("{} has an outdated copy of the {data}", tables.hostname_or_id(node)),
+        Exclusion::OfSlot(data, slot) => format!(
+            "the {data} on {hostname} belongs to {slot}, and replicas only share it with the label {WRITERS_LABEL}=many"
+        ),
+        Exclusion::UnsuitableFor(service) => {
+            format!("{service} shares the data, and cannot run on {hostname}")
+        }
     }
+}
+
+/// Returns the services that can no longer run on one node with all services that share their data, with the reason.
+pub fn split_groups<'a>(
+    tables: &Tables,
+    services: impl Iterator<Item = &'a Service>,
+) -> Vec<(&'a Service, String)> {
+    let mut with_data = services.filter(|service| spec_with_data(service.spec()).is_some()).peekable();
+    if with_data.peek().is_none() {
+        return Vec::new();
+    }
+    let users = DataUsers::of_services(tables);
+    let split = with_data.filter_map(|service| Some((service, users.split_of_group(tables, service)?)));
+    split.map(|(service, split)| (service, describe_split(tables, &split))).collect()
 }
 
 /// Returns the hostname of a node with a copy, also if the node was removed from the cluster.

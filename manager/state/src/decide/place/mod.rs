@@ -7,7 +7,8 @@
 //! - `needs`: what a task requires. `nodes`: free resources of each node. `groups`: waiting tasks.
 //! - `filter`: whether a node can run a task. `rank`: how good a node is. `index`: cached results of both, for all
 //!   nodes. `spread`: spreads tasks over labels.
-//! - `data`: which nodes have the volumes and folders of a task. `bound`: assigns the tasks that need them.
+//! - `data`: which nodes have the volumes and folders of a task. `copies`: the copies of one of them. `bound`: assigns
+//!   the tasks that need them. `task_data`: the data of a task that has a node.
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
 //!   `shortage`: with which smaller reservation waiting tasks would fit. `forecast`: whether new tasks would fit.
 //! - `reserved`: the resources that tasks have reserved on a node, for users.
@@ -15,6 +16,7 @@
 //! Not here: how many tasks a service has (`mode`), and when a task is replaced (`restart`, `update`).
 
 mod bound;
+mod copies;
 mod data;
 mod explain;
 pub mod filter;
@@ -31,6 +33,7 @@ mod shortage;
 mod spare;
 mod spread;
 pub mod state;
+mod task_data;
 mod turn;
 
 use common::object::resources::GenericGrant;
@@ -38,8 +41,7 @@ use common::object::task_error::TaskError;
 use common::object::{NodeId, TaskId};
 use common::time::Timestamp;
 
-pub use bound::awaited_data_text;
-pub use data::{awaited_data, bound_data};
+pub use bound::{awaited_data_text, split_groups};
 pub use explain::{NodeSuitability, explain};
 pub use filter::{FilterFailure, NodeFilter};
 pub use fits::{fits, unsuitable_tasks};
@@ -48,6 +50,10 @@ pub use reserved::ReservationSums;
 pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
 pub use spare::{StrandedTasks, worst_failure};
 pub use state::PlacementState;
+pub use task_data::{
+    assigned_data, awaited_data, bound_data, data_of_slot, data_of_task, has_anonymous_volumes, has_data,
+    is_elsewhere, policy_of,
+};
 
 use crate::store::Tables;
 

@@ -66,7 +66,7 @@ pub(super) enum PlacementPhase {
 impl PlacementState {
     /// Builds the placement state from the tables.
     pub fn new(tables: &Tables) -> Self {
-        let mut placement = Self::default();
+        let mut placement = Self { data: DataUsers::of_services(tables), ..Self::default() };
         placement.tasks.reserve(tables.tasks.len());
         tables.nodes.iter().for_each(|node| placement.sync_node(tables, node.id));
         // Create the task groups in the order in which their tasks are assigned. A pass then reads the groups in the
@@ -102,6 +102,7 @@ impl PlacementState {
 
     /// Updates the task groups of a service that was created or removed, or whose spec has changed.
     pub fn sync_service(&mut self, tables: &Tables, id: ServiceId) {
+        self.data.sync_service(tables, id);
         let Some(entry) = self.service_numbers.get(&id).and_then(|number| self.services.get(*number)) else {
             return;
         };
@@ -322,9 +323,6 @@ impl PlacementState {
             *self.service_numbers.entry(id).or_insert_with(|| services.insert(ServiceEntry::new(id)));
         let known = service.and_then(|service| service.spec_at(spec));
         let with_data = known.and_then(spec_with_data);
-        if let Some(spec) = &with_data {
-            self.data.add_group(id, spec);
-        }
         let group = self.groups.insert(TaskGroup {
             service: number,
             key: (id, spec),
@@ -359,9 +357,6 @@ impl PlacementState {
             return;
         }
         let Some(group) = self.groups.try_remove(number) else { return };
-        if let Some(spec) = &group.with_data {
-            self.data.remove_group(group.key.0, spec);
-        }
         if let Some(needs) = group.needs {
             self.rankings.forget(needs.number, Some(group.service));
             if self.needs.remove(needs.number) {

@@ -10,6 +10,7 @@ use slab::Slab;
 use super::explain::{cause_of, describe_rejection, no_suitable_node};
 use super::filter;
 use super::groups::{GroupKey, QueuedTask, ServiceEntry, SharedNeeds, TaskQueue};
+use super::has_anonymous_volumes;
 use super::index::{NodeRanking, RankingInput};
 use super::nodes::{NodeIndex, NodeTable};
 use super::rank::FAILURES_THAT_COUNT;
@@ -99,7 +100,12 @@ impl PlacementState {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.is_due = false;
         let Some(needs) = group.needs.clone() else { return };
-        let (service, key, with_data) = (group.service, group.key, group.with_data.clone());
+        let (service, key) = (group.service, group.key);
+        // Only nodes know the anonymous volumes of an image, so a group can get data at any time.
+        if let Some(found) = tables.services.get(key.0).filter(|found| has_anonymous_volumes(tables, found)) {
+            group.with_data = found.spec_at(key.1).cloned();
+        }
+        let with_data = group.with_data.clone();
         let mut queue = std::mem::take(&mut group.queue);
         queue.tidy(|task| self.is_queued(task, number));
         let many = self.failures.recent(key, now).filter(|(_, count)| *count >= FAILURES_THAT_COUNT);

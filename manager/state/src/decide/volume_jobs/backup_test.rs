@@ -90,6 +90,7 @@ fn restore_job(backup: BackupName) -> RestoreJob {
         sealed_key: Vec::new(),
         allows_privileged_files: false,
         kept: Vec::new(),
+        replaces_lost_data: false,
     }
 }
 

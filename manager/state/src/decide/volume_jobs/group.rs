@@ -22,6 +22,14 @@ impl CopyUser<'_> {
         local_data_of_slot(self.spec, self.service.id, self.slot)
     }
 
+    /// Returns `true` if the slot mounts the data with this spec.
+    pub fn uses(&self, data: &LocalData) -> bool {
+        match data.is_anonymous() {
+            true => *data == LocalData::anonymous(&self.spec.name, self.slot),
+            false => self.data().contains(data),
+        }
+    }
+
     /// Returns a name such as `shop_db.1`.
     pub fn name(&self) -> String {
         format!("{}.{}", self.spec.name, self.slot)
@@ -34,7 +42,7 @@ pub fn tasks_using<'a>(
     data: &'a LocalData,
     node: NodeId,
 ) -> impl Iterator<Item = &'a Arc<Task>> {
-    let mounts = move |task: &Task| user_of(tables, task).is_some_and(|user| user.data().contains(data));
+    let mounts = move |task: &Task| user_of(tables, task).is_some_and(|user| user.uses(data));
     tables.tasks_on_node(node).filter(move |task| task.is_on_node() && mounts(task))
 }
 
@@ -45,7 +53,7 @@ pub fn users<'a>(tables: &'a Tables, copy: &'a VolumeCopy) -> Vec<CopyUser<'a>> 
         slots.iter().map(move |slot| CopyUser { service, spec: service.spec(), slot: *slot })
     });
     let running = tasks_using(tables, &copy.data, copy.node).filter_map(|task| user_of(tables, task));
-    recorded.filter(|user| user.data().contains(&copy.data)).chain(running).collect()
+    recorded.filter(|user| user.uses(&copy.data)).chain(running).collect()
 }
 
 fn user_of<'a>(tables: &'a Tables, task: &Task) -> Option<CopyUser<'a>> {

@@ -2,6 +2,7 @@
 //!
 //! - `group`: which volumes belong together, and which tasks use them. `rules`: whether a job is safe.
 //! - `steps`: the changes for each step of a job. `stop`: stops the tasks of a move. `standby`: when a standby copy is due.
+//! - `stamps`: the generations that a job gives to the data.
 //! - `backup`: the labels that apply to a volume, and when its backup is due. `restore`: which backup replaces which volumes.
 //!
 //! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
@@ -15,15 +16,17 @@ mod backup_test;
 mod group;
 pub mod restore;
 mod rules;
+mod stamps;
 mod standby;
 mod steps;
 mod stop;
 
 pub use group::{CopyUser, tasks_using, users};
 pub use rules::check;
+pub use stamps::restored_stamp;
 pub use standby::start_due_standby;
 pub use steps::{JobRequest, JobStep, advance, start};
-pub(super) use stop::stop_tasks;
+pub(super) use stop::{replace_task, stop_tasks};
 
 use std::sync::Arc;
 

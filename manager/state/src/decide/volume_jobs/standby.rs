@@ -51,7 +51,7 @@ fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
     }
     let services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
     let intervals = services
-        .filter(|service| !service.removed)
+        .filter(|service| !service.removed && !service.spec().mode.is_global())
         .filter_map(|service| copy_interval(service.spec(), &copy.data));
     let interval = intervals.min()?;
     let due = match &copy.job {

@@ -9,7 +9,7 @@ use common::time::Timestamp;
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{StoredJob, backup, copy_on, restore, standby};
+use super::{StoredJob, backup, copy_on, restore, stamps, standby};
 use crate::decide::place;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -102,6 +102,16 @@ pub fn advance(
         Err(reason) if !matches!(step, JobStep::Fail(_)) => JobStep::Fail(reason),
         Ok(()) | Err(_) => step,
     };
+    match step {
+        JobStep::Begin => stamps::reserve(&mut stored, now),
+        JobStep::Fail(_) => stamps::record_issued(&mut stored),
+        JobStep::Finish { .. } => stamps::record_success(&mut stored),
+        JobStep::Progress { .. }
+        | JobStep::Stop
+        | JobStep::Finishing { .. }
+        | JobStep::Keep { .. }
+        | JobStep::Output(_) => {}
+    }
     let (job, mut changes) = (&mut stored.job, Vec::new());
     match step {
         JobStep::Begin => {
@@ -170,6 +180,7 @@ pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> 
         attempts: 0,
         sent_bytes: 0,
         total_bytes: 0,
+        generation: 0,
         output: String::new(),
     };
     StoredJob { job, source: request.copy.node, copies }
@@ -274,6 +285,7 @@ fn received(
         // A user may still wait for the tasks of the move that has left this copy.
         job: present.filter(|_| is_standby).and_then(|present| present.job.clone()),
         inherited_history: Some(history),
+        expected: stamps::on_target(&stored.job, copy),
         copied_at: is_standby.then_some(copied_at),
         backups: if data == copy.data { copy.backups.clone() } else { Default::default() },
         ..VolumeCopy::new(id, data.clone(), target)

@@ -30,7 +30,7 @@ pub(in crate::decide) fn stop_tasks(
         tasks.sort_by_key(|task| (task.meta.created_at, task.id));
         tasks.dedup_by_key(|task| task.id);
         for task in tasks.iter().filter(|task| task.should_run()) {
-            replace(pass, task);
+            replace_task(pass, task, "task stops because its volume is copied");
             slots.insert((task.service, task.slot));
         }
         waits |= !tasks.is_empty();
@@ -45,7 +45,7 @@ pub(in crate::decide) fn stop_tasks(
 }
 
 /// Replaces a task regardless of its restart policy, because it has not ended by itself.
-fn replace(pass: &mut PlanningPass, task: &Task) {
+pub(in crate::decide) fn replace_task(pass: &mut PlanningPass, task: &Task, reason: &str) {
     let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
     // Tasks of other modes make the move fail (`rules`).
     if service.removed
@@ -54,7 +54,7 @@ fn replace(pass: &mut PlanningPass, task: &Task) {
     {
         return;
     }
-    pass.because(task.service, Some(task.id), "task stops because its volume is copied");
+    pass.because(task.service, Some(task.id), reason);
     pass.stop(task.id);
     if !pass.tables().tasks_of_slot(task.service, task.slot).any(|other| other.should_run()) {
         let next = NewTask { spec: task.spec, start: StartCondition::AfterPredecessor, restarts: None };

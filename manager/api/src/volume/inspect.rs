@@ -1,0 +1,85 @@
+//! Queries nodes for the data that they really have.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cluster_state::store::Tables;
+use common::object::data_stamp::{DataFault, FoundData};
+use common::object::{LocalData, NodeId, NodeState, VolumeCopy};
+use common::wire::volumes::{VolumeOrder, VolumeReport};
+use futures_util::future::try_join_all;
+use tokio::time::timeout;
+
+use super::NodeOrder;
+use crate::host::ClusterControl;
+use crate::http::error::ApiError;
+
+/// How long a node can take to look at a volume or folder.
+const INSPECT_WAIT: Duration = Duration::from_secs(15);
+
+/// What the ready nodes with a current copy of some data have found.
+pub(super) struct NodeFindings(BTreeMap<NodeId, FoundData>);
+
+impl NodeFindings {
+    pub async fn of(
+        control: &dyn ClusterControl,
+        tables: &Tables,
+        data: &LocalData,
+    ) -> Result<Self, ApiError> {
+        // Without an identity, a node has nothing to compare.
+        let is_checkable = |copy: &VolumeCopy| copy.expected.identity.is_some() || copy.data.is_anonymous();
+        let copies = tables.copies_of(data).filter(|copy| !copy.is_outdated && is_checkable(copy));
+        let ready = copies.filter(|copy| is_ready(tables, copy.node));
+        let queries =
+            ready.map(async |copy| Ok::<_, ApiError>((copy.node, inspect(control, copy, false).await?)));
+        Ok(Self(try_join_all(queries.collect::<Vec<_>>()).await?.into_iter().collect()))
+    }
+
+    pub fn fault(&self, copy: &VolumeCopy) -> Option<DataFault> {
+        match *self.0.get(&copy.node)? {
+            FoundData::Missing => Some(DataFault::Missing),
+            found => copy.expected.check(found).err(),
+        }
+    }
+
+    /// Returns `true` if no task can start with the copy.
+    pub fn is_lost(&self, tables: &Tables, copy: &VolumeCopy) -> bool {
+        !is_ready(tables, copy.node) || self.fault(copy).is_some()
+    }
+}
+
+/// Returns what the node of a copy has in its place. With `adopts`, content without a stamp gets a new identity.
+pub(super) async fn inspect(
+    control: &dyn ClusterControl,
+    copy: &VolumeCopy,
+    adopts: bool,
+) -> Result<FoundData, ApiError> {
+    let failed = |reason| ApiError::conflict(format!("cannot check the {}: {reason}", copy.data));
+    if !copy.data.is_anonymous() {
+        return inspect_data(control, copy.node, copy.data.clone(), adopts).await.map_err(failed);
+    }
+    for name in copy.anonymous.values() {
+        let volume = LocalData::Volume(name.clone());
+        if inspect_data(control, copy.node, volume, false).await.map_err(failed)? != FoundData::Missing {
+            return Ok(FoundData::Unverifiable);
+        }
+    }
+    Ok(FoundData::Missing)
+}
+
+pub async fn inspect_data(
+    control: &dyn ClusterControl,
+    node: NodeId,
+    data: LocalData,
+    adopts: bool,
+) -> Result<FoundData, String> {
+    let mut order = NodeOrder::send(control, node, &VolumeOrder::Inspect { data, adopts }).await?;
+    match timeout(INSPECT_WAIT, order.next()).await.map_err(|_| "its node did not respond in time")?? {
+        VolumeReport::Found(found) => Ok(found),
+        _ => Err("unexpected response from its node".into()),
+    }
+}
+
+fn is_ready(tables: &Tables, node: NodeId) -> bool {
+    tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready)
+}

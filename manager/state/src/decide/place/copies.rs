@@ -1,0 +1,186 @@
+//! Sorts the copies of one volume or folder for one slot: the copies with its data, and the nodes that it must avoid.
+//!
+//! Pure. Not here: combining the volumes and folders of a task (`data`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use common::object::volume::LostDataPolicy;
+use common::object::volume_job::VolumeJob;
+use common::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
+
+use super::data::DataUser;
+use super::task_data::policy_of;
+use crate::store::Tables;
+
+/// Why a task must not run on a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Exclusion {
+    Outdated(LocalData),
+    /// A job has stopped the tasks of this data.
+    Copying(LocalData),
+    /// A node with a standby copy has not reported yet whether this copy is newer.
+    Unconfirmed(LocalData, NodeId),
+    /// The copy on the node belongs to this other slot.
+    OfSlot(LocalData, String),
+    /// This service shares data with the task, and cannot run on the node.
+    UnsuitableFor(String),
+}
+
+/// The slot that looks for its copy of the data.
+pub(super) struct CopySearch<'a> {
+    pub tables: &'a Tables,
+    pub service: &'a Service,
+    pub spec: &'a ServiceSpec,
+    pub slot: u64,
+    /// `true` if the slot uses the copy of other slots or services if it has no copy of its own.
+    pub joins_others: bool,
+    /// `true` if no other slot of the service may use the same copy.
+    pub is_exclusive: bool,
+}
+
+#[derive(Default)]
+pub(super) struct SortedCopies {
+    /// Nodes with the data of the slot. Empty if the slot starts without data.
+    pub nodes: BTreeSet<NodeId>,
+    pub excluded: BTreeMap<NodeId, Exclusion>,
+}
+
+#[derive(Default)]
+struct KnownCopy<'a> {
+    is_outdated: bool,
+    /// Names of services with the numbers of their slots.
+    users: BTreeSet<(&'a str, u64)>,
+}
+
+impl KnownCopy<'_> {
+    /// A clone, a restored volume and the volume of a global service count like the data of a first replica.
+    fn lowest_slot(&self) -> u64 {
+        self.users.iter().map(|(_, slot)| *slot).min().unwrap_or_default().max(1)
+    }
+}
+
+impl<'a> CopySearch<'a> {
+    /// `running` are the tasks that are assigned to nodes with this data. They may not have a record yet.
+    pub fn sort(&self, data: &'a LocalData, running: impl Iterator<Item = &'a DataUser>) -> SortedCopies {
+        let may_be_lost = policy_of(self.service, self.spec, data) == LostDataPolicy::Empty;
+        let copies = self.known_copies(data, running);
+        let own = (self.service.name(), self.slot);
+        let current = |is_wanted: &dyn Fn(&KnownCopy<'_>) -> bool| -> BTreeSet<NodeId> {
+            let wanted = copies.iter().filter(|(_, copy)| !copy.is_outdated && is_wanted(copy));
+            wanted.map(|(node, _)| *node).collect()
+        };
+        let mut sorted =
+            SortedCopies { nodes: current(&|copy| copy.users.contains(&own)), ..Default::default() };
+        // A renamed service continues with the copies of the same slots.
+        if sorted.nodes.is_empty() {
+            sorted.nodes = current(&|copy| copy.users.iter().any(|(_, slot)| *slot == self.slot));
+        }
+        // The copies of higher slots never stand in for the data of the first one, not even after its release.
+        let lowest = copies.values().map(KnownCopy::lowest_slot).min();
+        if sorted.nodes.is_empty() && self.joins_others {
+            sorted.nodes = current(&|copy| Some(copy.lowest_slot()) == lowest);
+        }
+        if copies.is_empty() && (self.joins_others || self.slot == 1) {
+            sorted.nodes = reporting_nodes(self.tables, data);
+        }
+        // After a rollback, tasks must be able to return to the node of released project files.
+        let may_return = may_be_lost || data.is_project();
+        for (node, copy) in &copies {
+            let is_own = copy.users.contains(&own);
+            let sibling =
+                copy.users.iter().find(|(name, slot)| *name == own.0 && self.excludes(*slot, may_be_lost));
+            let leftover =
+                copy.users.first().filter(|_| self.joins_others && sorted.nodes.is_empty() && !may_return);
+            let exclusion = match sibling.filter(|_| !is_own).or(leftover) {
+                _ if copy.is_outdated => (!may_return).then(|| Exclusion::Outdated(data.clone())),
+                Some((name, slot)) => Some(Exclusion::OfSlot(data.clone(), format!("{name}.{slot}"))),
+                None => None,
+            };
+            sorted.excluded.extend(exclusion.map(|exclusion| (*node, exclusion)));
+        }
+        sorted.excluded.extend(self.unavailable_copies(data));
+        if may_be_lost {
+            sorted.nodes.retain(|node| is_in_use(self.tables, *node));
+        }
+        sorted
+    }
+
+    /// Returns `true` if the slot must not use the copy of this slot of its service. A cache of a removed slot is free.
+    fn excludes(&self, other: u64, may_be_lost: bool) -> bool {
+        let exists = || {
+            let mut tasks = self.tables.tasks_of_slot(self.service.id, TaskSlot::Number(other));
+            tasks.any(|task| task.should_run())
+        };
+        self.is_exclusive && other != self.slot && (!may_be_lost || exists())
+    }
+
+    fn known_copies(
+        &self,
+        data: &'a LocalData,
+        running: impl Iterator<Item = &'a DataUser>,
+    ) -> BTreeMap<NodeId, KnownCopy<'a>> {
+        let tables = self.tables;
+        let mut copies: BTreeMap<NodeId, KnownCopy<'a>> = BTreeMap::new();
+        for user in running {
+            // Project files without a record are unchanged so far. The previous task of the slot can still change them, so
+            // its successor stays on the node or waits until that task has ended, unless the node is lost.
+            let is_own = (user.service, user.slot) == (self.service.id, self.slot);
+            let is_lost = || tables.is_lost(user.node);
+            // The record of a task on a lost node can have moved to the node as which its machine has joined again.
+            let is_replaced = || {
+                is_lost()
+                    && tables.copy_on(data, user.node).is_none()
+                    && tables.copies_of(data).any(|copy| !copy.is_outdated)
+            };
+            if (data.is_project() && (!is_own || is_lost())) || is_replaced() {
+                continue;
+            }
+            let name = tables.services.get(user.service).map_or("", |service| service.name());
+            copies.entry(user.node).or_default().users.insert((name, user.slot));
+        }
+        for copy in tables.copies_of(data) {
+            let known = copies.entry(copy.node).or_default();
+            known.is_outdated = copy.is_outdated;
+            for (name, slots) in &copy.users {
+                known.users.extend(slots.iter().map(|slot| (name.as_str(), *slot)));
+            }
+        }
+        copies.retain(|node, _| {
+            let description = tables.nodes.get(*node).and_then(|node| node.description.as_ref());
+            !description.is_some_and(|node| data.is_on_network(node))
+        });
+        copies
+    }
+
+    /// Returns the current copies that no task may start with for now.
+    fn unavailable_copies(&self, data: &LocalData) -> Vec<(NodeId, Exclusion)> {
+        let is_unknown =
+            |node| self.tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Unknown);
+        // After a restore of the cluster, the standby copy can be one that a user has recovered in the meantime.
+        let unconfirmed = self.tables.copies_of(data).find(|copy| copy.is_standby && is_unknown(copy.node));
+        let current = self.tables.copies_of(data).filter(|copy| !copy.is_outdated);
+        let unavailable =
+            current.filter_map(|copy| match copy.active_job().is_some_and(VolumeJob::excludes_tasks) {
+                true => Some((copy.node, Exclusion::Copying(data.clone()))),
+                false => {
+                    unconfirmed.map(|standby| (copy.node, Exclusion::Unconfirmed(data.clone(), standby.node)))
+                }
+            });
+        unavailable.collect()
+    }
+}
+
+/// Returns the nodes that report the newest state of a volume without a record, for example from an earlier cluster.
+fn reporting_nodes(tables: &Tables, data: &LocalData) -> BTreeSet<NodeId> {
+    let stamps: Vec<_> = tables.reported_stamps(data).filter(|(_, stamp)| !stamp.is_retired).collect();
+    let newest =
+        stamps.iter().filter(|(_, stamp)| !stamps.iter().any(|(_, other)| other.is_later_state_of(stamp)));
+    newest.map(|(node, _)| *node).collect()
+}
+
+/// Returns `true` if the node can be expected to run tasks again soon.
+fn is_in_use(tables: &Tables, node: NodeId) -> bool {
+    tables.nodes.get(node).is_some_and(|node| {
+        node.status.state != NodeState::Down && node.spec.availability != NodeAvailability::Drain
+    })
+}

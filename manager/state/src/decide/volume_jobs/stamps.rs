@@ -1,0 +1,63 @@
+//! Reserves the generations of a job, and records the stamps that its nodes have written.
+
+use std::sync::Arc;
+
+use common::object::VolumeCopy;
+use common::object::data_stamp::{DataStamp, ExpectedData, StampChange};
+use common::object::volume_job::{VolumeJob, VolumeJobKind};
+use common::time::Timestamp;
+
+use super::StoredJob;
+use super::backup::uses_command;
+
+/// Reserves new generations for an attempt that begins.
+pub(super) fn reserve(stored: &mut StoredJob, now: Timestamp) {
+    record_issued(stored);
+    if !matches!(stored.job.kind, VolumeJobKind::Backup { .. }) {
+        let generations = stored.copies.iter().map(|copy| copy.expected.next_generation(now));
+        stored.job.generation = generations.max().unwrap_or_default();
+    }
+}
+
+/// Records that an attempt has ended, whatever its nodes have written. Tasks can then start with a source that a failed move
+/// has retired, and the source gets a higher generation than the unused copy on the target.
+pub(super) fn record_issued(stored: &mut StoredJob) {
+    let job = &stored.job;
+    for copy in stored.copies.iter_mut().filter(|_| job.generation > 0).map(Arc::make_mut) {
+        copy.expected.issued = copy.expected.issued.max(job.generation.saturating_add(2));
+    }
+}
+
+/// Records the stamps of the job's own copies after a success.
+pub(super) fn record_success(stored: &mut StoredJob) {
+    let job = &stored.job;
+    for copy in stored.copies.iter_mut().map(Arc::make_mut) {
+        match &job.kind {
+            VolumeJobKind::Restore(restore) if !uses_command(&job.kind) => {
+                copy.expected = restored_stamp(job, copy).into();
+                if restore.replaces_lost_data {
+                    copy.inherited_history = Some(job.id);
+                }
+            }
+            _ => {
+                copy.expected =
+                    job.stamp_changes().0.map_or(copy.expected, |change| changed(copy.expected, change))
+            }
+        }
+    }
+    record_issued(stored);
+}
+
+/// Returns the data that the target has received for a copy.
+pub(super) fn on_target(job: &VolumeJob, source: &VolumeCopy) -> ExpectedData {
+    changed(source.expected, job.stamp_changes().1)
+}
+
+pub fn restored_stamp(job: &VolumeJob, copy: &VolumeCopy) -> DataStamp {
+    let is_same_data = matches!(&job.kind, VolumeJobKind::Restore(restore) if !restore.replaces_lost_data);
+    job.stamp_changes().1.of(copy.expected.identity.filter(|_| is_same_data).unwrap_or(job.id))
+}
+
+fn changed(before: ExpectedData, StampChange { generation, .. }: StampChange) -> ExpectedData {
+    ExpectedData { generation, issued: before.issued.max(generation), ..before }
+}

@@ -1,0 +1,145 @@
+//! Differences between the records of volumes and what the nodes report: copies that were deleted or replaced, and machines
+//! that have joined again with their data.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
+use common::object::backup_target::BackupLocation;
+use common::object::data_stamp::FoundData;
+use common::object::{LocalData, Node, NodeId, NodeState, VolumeCopy};
+
+use super::ProblemView;
+use super::advice::command;
+use super::backups::problem;
+use super::nodes::node_reference;
+use crate::store::Tables;
+
+/// Age of a record at which its node must have reported the volume.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// Returns the current copies and standby copies of services that their nodes no longer have.
+pub(super) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
+    let tables = view.tables;
+    let lost = |copy: &VolumeCopy| {
+        let node = tables.nodes.get(copy.node).filter(|node| node.status.state == NodeState::Ready)?;
+        let inventory = &node.description.as_ref()?.inventory;
+        let since = copy.meta.created_at.max(node.status.since).plus(REPORT_DELAY_MAX);
+        if !inventory.is_complete || view.now < since || !matches!(copy.data, LocalData::Volume(_)) {
+            return None;
+        }
+        // The report can be older than the last job or the last start, so only a missing stamp is certain.
+        let is_lost =
+            inventory.stamp_of(&copy.data).is_none() && copy.expected.check(FoundData::Missing).is_err();
+        let mut services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
+        let service = services.next().filter(|_| is_lost)?;
+        let kind = if copy.is_standby { "standby copy" } else { "data" };
+        let summary =
+            format!("the {kind} of {} on {} was deleted or replaced", service.name(), copy.hostname);
+        let effect = match copy.is_standby {
+            true => "The service cannot be recovered until the next update of the copy.",
+            false => "Its tasks do not start until you recover, restore, accept or release the volume.",
+        };
+        Some(Problem { effect: effect.into(), ..problem(copy, "data-lost", summary, since) })
+    };
+    let copies = tables.volume_copies.iter().filter(|copy| !copy.is_outdated || copy.is_standby);
+    copies.filter_map(|copy| lost(copy)).collect()
+}
+
+/// Returns a problem for each node whose machine has data that the cluster still expects on its earlier node.
+pub(super) fn rejoined_nodes(view: &ProblemView<'_>) -> Vec<Problem> {
+    let tables = view.tables;
+    let current = tables.volume_copies.iter().filter(|copy| !copy.is_outdated);
+    let mut nodes: BTreeSet<NodeId> = current.filter_map(|copy| Some(successor(tables, copy)?.id)).collect();
+    for target in tables.cluster().into_iter().flat_map(|cluster| cluster.backup_targets.values()) {
+        if let BackupLocation::Folder { node, .. } = target.location {
+            let lost = tables.nodes.get(node).filter(|_| tables.is_lost(node));
+            nodes.extend(lost.and_then(|lost| namesake(tables, lost.hostname())).map(|node| node.id));
+        }
+    }
+    let rejoined = nodes.into_iter().filter_map(|node| tables.nodes.get(node)).map(|node| Problem {
+        kind: "data-on-new-node".into(),
+        severity: ProblemSeverity::Error,
+        object: ProblemObject { kind: "node".into(), id: node.id.to_string(), name: node.hostname_or_id() },
+        summary: "has joined again, but its volumes or backup targets still belong to its earlier node"
+            .into(),
+        effect: "Tasks wait for their data, and backups to this machine fail.".into(),
+        since: node.meta.created_at.to_rfc3339(),
+        command: recover_all(tables, node),
+        ..Problem::default()
+    });
+    rejoined.collect()
+}
+
+pub(super) fn recover_all(tables: &Tables, node: &Node) -> ProblemCommand {
+    command("Fix", format!("swarm volume recover --all --node {}", node_reference(tables, node)))
+}
+
+/// Returns the ready node that probably has the data of a copy whose own node is lost.
+pub(super) fn successor<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<&'a Node> {
+    if !tables.is_lost(copy.node) {
+        return None;
+    }
+    let found = match (&copy.data, copy.expected.identity) {
+        (LocalData::Volume(_), Some(_)) => {
+            let mut stamps = tables.reported_stamps(&copy.data).filter(|(node, _)| !tables.is_lost(*node));
+            let (node, _) =
+                stamps.find(|(_, stamp)| copy.expected.check(FoundData::Stamped(**stamp)).is_ok())?;
+            tables.nodes.get(node)?
+        }
+        _ => namesake(tables, &copy.hostname)?,
+    };
+    tables.copy_on(&copy.data, found.id).is_none().then_some(found)
+}
+
+fn namesake<'a>(tables: &'a Tables, hostname: &str) -> Option<&'a Node> {
+    let mut nodes = tables.nodes.iter().map(|node| &**node);
+    nodes.find(|node| node.status.state == NodeState::Ready && node.hostname() == hostname)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use common::object::data_stamp::{DataInventory, DataStamp};
+    use common::object::{Service, ServiceId, ServiceSpec, VolumeCopyId};
+
+    use super::super::testing::{TestView, ago};
+    use super::*;
+
+    const STAMP: DataStamp = DataStamp { identity: 7, generation: 1, is_retired: false };
+
+    /// Returns a cluster that expects the volume of `db` on n2, and in which only `node` reports the volume.
+    fn volume_found_on(node: u128) -> TestView {
+        let mut view = TestView::new(1, 2);
+        let spec = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
+        view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(100)))));
+        let mut copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Volume("data".into()), NodeId(2));
+        (copy.hostname, copy.expected) = ("n2".into(), STAMP.into());
+        copy.users.insert("db".into(), [1].into());
+        view.tables.set(copy.id, Some(Arc::new(copy)));
+        for id in 1..=3 {
+            let volumes = (id == node).then(|| ("data".into(), STAMP)).into_iter().collect();
+            let inventory = DataInventory { is_complete: true, volumes };
+            view.node(id, |node| node.description.as_mut().unwrap().inventory = inventory);
+        }
+        view
+    }
+
+    #[test]
+    fn volume_that_its_node_no_longer_reports_is_lost() {
+        assert_eq!(volume_found_on(2).summaries(lost_copies), []);
+        let [(_, summary, _)] = &volume_found_on(3).summaries(lost_copies)[..] else { panic!("no problem") };
+        assert_eq!(summary, "the data of db on n2 was deleted or replaced");
+    }
+
+    #[test]
+    fn node_with_the_data_of_a_lost_node_is_reported() {
+        let mut view = volume_found_on(3);
+        assert_eq!(view.summaries(rejoined_nodes), []);
+        let [(name, ..)] = &view.fail(2, ago(100)).summaries(rejoined_nodes)[..] else {
+            panic!("no problem")
+        };
+        assert_eq!(name, "n3");
+    }
+}

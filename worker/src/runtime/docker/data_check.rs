@@ -1,0 +1,113 @@
+//! Checks that this node has the data of a task, before the engine creates or starts its container. The engine would
+//! replace a missing volume with an empty one.
+//!
+//! Not here: the rule (`common::object::data_stamp`), and waiting for the data (`task::runner::data`).
+
+use common::error_chain::Report;
+use common::object::LocalData;
+use common::object::container::{Mount, MountKind};
+use common::object::data_stamp::{
+    AssignedData, DataFault, DataRequirement, ExpectedData, FoundData, TaskData,
+};
+use common::object::node::is_safe_in_shell;
+use common::object::task_error::{TaskCause, TaskError};
+
+use super::named_volumes::NamedVolumes;
+use crate::runtime::{RunError, TaskSetup};
+use crate::volume::InspectedData;
+
+/// Returns an error with the cause `UnusableData` if the task must not start. Changes nothing.
+pub async fn check(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
+    for assigned in &setup.data {
+        let checked = match (assigned.requirement, &assigned.data) {
+            (DataRequirement::Any, _) => Ok(()),
+            (DataRequirement::Elsewhere, _) => Err(DataFault::Superseded),
+            (DataRequirement::Expected(_), LocalData::Anonymous(_)) => {
+                check_anonymous(volumes, setup, assigned).await?
+            }
+            (DataRequirement::Expected(expected), data) => {
+                expected.check(inspect(volumes, data).await?.found)
+            }
+        };
+        checked.map_err(|fault| unusable(describe(&assigned.data, fault, &setup.node_hostname)))?;
+    }
+    Ok(())
+}
+
+/// Stamps the checked data of a task whose container exists.
+pub async fn take_into_use(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<TaskData, RunError> {
+    let mut used = TaskData::default();
+    for AssignedData { data, requirement, .. } in &setup.data {
+        let expected = match requirement {
+            DataRequirement::Expected(expected) => *expected,
+            DataRequirement::Any | DataRequirement::Elsewhere => ExpectedData::default(),
+        };
+        let stamped = inspect(volumes, data).await?.take_into_use(&expected).await;
+        used.stamps.extend(stamped.map_err(|error| failed(data, &error))?.map(|stamp| (data.clone(), stamp)));
+    }
+    Ok(used)
+}
+
+/// The random name of an anonymous volume is its identity, so it only has to exist.
+async fn check_anonymous(
+    volumes: &NamedVolumes,
+    setup: &TaskSetup,
+    assigned: &AssignedData,
+) -> Result<Result<(), DataFault>, RunError> {
+    for (path, name) in &assigned.anonymous {
+        let is_at_path = |mount: &&Mount| mount.target.trim_end_matches('/') == path;
+        let mount = setup.spec.container.mounts.iter().find(is_at_path);
+        match mount.filter(|mount| mount.kind != MountKind::Volume || !mount.source.is_empty()) {
+            None if volumes.find(name).await?.is_none() => return Ok(Err(DataFault::Missing)),
+            None => {}
+            Some(mount) => {
+                let Some(new) = LocalData::of_mount(mount) else { continue };
+                let old = inspect(volumes, &LocalData::Volume(name.clone())).await?;
+                if old.found == FoundData::Unstamped
+                    && inspect(volumes, &new).await?.found == FoundData::Missing
+                {
+                    return Err(unusable(format!(
+                        "the new {new} is empty, but an anonymous volume has the data of {path}. Copy it on {} with `docker \
+                         run --rm -v {name}:/old -v {}:/new busybox cp -a /old/. /new`, or start empty with `swarm volume \
+                         release {}`",
+                        setup.node_hostname,
+                        name_in_command(&new),
+                        name_in_command(&assigned.data),
+                    )));
+                }
+            }
+        }
+    }
+    Ok(Ok(()))
+}
+
+async fn inspect(volumes: &NamedVolumes, data: &LocalData) -> Result<InspectedData, RunError> {
+    InspectedData::of(volumes, data).await.map_err(|error| failed(data, &error))
+}
+
+fn describe(data: &LocalData, fault: DataFault, hostname: &str) -> String {
+    let name = name_in_command(data);
+    let remedy = match fault {
+        DataFault::Missing => format!("start without data with `swarm volume release {name}`"),
+        DataFault::Different | DataFault::Older | DataFault::Superseded => {
+            format!("use this content with `swarm volume accept {name}`")
+        }
+    };
+    format!(
+        "the {data} on {hostname} {fault}. Use another copy with `swarm volume recover {name}`, restore a backup, or {remedy}"
+    )
+}
+
+/// Users copy the commands, and operators choose the names of volumes.
+fn name_in_command(data: &LocalData) -> &str {
+    let is_safe = data.name().split('/').all(|part| part.is_empty() || is_safe_in_shell(part));
+    if is_safe { data.name() } else { "NAME" }
+}
+
+fn unusable(text: String) -> RunError {
+    RunError::Temporary(TaskError::new(TaskCause::UnusableData, text))
+}
+
+fn failed(data: &LocalData, error: &(dyn std::error::Error + 'static)) -> RunError {
+    RunError::Temporary(format!("cannot check the {data}: {}", Report(error)).into())
+}
