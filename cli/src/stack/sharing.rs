@@ -6,7 +6,7 @@
 //!
 //! Not here: which mounts share a path (`common::object::mount_groups`), and paths of the nodes, which the manager groups.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use common::engine_api::container::Mount;
 use common::engine_api::stack::StackDeployRequest;
@@ -43,6 +43,10 @@ enum SharingError {
          `:ro` to the mounts that contain it, or give each service its own copy with {label}"
     )]
     SharedFile { label: String },
+    #[error(
+        "overlaps with {folder} through a symbolic link, which the nodes do not have. Mount the path without the link"
+    )]
+    Link { folder: String },
     #[error(
         "is inside the host path {folder}, but {service} would not see its files there. To store it on the nodes, set \
          {label}"
@@ -152,6 +156,23 @@ impl Project {
             }
         }
         warnings
+    }
+
+    /// Reports the paths that only overlap with a data folder because of a symbolic link. `resolve` follows links.
+    pub fn check_links(&mut self, chosen: &[ChosenPath], resolve: impl Fn(&str) -> Option<PathBuf>) {
+        let overlap = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
+        let existing: Vec<_> =
+            chosen.iter().filter_map(|one| Some((one, resolve(&one.path.source)?))).collect();
+        for (data, real_data) in existing.iter().filter(|(one, _)| one.choice == Data) {
+            for (other, _) in existing.iter().filter(|(_, real)| overlap(real, real_data)) {
+                if !overlap(Path::new(&data.path.source), Path::new(&other.path.source)) {
+                    self.error(
+                        &other.path,
+                        &SharingError::Link { folder: data.path.shown.clone() }.to_string(),
+                    );
+                }
+            }
+        }
     }
 
     /// Returns an error if a task would no longer see data that an earlier deployment has stored in another volume.

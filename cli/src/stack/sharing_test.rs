@@ -41,6 +41,7 @@ fn deploy(
     };
     let mut chosen: Vec<_> = project.paths(&request).into_iter().map(choose).collect();
     project.share(&mut request, deployed, &mut chosen);
+    project.check_links(&chosen, |path| Some(path.replace("/link", "/data").into()));
     project.result().map_err(|error| error.to_string())?;
     // Project files stay bind mounts with another kind, because the names of their folders are slow to compute.
     for ChosenPath { path, choice, .. } in &chosen {
@@ -103,6 +104,13 @@ fn shared_folders_become_data_and_shared_files_are_refused() {
     for (services, expected) in cases {
         check(deploy(&services, LocalContent::Folder, &DeployedStack::default()), expected);
     }
+}
+
+#[test]
+fn link_to_a_data_folder_is_refused() {
+    let deployed =
+        deploy(&["./data:/d /d=data", "./link/media:/d:ro"], LocalContent::Folder, &DeployedStack::default());
+    check(deployed, Err("through a symbolic link"));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::container::{ContainerSpec, Mount};
 use super::lease::WRITERS_LABEL;
-use super::volume::names_in_slot;
+use super::volume::{local_data, names_in_slot};
 use super::{LocalData, Service, ServiceMode, ServiceSpec};
 
 /// Returns the data that the tasks of a spec can change. Names can still contain templates.
@@ -53,6 +53,16 @@ pub fn scale_up_warning(before: Option<&Service>, after: &Service) -> Option<Str
     ))
 }
 
+/// Returns a warning if an update takes a writable volume or folder away from the service.
+pub fn unmount_warning(before: &ServiceSpec, after: &ServiceSpec) -> Option<String> {
+    let kept = local_data(&after.task.container);
+    let mut written = writable_local_data(&before.task.container).into_iter();
+    let data = written.find(|data| !data.is_project() && !kept.contains(data))?;
+    Some(format!(
+        "the service no longer mounts the {data}. Its data stays on the node, and new tasks start without it"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -64,6 +74,16 @@ mod tests {
         spec.labels.extend((!writers.is_empty()).then(|| (WRITERS_LABEL.into(), writers.into())));
         spec.task.container.mounts = vec![Mount { source: source.into(), read_only, ..Mount::default() }];
         Service::new(ServiceId(1), spec, Timestamp(1))
+    }
+
+    #[test]
+    fn replacing_a_writable_volume_causes_a_warning() {
+        for (read_only, after, warns) in
+            [(false, "other", true), (false, "data", false), (true, "other", false)]
+        {
+            let [before, after] = [service(1, "data", read_only, ""), service(1, after, true, "")];
+            assert_eq!(unmount_warning(before.spec(), after.spec()).is_some(), warns, "{:?}", after.spec());
+        }
     }
 
     #[test]

@@ -24,6 +24,11 @@ pub fn written_data(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeS
             spec.labels.get(SCHEDULE_LABEL).is_some_and(|schedule| schedule != SCHEDULE_OFF)
         }
     };
+    if keeps_running { mounted_for_writing(spec, service, slot) } else { BTreeSet::new() }
+}
+
+/// Like [`written_data`], for services of any mode.
+pub fn mounted_for_writing(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeSet<LocalData> {
     let data = |mount: &Mount| match mount.kind {
         MountKind::Volume => (!mount.source.is_empty()).then(|| LocalData::Volume(mount.source.clone())),
         MountKind::Bind => host_folder(&mount.source),
@@ -33,7 +38,7 @@ pub fn written_data(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeS
         | MountKind::Cluster
         | MountKind::Image => None,
     };
-    let writable = spec.task.container.mounts.iter().filter(|mount| keeps_running && !mount.read_only);
+    let writable = spec.task.container.mounts.iter().filter(|mount| !mount.read_only);
     names_in_slot(writable.filter_map(data).collect(), spec, service, slot)
 }
 

@@ -15,3 +15,5 @@ services:
 
 volumes:
   logvolume01:
+    labels:
+      swarm.volume.writers: many

@@ -13,6 +13,8 @@ use crate::command::service::flags::merge;
 use crate::command::service::flags::removals::RemoveFlags;
 use crate::command::service::{lookups, registry_auth};
 use crate::exit::CommandFailure;
+use crate::output::note;
+use crate::output::problem::printable;
 use crate::parse::{environment, image};
 use crate::service_spec::one_off::{one_off, one_off_like};
 use crate::service_spec::{self, setting_error};
@@ -69,12 +71,27 @@ pub async fn request(args: &Args, client: &ApiClient) -> anyhow::Result<CreateRe
     {
         lookups::put_pinned(&mut spec, &pinned);
     }
+    if let Some(service) = original.as_ref().filter(|_| starts_second_server(args, &what, &mut spec)) {
+        note(&printable(&format!(
+            "warning: without a command, this task starts a second server on the volumes of {}, which can destroy the \
+             data of a database. Write the command after `--`",
+            service.spec.name
+        )));
+    }
     let path = match &original {
         Some(service) => format!("/services/create?registryAuthFrom={}", escape(&service.id)),
         None => "/services/create".to_owned(),
     };
     let may_lack_separator = original.is_some() && what.image.is_some() && what.command.is_empty();
     Ok(CreateRequest { path, spec, registry_auth, may_lack_separator })
+}
+
+/// Returns `true` if the task runs its default program with a writable mount.
+fn starts_second_server(args: &Args, what: &WhatToRun<'_>, spec: &mut ServiceSpec) -> bool {
+    let mut mounts = service_spec::container(spec).mounts.iter();
+    what.command.is_empty()
+        && args.container.entrypoint.is_none()
+        && mounts.any(|mount| !mount.read_only && !mount.source.is_empty())
 }
 
 /// The image and the command that the user has specified.

@@ -53,6 +53,7 @@ pub async fn add_files(
         chosen.push(ChosenPath { path, content, choice });
     }
     let warnings = project.share(request, &deployed, &mut chosen);
+    project.check_links(&chosen, |path| std::fs::canonicalize(path).ok());
     project.result()?;
     warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
     // A data folder inside another mounted folder must not travel with that folder.

@@ -167,11 +167,11 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         record_control(call.role(), tables, &mut changes);
         record_author(&author, tables, &mut changes);
         seen = Some(version);
-        let warning = rules::scaling_warning(tables, &changes[0]);
-        Ok((changes, warning))
+        let about_data = rules::data_warnings(tables, &changes[0]);
+        Ok((changes, about_data))
     });
     match (made.await, &wanted) {
-        (Ok(warning), _) => warnings.extend(warning),
+        (Ok(about_data), _) => warnings.extend(about_data),
         (Err(error), RequestedSpec::New(spec)) => {
             return Err(explain_unknown_network(context, error, &spec.task).await);
         }

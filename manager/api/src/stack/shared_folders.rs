@@ -23,7 +23,55 @@ pub fn label_mounts(tables: &Tables, stack: &str, specs: &mut [ServiceSpec]) -> 
             mount.volume.get_or_insert_default().labels.insert(SHARED_FOLDER_LABEL.into(), folder.clone());
         }
     }
+    check_volume_options(tables, specs)
+}
+
+/// Returns an error if services share files through the `driver_opts` of a volume, and nothing keeps them on one node.
+fn check_volume_options(tables: &Tables, specs: &[ServiceSpec]) -> Result<(), ApiError> {
+    let mounts =
+        service_mounts(specs, |mount| source_in_options(mount).or_else(|| local_path(tables, mount)));
+    let all: Vec<&Mount> = specs.iter().flat_map(|spec| &spec.task.container.mounts).collect();
+    for group in mount_groups(&mounts).values().filter(|group| group.is_shared) {
+        let members = || group.members.iter().map(|(index, _)| all[*index]);
+        let Some(volume) = members().find(|mount| mount.kind == MountKind::Volume) else { continue };
+        let data = LocalData::of_mount(volume);
+        if data.is_none() || members().any(|mount| LocalData::of_mount(mount) != data) {
+            return Err(ApiError::conflict(format!(
+                "services share files through the `driver_opts` of the volume {}, but could run on different nodes. \
+                 Mount one volume without these options, or the same path, in all of them",
+                volume.source
+            )));
+        }
+    }
     Ok(())
+}
+
+/// Returns the folder that a volume binds, or its name if it is in the memory of its node.
+fn source_in_options(mount: &Mount) -> Option<PathBuf> {
+    let options = &mount.volume.as_ref()?.driver.as_ref()?.options;
+    if options.get("type").is_some_and(|kind| kind == "tmpfs") {
+        return (!mount.source.is_empty()).then(|| mount.source.clone().into());
+    }
+    let is_bind = options.get("o")?.split(',').any(|option| option == "bind" || option == "rbind");
+    Some(host_folder(options.get("device").filter(|_| is_bind)?)?.name().into())
+}
+
+/// Returns the mounts of all services, in their order. Those of global services have no source.
+fn service_mounts(
+    specs: &[ServiceSpec],
+    source: impl Fn(&Mount) -> Option<PathBuf>,
+) -> Vec<ServiceMount<'_>> {
+    let mut mounts = Vec::new();
+    for spec in specs {
+        mounts.extend(spec.task.container.mounts.iter().map(|mount| ServiceMount {
+            service: &spec.name,
+            source: source(mount).filter(|_| !spec.mode.is_global()),
+            target: Path::new(&mount.target),
+            read_only: mount.read_only,
+            is_global: spec.mode.is_global(),
+        }));
+    }
+    mounts
 }
 
 /// Returns the folder of each mount with data, by the index of the mount in the stack.
@@ -32,16 +80,7 @@ fn folders_of_mounts(
     stack: &str,
     specs: &[ServiceSpec],
 ) -> Result<BTreeMap<usize, String>, ApiError> {
-    let mut mounts = Vec::new();
-    for spec in specs {
-        mounts.extend(spec.task.container.mounts.iter().map(|mount| ServiceMount {
-            service: &spec.name,
-            source: local_path(tables, mount).filter(|_| !spec.mode.is_global()),
-            target: Path::new(&mount.target),
-            read_only: mount.read_only,
-            is_global: spec.mode.is_global(),
-        }));
-    }
+    let mounts = service_mounts(specs, |mount| local_path(tables, mount));
     let groups = mount_groups(&mounts);
     let shared_groups = groups.values().filter(|group| group.is_shared);
     let shared: BTreeSet<usize> =

@@ -13,6 +13,7 @@ use common::object::writers::{may_share, repository, written_data};
 use common::object::{LocalData, Service, ServiceSpec, VolumeCopy};
 
 use super::draft::StackDraft;
+use super::project::check_changes_are_kept;
 use crate::http::error::ApiError;
 
 impl StackDraft<'_> {
@@ -48,6 +49,20 @@ impl StackDraft<'_> {
         Ok(())
     }
 
+    /// Returns an error if a new service replaces one with the same image whose tasks have changed project files.
+    pub fn check_renamed_changes(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
+        if self.before.service_by_name(&spec.name).is_some() {
+            return Ok(());
+        }
+        let is_pruned = |old: &Service| self.after.services.get(old.id).is_none_or(|now| now.removed);
+        let pruned = self.before.services.iter().filter(|old| !old.removed && is_pruned(old));
+        pruned.filter(|old| repository(old.spec()) == repository(spec)).try_for_each(|old| {
+            let mut renamed = ServiceSpec::clone(old.spec());
+            renamed.task.container.mounts.clear();
+            check_changes_are_kept(self.before, &renamed)
+        })
+    }
+
     /// Adds a warning for each volume that the deployment takes away from its last service. A service that was renamed, or
     /// whose volume was renamed, starts without this data.
     pub fn warn_about_unused_data(&mut self) {
@@ -59,8 +74,7 @@ impl StackDraft<'_> {
             })
         };
         let prefix = format!("{}_", self.stack);
-        let current =
-            self.before.volume_copies.iter().filter(|copy| !copy.is_outdated && !copy.data.is_project());
+        let current = self.before.volume_copies.iter().filter(|copy| !copy.is_outdated);
         for copy in current.filter(|copy| copy.users.keys().any(|name| name.starts_with(&prefix))) {
             if is_used(self.before, copy) && !is_used(&self.after, copy) {
                 self.result.warnings.push(format!(

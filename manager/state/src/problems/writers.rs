@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::object::lease::WRITERS_LABEL;
-use common::object::writers::{may_share, repository, written_data};
+use common::object::writers::{may_share, mounted_for_writing, repository, written_data};
 use common::object::{LocalData, NodeId, Service, TaskState};
 use common::time::Timestamp;
 
@@ -26,7 +26,7 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         let tasks = view.tables.tasks_of_service(service.id);
         for task in tasks.filter(|task| task.should_run() && task.status.state == TaskState::Running) {
             let (Some(node), spec) = (task.node, service.spec()) else { continue };
-            for data in written_data(spec, service.id, task.slot.number()) {
+            for data in mounted_for_writing(spec, service.id, task.slot.number()) {
                 let writer = DataWriter { service, since: task.meta.created_at };
                 by_data.entry((node, data, repository(spec))).or_default().push(writer);
             }
@@ -35,9 +35,7 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let mut problems = BTreeMap::new();
     for ((node, data, _), writers) in by_data {
         let Some(first) = writers.iter().min_by_key(|writer| writer.since) else { continue };
-        for second in
-            writers.iter().filter(|second| !may_share(first.service.spec(), second.service.spec(), &data))
-        {
+        for second in writers.iter().filter(|second| is_second_server(first.service, second.service, &data)) {
             let (other, hostname) = (first.service.name(), view.tables.hostname_or_id(node));
             problems.entry(second.service.id).or_insert_with(|| Problem {
                 summary: format!("{other} has the same image, and also writes to the {data} on {hostname}"),
@@ -51,6 +49,15 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         }
     }
     problems.into_values().collect()
+}
+
+/// Returns `true` unless the services have declared that they share the data, or one is a job with another command.
+fn is_second_server(first: &Service, second: &Service, data: &LocalData) -> bool {
+    let runs_once =
+        [first, second].iter().any(|service| written_data(service.spec(), service.id, 1).is_empty());
+    let [one, other] = [first, second].map(|service| &service.spec().task.container);
+    let has_same_command = one.command == other.command && one.args == other.args;
+    !may_share(first.spec(), second.spec(), data) && (!runs_once || has_same_command)
 }
 
 #[cfg(test)]
@@ -82,12 +89,13 @@ mod tests {
     fn only_undeclared_writers_with_the_same_image_are_reported() {
         const JOB: ServiceMode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
         #[rustfmt::skip]
-        let cases: [(u128, fn(&mut ServiceSpec), bool); 7] = [ // node and change of the second service, is reported
+        let cases: [(u128, fn(&mut ServiceSpec), bool); 8] = [ // node and change of the second service, is reported
             (1, |_| {},                                                              true),
             (2, |_| {},                                                              false),
             (1, |spec| spec.task.container.image = "backup:2".into(),                false),
             (1, |spec| spec.task.container.mounts[0].read_only = true,               false),
-            (1, |spec| spec.mode = JOB,                                              false),
+            (1, |spec| spec.mode = JOB,                                              true),
+            (1, |spec| (spec.mode, spec.task.container.args) = (JOB, vec!["dump".into()]), false),
             (1, |spec| spec.labels = [(STACK_LABEL.into(), "stack1".into())].into(), false),
             (1, |spec| spec.labels = [(WRITERS_LABEL.into(), "many".into())].into(), false),
         ];

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use cluster_state::decide::{has_same_program, has_same_tasks, schedule};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
-use common::object::replica_data::scale_up_warning;
+use common::object::replica_data::{scale_up_warning, unmount_warning};
 use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Service, ServiceId, ServiceSpec, Version};
@@ -48,6 +48,14 @@ use crate::http::error::ApiError;
 pub fn scaling_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {
     let ProposedChange::Service(write) = change else { return None };
     scale_up_warning(tables.services.get(write.id()).map(|service| &**service), write.value()?)
+}
+
+/// Returns the warnings about data for an update of a single service.
+pub fn data_warnings(tables: &Tables, change: &ProposedChange) -> Vec<String> {
+    let ProposedChange::Service(write) = change else { return Vec::new() };
+    let versions = tables.services.get(write.id()).zip(write.value());
+    let unmounted = versions.and_then(|(before, after)| unmount_warning(before.spec(), after.spec()));
+    scaling_warning(tables, change).into_iter().chain(unmounted).collect()
 }
 
 /// Validates a spec and returns the change that creates the service. The store checks whether the name is unique.

@@ -52,7 +52,10 @@ fn deployments_and_rollbacks_do_not_overwrite_changed_files() {
     assert_eq!(changes(&fixture.deploy(version("2")).unwrap()), [""; 0]);
     let mut without_mount = version("2");
     without_mount["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]);
-    for refused in [fixture.deploy(version("3")), fixture.roll_back(None), fixture.deploy(without_mount)] {
+    let mut renamed = with_mount(&folder("shop_site", "2"), &[]);
+    (renamed["Services"][0]["Spec"]["Name"], renamed["Prune"]) = (json!("shop_site"), json!(true));
+    let [without_mount, renamed] = [without_mount, renamed].map(|request| fixture.deploy(request));
+    for refused in [fixture.deploy(version("3")), fixture.roll_back(None), without_mount, renamed] {
         let message = refused.unwrap_err().message;
         assert!(message.contains("changed on node1: /app/a, /app/b/c."), "{message}");
     }

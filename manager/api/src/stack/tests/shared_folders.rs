@@ -90,3 +90,29 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn files_that_are_only_shared_through_volume_options_are_refused() {
+    let volume = |name: &str, options: Value| json!({"Type": "volume", "Source": name, "Target": "/d", "VolumeOptions": {"DriverConfig": {"Options": options}}});
+    let bound = |name: &str| volume(name, json!({"type": "none", "o": "bind", "device": "/srv/data"}));
+    let memory = |name: &str| volume(name, json!({"type": "tmpfs", "device": "tmpfs"}));
+    let path = json!({"Type": "bind", "Source": "/srv/data/media", "Target": "/d", "ReadOnly": true});
+    #[rustfmt::skip]
+    let cases = [ // mounts of two services, is accepted
+        (bound("one"),  bound("one"),  true),
+        (bound("one"),  bound("two"),  false),
+        (bound("one"),  path,          false),
+        (memory("one"), memory("one"), false),
+        (memory("one"), memory("two"), true),
+    ];
+    for (first, second, is_accepted) in cases {
+        let service = |name: &str, mount: Value| json!({"Spec": {"Name": name, "TaskTemplate": {"ContainerSpec": {"Image": "i", "Mounts": [mount]}}}});
+        let request = json!({"Services": [service("shop_db", first), service("shop_web", second)]});
+        let mut content =
+            StackContent::from_request(STACK, serde_json::from_value(request.clone()).unwrap()).unwrap();
+        content.place_at_host_paths(&Tables::default(), STACK, None);
+        let error = content.problems.into_result().err().map(|error| error.message);
+        assert_eq!(error.is_none(), is_accepted, "{request}: {error:?}");
+        assert!(error.is_none_or(|message| message.contains("driver_opts")));
+    }
+}

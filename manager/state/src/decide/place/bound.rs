@@ -15,6 +15,9 @@ use super::nodes::NodeIndex;
 use super::turn::{GroupPlacement, report_reason};
 use crate::store::Tables;
 
+/// Maximum number of nodes for which a waiting task explains why it cannot use their copies.
+const EXCLUSIONS_MAX: usize = 3;
+
 impl PlacementState {
     /// Assigns the tasks of a group one by one, because each slot can have its data on another node. Returns the tasks
     /// that still wait, and the reason why the last of them waits.
@@ -93,10 +96,13 @@ impl PlacementState {
                     let position = self.nodes.number(node).map(|index| self.nodes.entry(index).position);
                     position.is_some_and(|position| ranking.rank(position).is_some())
                 };
-                match excluded.iter().find(|(node, _)| is_suitable(**node)) {
-                    Some((node, exclusion)) => describe_exclusion(tables, exclusion, *node),
-                    None => return no_suitable_node(ranking),
+                let suitable = excluded.iter().filter(|(node, _)| is_suitable(**node)).take(EXCLUSIONS_MAX);
+                let reasons: Vec<_> =
+                    suitable.map(|(node, why)| describe_exclusion(tables, why, *node)).collect();
+                if reasons.is_empty() {
+                    return no_suitable_node(ranking);
                 }
+                reasons.join("; ")
             }
             DataLocation::Anywhere { .. } => return no_suitable_node(ranking),
             DataLocation::OnNodes { nodes, data } => match nodes.first() {

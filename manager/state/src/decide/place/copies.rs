@@ -105,13 +105,14 @@ impl<'a> CopySearch<'a> {
         sorted
     }
 
-    /// Returns `true` if the slot must not use the copy of this slot of its service. A cache of a removed slot is free.
+    /// Returns `true` if the slot must not use the copy of this slot of its service. A cache of a removed slot is free,
+    /// and so is the copy of an earlier global service with the same name, whose slot is 0.
     fn excludes(&self, other: u64, may_be_lost: bool) -> bool {
         let exists = || {
             let mut tasks = self.tables.tasks_of_slot(self.service.id, TaskSlot::Number(other));
             tasks.any(|task| task.should_run())
         };
-        self.is_exclusive && other != self.slot && (!may_be_lost || exists())
+        self.is_exclusive && other != 0 && other != self.slot && (!may_be_lost || exists())
     }
 
     fn known_copies(

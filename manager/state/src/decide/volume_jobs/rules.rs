@@ -91,6 +91,10 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
     if present.is_some_and(|there| !there.is_outdated) || tasks_using(tables, &data, target).next().is_some()
     {
         Err(format!("the {data} is already in use on {hostname}"))
+    } else if present
+        .is_some_and(|there| there.is_standby && there.history() != history && there.users != copy.users)
+    {
+        Err(format!("{hostname} has the standby copy of another replica's {data}"))
     } else if present.is_some_and(|there| there.history() != history) {
         Err(format!(
             "{hostname} has an outdated copy of the {data} with changes that the current copy lacks. If they are not \

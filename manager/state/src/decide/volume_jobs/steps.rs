@@ -15,6 +15,8 @@ use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Maximum number of transfers of one job. If the leader changes more often, the job fails.
 const ATTEMPTS_MAX: u32 = 5;
+/// Maximum number of reasons that an error lists if no node is suitable.
+const REFUSALS_MAX: usize = 3;
 /// Length to which the reason of a failure is cut. It can contain text from a node.
 const REASON_CHARS_MAX: usize = 600;
 
@@ -59,18 +61,21 @@ pub enum JobStep {
 pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec<ProposedChange>, String> {
     let mut stored = new_job(tables, &request, now);
     check_idle(tables, &stored)?;
-    let mut first_refusal = None;
+    let mut refusals = Vec::new();
     for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
         stored.job.target = target;
         match check(tables, &stored).and_then(|()| check_room(tables, &stored)) {
             Ok(()) => return Ok([write_job(&stored), clear_replaced(tables, &stored)].concat()),
-            Err(reason) => first_refusal = first_refusal.or(Some(reason)),
+            Err(reason) if refusals.len() < REFUSALS_MAX && !refusals.contains(&reason) => {
+                refusals.push(reason)
+            }
+            Err(_) => {}
         }
     }
-    Err(match (first_refusal, request.target) {
-        (Some(reason), Some(_)) => reason,
-        (Some(reason), None) => format!("no suitable node ({reason})"),
-        (None, _) => "the cluster has no other node".into(),
+    Err(match (refusals.join("; "), request.target) {
+        (reason, Some(_)) => reason,
+        (reasons, None) if reasons.is_empty() => "the cluster has no other node".into(),
+        (reasons, None) => format!("no suitable node ({reasons})"),
     })
 }
 
