@@ -37,6 +37,8 @@ pub enum IneffectiveLabel {
          this path. This starts without the data, so make a dump first"
     )]
     AnonymousVolume { path: String },
+    #[error("the standby copy cannot start the service, because it also needs the folder {path} of its node")]
+    NodeFolder { path: String },
 }
 
 /// Returns `true` if the label configures how data is protected.

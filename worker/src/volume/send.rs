@@ -81,7 +81,8 @@ impl VolumeExchange {
         timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
         let last = async {
             if let Some(change) = transfer.stamp_change {
-                for folder in folders.iter().cloned() {
+                for folder in &folders {
+                    let folder = folder.clone();
                     blocking(move || folder.change_stamp(change)).await?;
                 }
             }

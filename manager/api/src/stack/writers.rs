@@ -4,6 +4,7 @@
 //! declared that they share data.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use cluster_state::decide::place;
 use cluster_state::decide::volume_jobs::CopyUser;
@@ -27,7 +28,7 @@ impl StackDraft<'_> {
         let added = &after - &before;
         for name in &self.result.leftover_services {
             let Some(leftover) = self.before.service_by_name(name) else { continue };
-            if let Some(data) = written(leftover).intersection(&added).next() {
+            if let Some(data) = overlapping(&added, written(leftover)).next() {
                 return Err(ApiError::conflict(format!(
                     "cannot write to the {data}, because {name} also writes to it, and is no longer in the Compose \
                      file. If you have renamed the service, deploy with --prune"
@@ -37,7 +38,7 @@ impl StackDraft<'_> {
         let others = self.after.services.iter().filter(|other| !other.removed && !added.is_empty());
         for other in others.filter(|other| is_same_server(spec, other.spec())) {
             if let Some(data) =
-                written(other).intersection(&added).find(|data| !may_share(spec, other.spec(), data))
+                overlapping(&added, written(other)).find(|data| !may_share(spec, other.spec(), data))
             {
                 return Err(ApiError::conflict(format!(
                     "cannot write to the {data}, because {} has the same image and also writes to it. Remove that \
@@ -109,4 +110,15 @@ impl StackDraft<'_> {
 fn is_same_server(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let [first, second] = [one, other].map(|spec| &spec.task.placement.constraints);
     repository(one) == repository(other) && (first == second || first.is_empty() || second.is_empty())
+}
+
+/// Returns the data in `own` that is also in `others`, contains one of their folders, or is inside one.
+fn overlapping(own: &BTreeSet<LocalData>, others: BTreeSet<LocalData>) -> impl Iterator<Item = &LocalData> {
+    let overlap = |one: &LocalData, other: &LocalData| match (one, other) {
+        (LocalData::Folder(one), LocalData::Folder(other)) => {
+            Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
+        }
+        _ => one == other,
+    };
+    own.iter().filter(move |data| others.iter().any(|other| overlap(data, other)))
 }

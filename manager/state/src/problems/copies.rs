@@ -49,7 +49,10 @@ pub(super) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
 /// Returns a problem for each node whose machine has data that the cluster still expects on its earlier node.
 pub(super) fn rejoined_nodes(view: &ProblemView<'_>) -> Vec<Problem> {
     let tables = view.tables;
-    let current = tables.volume_copies.iter().filter(|copy| !copy.is_outdated);
+    // A task that waits reports any data. Here, only a stamp shows that the node really has the data.
+    let is_verified =
+        |copy: &VolumeCopy| matches!(copy.data, LocalData::Volume(_)) && copy.expected.identity.is_some();
+    let current = tables.volume_copies.iter().filter(|copy| !copy.is_outdated && is_verified(copy));
     let mut nodes: BTreeSet<NodeId> = current.filter_map(|copy| Some(successor(tables, copy)?.id)).collect();
     for target in tables.cluster().into_iter().flat_map(|cluster| cluster.backup_targets.values()) {
         if let BackupLocation::Folder { node, .. } = target.location {

@@ -45,9 +45,10 @@ pub(super) fn missing_data(
     let first = waiting.iter().filter_map(details).min_by_key(|waiting| waiting.since)?;
     let reason = place::awaited_data_text(tables, &first.data, first.node);
     // Users copy the command, and operators choose the names of volumes.
-    let name = Some(first.data.name()).filter(|name| is_safe_in_shell(name)).unwrap_or("NAME");
-    let mut standbys = tables.copies_of(&first.data).filter(|copy| copy.is_standby);
-    let remedy = match standbys.find(|copy| copy.node != first.node) {
+    let is_safe = |name: &&str| name.split('/').all(|part| part.is_empty() || is_safe_in_shell(part));
+    let name = Some(first.data.name()).filter(is_safe).unwrap_or("NAME");
+    let standbys = tables.copies_of(&first.data).filter(|copy| copy.is_standby && copy.node != first.node);
+    let remedy = match standbys.max_by_key(|copy| copy.copied_at) {
         Some(standby) => {
             format!("`swarm volume recover {name}` starts it with the standby copy on {}", standby.hostname)
         }

@@ -1,12 +1,14 @@
 //! Services whose labels request backups, copies or other protection of data, but have no effect.
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::Service;
 use common::object::data_labels::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
+use common::object::volume::{LostDataPolicy, copy_interval, local_data, lost_data_policy};
+use common::object::{LocalData, Service};
 
 use super::ProblemView;
 use super::advice::command;
 use super::causes::problem;
+use crate::store::Tables;
 
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let of_service = |service: &Service| {
@@ -15,6 +17,9 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         let paths = anonymous.flat_map(|task| task.status.data.iter().flat_map(|data| data.anonymous.keys()));
         let hidden = paths.filter(|path| is_inside_protected_volume(service.spec(), path));
         found.extend(hidden.map(|path| IneffectiveLabel::AnonymousVolume { path: path.clone() }));
+        found.extend(
+            folders_next_to_standby(view.tables, service).map(|path| IneffectiveLabel::NodeFolder { path }),
+        );
         let texts: Vec<String> = found.iter().map(ToString::to_string).collect();
         (!texts.is_empty()).then(|| Problem {
             summary: texts.join("; "),
@@ -27,13 +32,30 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     services.filter_map(|service| of_service(service)).collect()
 }
 
+/// Returns the folders without which a service with a standby copy does not start. Folders on shared storage have no records.
+fn folders_next_to_standby(tables: &Tables, service: &Service) -> impl Iterator<Item = String> {
+    let spec = service.spec();
+    let all = local_data(&spec.task.container);
+    let has_standby =
+        all.iter().any(|data| matches!(data, LocalData::Volume(_)) && copy_interval(spec, data).is_some());
+    let needed = all.into_iter().filter(move |data| {
+        has_standby
+            && matches!(data, LocalData::Folder(_))
+            && lost_data_policy(spec, data) == LostDataPolicy::Wait
+            && tables.copies_of(data).any(|copy| !copy.is_outdated)
+    });
+    needed.map(|data| data.name().into())
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use common::object::container::Mount;
+    use common::object::container::{Mount, MountKind};
     use common::object::data_stamp::TaskData;
-    use common::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
+    use common::object::{
+        NodeId, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
+    };
 
     use super::super::testing::{TestView, ago};
     use super::*;
@@ -53,6 +75,21 @@ mod tests {
             view.tables.set(task.id, Some(Arc::new(task)));
             assert_eq!(view.summaries(problems).len(), usize::from(is_reported), "{path}");
         }
+    }
+
+    #[test]
+    fn folder_of_a_service_with_a_standby_copy_is_reported() {
+        let mut view = TestView::new(1, 0);
+        let labels = [("swarm.copy".into(), "5m".into())].into();
+        let mut spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };
+        for (kind, source) in [(MountKind::Volume, "data"), (MountKind::Bind, "/srv/wal")] {
+            spec.task.container.mounts.push(Mount { kind, source: source.into(), ..Mount::default() });
+        }
+        view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(5)))));
+        assert_eq!(view.summaries(problems), []);
+        let copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Folder("/srv/wal".into()), NodeId(1));
+        view.tables.set(copy.id, Some(Arc::new(copy)));
+        assert!(view.summaries(problems)[0].1.contains("also needs the folder /srv/wal"));
     }
 
     #[test]

@@ -88,8 +88,9 @@ mod tests {
     #[test]
     fn only_undeclared_writers_with_the_same_image_are_reported() {
         const JOB: ServiceMode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
+        type Change = fn(&mut ServiceSpec);
         #[rustfmt::skip]
-        let cases: [(u128, fn(&mut ServiceSpec), bool); 8] = [ // node and change of the second service, is reported
+        let cases: [(u128, Change, bool); 8] = [ // node and change of the second service, is reported
             (1, |_| {},                                                              true),
             (2, |_| {},                                                              false),
             (1, |spec| spec.task.container.image = "backup:2".into(),                false),

@@ -40,8 +40,9 @@ fn folder(spec: &ServiceSpec) -> String {
 
 #[test]
 fn groups_keep_the_folder_under_which_their_data_is_recorded() {
+    type Records<'a> = &'a [(&'a str, u128)];
     #[rustfmt::skip]
-    let cases: [(&[&str], &[(&str, u128)], _); 8] = [ // mounts, records, folder of each service
+    let cases: [(&[&str], Records<'_>, _); 8] = [ // mounts, records, folder of each service
         (&["/m", "/m/tv:ro"],         &[],                            Some("/m /m")),
         (&["/m:ro", "/m/tv:ro"],      &[],                            Some("- -")),
         (&["/:ro", "/tmp", "/tmp/a"], &[],                            Some("- - -")),

@@ -115,3 +115,18 @@ fn services_with_data_on_different_nodes_cannot_begin_to_share_a_volume() {
     let error = fixture.deploy(request).unwrap_err().message;
     assert!(error.contains("services that share data must run on one node"), "{error}");
 }
+
+#[test]
+fn renamed_service_with_a_nested_folder_requires_prune() {
+    let with_folder = |name: &str, source: &str| {
+        let mut request = with_services(name, false);
+        let mounts = json!([{"Type": "bind", "Source": source, "Target": "/d"}]);
+        request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts;
+        request
+    };
+    for (source, is_accepted) in [("/srv", false), ("/srv/db/17", false), ("/srv/db2", true)] {
+        let mut fixture = StackFixture::new();
+        fixture.deploy(with_folder("db", "/srv/db")).unwrap();
+        assert_eq!(fixture.deploy(with_folder("pg", source)).is_ok(), is_accepted, "{source}");
+    }
+}

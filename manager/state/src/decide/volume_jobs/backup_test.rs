@@ -32,7 +32,11 @@ fn add_service(view: &mut TestView, id: u128, name: &str, labels: &[(&str, &str)
     let labels = labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     let mut spec = ServiceSpec { name: name.into(), labels, ..ServiceSpec::default() };
     for (index, volume) in [(1, "data"), (2, "log")] {
-        spec.task.container.mounts.push(Mount { source: volume.into(), ..Mount::default() });
+        spec.task.container.mounts.push(Mount {
+            source: volume.into(),
+            target: format!("/{volume}"),
+            ..Mount::default()
+        });
         let new = VolumeCopy::new(VolumeCopyId(index), LocalData::Volume(volume.into()), NodeId(2));
         let mut copy = view.tables.volume_copies.get(new.id).map_or(new, |copy| VolumeCopy::clone(copy));
         copy.users.insert(name.into(), [1].into());
@@ -192,6 +196,17 @@ fn default_backup_is_never_one_of_other_data() {
     let replica = VolumeCopy::new(VolumeCopyId(3), data(&view).data.clone(), NodeId(3));
     view.tables.set(replica.id, Some(Arc::new(replica)));
     assert!(restore::newest(&view.tables, &data(&view), stored[..1].iter()).is_err());
+}
+
+#[test]
+fn dump_is_not_restored_into_an_anonymous_volume_inside_the_mount() {
+    let mut view = cluster(&[]);
+    let mut copy = VolumeCopy::new(VolumeCopyId(3), LocalData::anonymous("db", 1), NodeId(2));
+    copy.anonymous.insert("/data/pg".into(), "0a1b".into());
+    view.tables.set(copy.id, Some(Arc::new(copy)));
+    let job = restore_job(BackupName { is_dump: true, ..name("data/20261101T03", 7) });
+    let refused = restore::start(&view.tables, data(&view), job, NOW, &mut SeededRandom::new(1, "restore"));
+    assert!(refused.unwrap_err().contains("db.1 stores /data/pg in an anonymous volume"));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Restores: which backup is the default, which copies it replaces, and where their content is kept.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use common::object::backup_name::BackupName;
@@ -9,7 +10,7 @@ use common::random::Random;
 use common::time::Timestamp;
 
 use super::backup::{self, uses_command};
-use super::group::group;
+use super::group::{group, users};
 use super::rules::check;
 use super::steps::{JobRequest, check_idle, clear_replaced, new_job};
 use super::{StoredJob, copy_on};
@@ -62,6 +63,7 @@ pub fn start(
     } else if name.is_dump {
         // The command can change all of these volumes, so all of them are kept.
         stored.copies = backup::volumes_together(tables, &copy);
+        stored.copies.iter().try_for_each(|copy| check_nothing_is_hidden(tables, copy))?;
     } else if name.volumes.len() > 1 {
         if !name.volumes.is_sorted_by(|one, other| one < other)
             || !name.volumes.iter().any(|volume| volume == copy.data.name())
@@ -97,6 +99,27 @@ pub fn start(
         ProposedChange::VolumeCopy(if is_new { ObjectWrite::create(next) } else { ObjectWrite::update(next) })
     });
     Ok((writes.chain(clear_replaced(tables, &stored)).collect(), request.id))
+}
+
+/// Returns an error if a task has an anonymous volume inside this one. Its previous content would not be kept.
+fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), String> {
+    for user in users(tables, copy) {
+        let data = LocalData::anonymous(&user.spec.name, user.slot);
+        let anonymous = copy_on(tables, &data, copy.node);
+        let mounts =
+            user.spec.task.container.mounts.iter().filter(|mount| LocalData::of_mount(mount).is_some());
+        let is_hidden =
+            |path: &&String| mounts.clone().any(|mount| Path::new(path).starts_with(&mount.target));
+        let mut paths =
+            anonymous.iter().filter(|copy| !copy.is_outdated).flat_map(|copy| copy.anonymous.keys());
+        if let Some(path) = paths.find(is_hidden) {
+            return Err(format!(
+                "{} stores {path} in an anonymous volume, whose content could not be kept. Mount a named volume at this path",
+                user.name()
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the name of the volume that keeps the content of `copy`, or `None` if no task has written to the copy.
