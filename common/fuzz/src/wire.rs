@@ -34,7 +34,7 @@ use common_fuzz::take_byte;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const READERS: [fn(&[u8]); 21] = [
+const READERS: [fn(&[u8]); 22] = [
     read::<NodeJoinRequest>,
     read::<NodeJoinResponse>,
     read::<RenewRequest>,

@@ -29,8 +29,10 @@ use common::object::{
 use common::shutdown::BackgroundTasks;
 use common::time::{SystemClock, Timestamp};
 use common::transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
+use common::wire::frame::{expect_message, write_message};
 use common::wire::join::KnownManager;
 use common::wire::logs::LogRequest;
+use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
@@ -141,10 +143,22 @@ impl FakeCluster {
     }
 }
 
+/// Returns a stream to a node that only answers `Inspect`.
+fn node_that_finds(found: FoundData, tasks: &BackgroundTasks) -> TransportStream {
+    let (near, mut far) = tokio::io::duplex(1 << 10);
+    tasks.spawn_until_stopped(async move {
+        if let Ok(VolumeOrder::Inspect { .. }) = expect_message(&mut far, 1 << 10).await {
+            write_message(&mut far, &VolumeReport::Found(found)).await.unwrap();
+        }
+    });
+    let (recv, send) = tokio::io::split(near);
+    TransportStream { send: Box::new(send), recv: Box::new(recv) }
+}
+
 impl ClusterControl for FakeCluster {
     fn open_volumes(&self, node: NodeId, _: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
         let found = self.found_data.lock().unwrap().get(&node).copied();
-        async move { Ok(super::volumes::node_that_finds(found.ok_or("no response")?, &self.tasks)) }.boxed()
+        async move { Ok(node_that_finds(found.ok_or("no response")?, &self.tasks)) }.boxed()
     }
 
     fn local_tables(&self) -> Tables {

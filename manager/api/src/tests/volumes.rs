@@ -3,11 +3,7 @@
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::object::data_stamp::{DataStamp, FoundData};
 use common::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
-use common::shutdown::BackgroundTasks;
 use common::time::Timestamp;
-use common::transport::TransportStream;
-use common::wire::frame::{expect_message, write_message};
-use common::wire::volumes::{VolumeOrder, VolumeReport};
 use serde_json::json;
 
 use super::client::TestApi;
@@ -15,18 +11,6 @@ use super::fake::{FakeCluster, FakeHost};
 use super::work::create_service;
 
 const PATH: &str = "/swarm/x/volumes";
-
-/// Returns a stream to a node that only answers `Inspect`.
-pub fn node_that_finds(found: FoundData, tasks: &BackgroundTasks) -> TransportStream {
-    let (near, mut far) = tokio::io::duplex(1 << 10);
-    tasks.spawn_until_stopped(async move {
-        if let Ok(VolumeOrder::Inspect { .. }) = expect_message(&mut far, 1 << 10).await {
-            write_message(&mut far, &VolumeReport::Found(found)).await.unwrap();
-        }
-    });
-    let (recv, send) = tokio::io::split(near);
-    TransportStream { send: Box::new(send), recv: Box::new(recv) }
-}
 
 #[tokio::test]
 async fn data_is_released_and_recovered_without_deleting_a_copy() {
