@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use common::engine_api::container::Mount;
 use common::engine_api::stack::StackDeployRequest;
-use common::object::mount_groups::{ServiceMount, host_folder, mount_groups};
+use common::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
 use common::object::project::MountChoice::{self, Data, Files, Host};
 
 use super::deployed::mounts;
@@ -160,12 +160,11 @@ impl Project {
 
     /// Reports the paths that only overlap with a data folder because of a symbolic link. `resolve` follows links.
     pub fn check_links(&mut self, chosen: &[ChosenPath], resolve: impl Fn(&str) -> Option<PathBuf>) {
-        let overlap = |one: &Path, other: &Path| one.starts_with(other) || other.starts_with(one);
         let existing: Vec<_> =
             chosen.iter().filter_map(|one| Some((one, resolve(&one.path.source)?))).collect();
         for (data, real_data) in existing.iter().filter(|(one, _)| one.choice == Data) {
-            for (other, _) in existing.iter().filter(|(_, real)| overlap(real, real_data)) {
-                if !overlap(Path::new(&data.path.source), Path::new(&other.path.source)) {
+            for (other, _) in existing.iter().filter(|(_, real)| paths_overlap(real, real_data)) {
+                if !paths_overlap(&data.path.source, &other.path.source) {
                     self.error(
                         &other.path,
                         &SharingError::Link { folder: data.path.shown.clone() }.to_string(),

@@ -166,6 +166,13 @@ pub struct Mount {
     pub image_subpath: Option<String>,
 }
 
+impl Mount {
+    /// Returns a label in the volume options.
+    pub fn label(&self, name: &str) -> Option<&String> {
+        self.volume.as_ref()?.labels.get(name)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MountKind {
     Bind,

@@ -114,7 +114,7 @@ fn missing_mount(spec: &ServiceSpec, mounts: &[Mount], label: &str, value: &str)
 /// Returns the backup target that labels select for a mount, if they request backups or name a target.
 fn backup_target<'a>(spec: &'a ServiceSpec, mount: &'a Mount) -> Option<&'a str> {
     LocalData::of_mount(mount).filter(|data| can_be_copied(spec, data))?;
-    let label = |name| mount.volume.as_ref().and_then(|own| own.labels.get(name)).or(spec.labels.get(name));
+    let label = |name| mount.label(name).or(spec.labels.get(name));
     label(TARGET_LABEL).map(String::as_str).or(label(BACKUP_LABEL).map(|_| DEFAULT_TARGET))
 }
 

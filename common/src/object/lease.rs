@@ -14,10 +14,7 @@ pub const WRITERS_LABEL: &str = "swarm.volume.writers";
 /// Returns the volumes and folders for which tasks need a lease. Names can still contain templates. The label of a
 /// volume takes precedence over the label in `service_labels`.
 pub fn leased_data(spec: &ContainerSpec, service_labels: &BTreeMap<String, String>) -> BTreeSet<LocalData> {
-    let label = |mount: &Mount, name: &str| {
-        let own = mount.volume.as_ref().and_then(|options| options.labels.get(name));
-        own.or(service_labels.get(name)).cloned()
-    };
+    let label = |mount: &Mount, name: &str| mount.label(name).or(service_labels.get(name)).cloned();
     let has_one_writer =
         |mount: &&Mount| !mount.read_only && label(mount, WRITERS_LABEL).is_some_and(|value| value == "one");
     let shared_data = |mount: &Mount| match LocalData::of_mount(mount) {

@@ -65,6 +65,11 @@ pub fn mount_groups(mounts: &[ServiceMount<'_>]) -> BTreeMap<PathBuf, MountGroup
     groups
 }
 
+/// Returns `true` if both paths are equal, or one contains the other.
+pub fn paths_overlap(one: impl AsRef<Path>, other: impl AsRef<Path>) -> bool {
+    one.as_ref().starts_with(&other) || other.as_ref().starts_with(&one)
+}
+
 /// Returns the data at a path of the nodes, or `None` for sockets and system folders.
 pub fn host_folder(path: &str) -> Option<LocalData> {
     LocalData::of_mount(&Mount { kind: MountKind::Bind, source: path.into(), ..Mount::default() })
@@ -72,7 +77,7 @@ pub fn host_folder(path: &str) -> Option<LocalData> {
 
 /// Returns the value of `SHARED_FOLDER_LABEL`.
 pub fn shared_folder(mount: &Mount) -> Option<&str> {
-    mount.volume.as_ref()?.labels.get(SHARED_FOLDER_LABEL).map(String::as_str)
+    mount.label(SHARED_FOLDER_LABEL).map(String::as_str)
 }
 
 #[cfg(test)]

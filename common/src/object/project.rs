@@ -181,7 +181,7 @@ impl ChangedFiles {
 
 /// Returns the path in the project that a mount represents.
 pub fn project_path(mount: &Mount) -> Option<&str> {
-    mount.volume.as_ref()?.labels.get(PROJECT_LABEL).map(String::as_str)
+    mount.label(PROJECT_LABEL).map(String::as_str)
 }
 
 /// Returns `true` if the tasks of this spec can change project files.

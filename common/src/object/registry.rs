@@ -24,6 +24,14 @@ pub fn registry_of(image: &str) -> &str {
     split_registry(image).0
 }
 
+/// Returns the name of an image without its tag.
+pub fn without_tag(name: &str) -> &str {
+    match name.rsplit_once(':') {
+        Some((repository, tag)) if !tag.contains('/') => repository,
+        _ => name,
+    }
+}
+
 /// Splits the name of an image into the host of its registry and the rest. Tags and digests remain in the rest.
 pub fn split_registry(name: &str) -> (&str, &str) {
     match name.split_once('/') {

@@ -17,8 +17,7 @@ pub fn writable_local_data(spec: &ContainerSpec) -> BTreeSet<LocalData> {
 /// Returns the data that all replicas share on one node, because its label declares this.
 pub fn declared_as_shared(spec: &ServiceSpec) -> BTreeSet<LocalData> {
     let has_many_writers = |mount: &&Mount| {
-        let own = mount.volume.as_ref().and_then(|options| options.labels.get(WRITERS_LABEL));
-        own.or(spec.labels.get(WRITERS_LABEL)).is_some_and(|value| value == "many")
+        mount.label(WRITERS_LABEL).or(spec.labels.get(WRITERS_LABEL)).is_some_and(|value| value == "many")
     };
     spec.task.container.mounts.iter().filter(has_many_writers).filter_map(LocalData::of_mount).collect()
 }

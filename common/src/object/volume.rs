@@ -14,7 +14,7 @@ use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
 use super::data_stamp::{AnonymousVolumes, ExpectedData};
 use super::lease::leased_data;
 use super::mount_groups::shared_folder;
-use super::node::{NodeDescription, Platform};
+use super::node::{NodeDescription, Platform, is_safe_in_shell};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
 use super::volume_job::{BackupRecord, COPY_LABEL, JobFailure, VolumeJob, parse_copy_interval};
@@ -168,6 +168,12 @@ impl LocalData {
         matches!(self, LocalData::Project(_))
     }
 
+    /// Returns the name for a command that users copy, or `NAME` if a shell would interpret the name.
+    pub fn name_in_command(&self) -> &str {
+        let is_safe = self.name().split('/').all(|part| part.is_empty() || is_safe_in_shell(part));
+        if is_safe { self.name() } else { "NAME" }
+    }
+
     pub fn is_anonymous(&self) -> bool {
         matches!(self, LocalData::Anonymous(_))
     }
@@ -307,8 +313,7 @@ pub fn has_single_writer(spec: &ServiceSpec) -> bool {
 
 /// Returns `true` if the label of the volume lets tasks start without its data.
 pub fn may_be_lost(mount: &Mount) -> bool {
-    let label = mount.volume.as_ref().and_then(|options| options.labels.get(LOST_LABEL));
-    label.and_then(|value| value.parse().ok()) == Some(LostDataPolicy::Empty)
+    mount.label(LOST_LABEL).and_then(|value| value.parse().ok()) == Some(LostDataPolicy::Empty)
 }
 
 /// Returns what happens to a task if this data is lost. The label of the volume takes precedence over the label of the
@@ -333,7 +338,7 @@ pub fn copy_interval(spec: &ServiceSpec, data: &LocalData) -> Option<Duration> {
 pub fn label<'a>(spec: &'a ServiceSpec, data: &LocalData, name: &str) -> Option<&'a String> {
     let mut mounts =
         spec.task.container.mounts.iter().filter(|mount| can_expand_to(spec, &mount.source, data.name()));
-    mounts.find_map(|mount| mount.volume.as_ref()?.labels.get(name)).or_else(|| spec.labels.get(name))
+    mounts.find_map(|mount| mount.label(name)).or_else(|| spec.labels.get(name))
 }
 
 /// Returns `true` if the source of a mount has this name in some slot of the service.

@@ -8,6 +8,7 @@ use super::container::{Mount, MountKind};
 use super::job_policy::{SCHEDULE_LABEL, SCHEDULE_OFF};
 use super::lease::WRITERS_LABEL;
 use super::mount_groups::host_folder;
+use super::registry::without_tag;
 use super::stack::STACK_LABEL;
 use super::volume::{label, names_in_slot};
 use super::{LocalData, ServiceId, ServiceMode, ServiceSpec};
@@ -54,6 +55,5 @@ pub fn may_share(one: &ServiceSpec, other: &ServiceSpec, data: &LocalData) -> bo
 /// Returns the image without its tag and digest, because two versions of a server are as dangerous as one.
 pub fn repository(spec: &ServiceSpec) -> &str {
     let image = &spec.task.container.image;
-    let tagged = image.split_once('@').map_or(image.as_str(), |(tagged, _)| tagged);
-    tagged.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(tagged, |(name, _)| name)
+    without_tag(image.split_once('@').map_or(image.as_str(), |(tagged, _)| tagged))
 }

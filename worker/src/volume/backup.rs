@@ -32,7 +32,7 @@ const COMMAND_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// One end of a pipe, for a thread that blocks.
 pub(super) struct BlockingPipe(pub DuplexStream);
 
-/// The side of `supervise_thread` that the thread uses.
+/// Lets the thread of `supervise_thread` report its progress and its result.
 pub(super) struct ThreadProgress<T> {
     pub shared: Arc<SendProgress>,
     result: oneshot::Sender<io::Result<T>>,
@@ -143,7 +143,7 @@ impl VolumeExchange {
         supervise_thread(writing, order).await
     }
 
-    /// `names` must be sorted, so that two orders cannot deadlock.
+    /// Locks volumes. `names` must be sorted, so that two orders cannot deadlock.
     pub(super) async fn lock_all(&self, names: &[String]) -> OrderResult<Vec<OwnedMutexGuard<()>>> {
         let mut guards = Vec::new();
         for name in names {

@@ -58,10 +58,7 @@ impl VolumeExchange {
         let names: BTreeSet<&String> = transfer.volumes.iter().map(|(name, _)| name).collect();
         names.iter().for_each(|name| drop(self.superseded.send(String::clone(name))));
         let mut superseded = self.superseded.subscribe();
-        let mut guards = Vec::new();
-        for name in &names {
-            guards.push(timeout(VOLUME_STALL_MAX, self.locks.get(String::clone(name)).lock_owned()).await?);
-        }
+        let guards = self.lock_all(&Vec::from_iter(names.iter().copied().cloned())).await?;
         let (mut volumes, mut unpacking) = (Vec::new(), None);
         let building = self.build(transfer, order, &mut volumes, &mut unpacking);
         let built = tokio::select! {

@@ -20,13 +20,11 @@ use tracing::{info, warn};
 
 use super::archive::BoundedFile;
 use super::backup::{BlockingPipe, ThreadProgress, supervise_thread, temporary_file};
-use super::exchange::{
-    OrderResult, VolumeExchange, blocking, folder_of, proceed, read_order, refused, report,
-};
+use super::exchange::{OrderResult, VolumeExchange, blocking, folder_of, read_order, refused, report};
 use super::extract::extract;
 use super::folder::VolumeFolder;
 use super::handle::unless_missing;
-use super::send::PROCEED_WAIT;
+use super::send::await_proceed;
 use super::stage::StageMode;
 use super::unpack::check_space;
 
@@ -216,11 +214,6 @@ async fn check(
         })
     };
     supervise_thread(unpacking, order).await
-}
-
-async fn await_proceed(order: &mut TransportStream) -> OrderResult {
-    report(&mut order.send, &VolumeReport::Ready).await?;
-    timeout(PROCEED_WAIT, proceed(&mut order.recv)).await?
 }
 
 /// Reports `Ready` if there is enough space, and writes the chunks that follow to a file.

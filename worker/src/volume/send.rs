@@ -41,7 +41,7 @@ const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);
 /// Number of attempts to let a paused container continue.
 const CONTINUE_ATTEMPTS_MAX: usize = 3;
 /// How long the source waits for `Proceed`. The leader gives up earlier if the tasks do not stop.
-pub(super) const PROCEED_WAIT: Duration = Duration::from_secs(3_600);
+const PROCEED_WAIT: Duration = Duration::from_secs(3_600);
 /// Maximum number of records that wait for the network. The packer waits if the queue is full.
 const RECORDS_WAITING_MAX: usize = 32;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
@@ -77,8 +77,7 @@ impl VolumeExchange {
             error = cancelled(&mut order.recv) => return Err(error),
             failed = progress.report(&mut order.send) => return failed,
         };
-        report(&mut order.send, &VolumeReport::Ready).await?;
-        timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
+        await_proceed(order).await?;
         let last = async {
             if let Some(change) = transfer.stamp_change {
                 for folder in &folders {
@@ -230,6 +229,12 @@ impl VolumeExchange {
         }
         Ok(())
     }
+}
+
+/// Reports `Ready`, and waits for `Proceed`.
+pub(super) async fn await_proceed(order: &mut TransportStream) -> OrderResult {
+    report(&mut order.send, &VolumeReport::Ready).await?;
+    timeout(PROCEED_WAIT, proceed(&mut order.recv)).await?
 }
 
 async fn read_base(

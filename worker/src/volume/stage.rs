@@ -8,16 +8,15 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use common::transport::TransportStream;
 use common::wire::frame::expect_message;
-use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VolumeReport, VolumeTransfer};
+use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VolumeTransfer};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::runtime::Handle;
-use tokio::time::timeout;
 
 use super::backup::supervise;
-use super::exchange::{OrderResult, VolumeExchange, blocking, proceed, report};
+use super::exchange::{OrderResult, VolumeExchange, blocking};
 use super::folder::VolumeFolder;
 use super::pack::{FolderPacker, PackPass};
-use super::send::{OutgoingTransfer, PROCEED_WAIT, SendProgress};
+use super::send::{OutgoingTransfer, SendProgress, await_proceed};
 use super::survey::survey;
 use super::unpack::{FolderUnpacker, UnpackState, check_space};
 
@@ -73,8 +72,7 @@ impl VolumeExchange {
         };
         supervise(live, &progress, order).await?;
         if mode == StageMode::Stop {
-            report(&mut order.send, &VolumeReport::Ready).await?;
-            timeout(PROCEED_WAIT, proceed(&mut order.recv)).await??;
+            await_proceed(order).await?;
         }
         let last = async {
             match mode {

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 
 use cluster_state::store::Tables;
 use common::object::container::{Mount, MountKind};
-use common::object::mount_groups::{SHARED_FOLDER_LABEL, ServiceMount, host_folder, mount_groups};
+use common::object::mount_groups::{
+    SHARED_FOLDER_LABEL, ServiceMount, host_folder, mount_groups, paths_overlap,
+};
 use common::object::{LocalData, NodeId, ServiceSpec};
 
 use super::host_paths::hostnames;
@@ -131,9 +133,8 @@ fn recorded_folder(
         let has_own_record = copies.iter().any(|copy| Path::new(copy.data.name()) == *path);
         for copy in &copies {
             let folder = Path::new(copy.data.name());
-            let overlaps = folder.starts_with(path) || path.starts_with(folder);
             let is_of_stack = copy.users.keys().any(|service| service.starts_with(&prefix));
-            if folder == *path || (!has_own_record && overlaps && is_of_stack) {
+            if folder == *path || (!has_own_record && paths_overlap(folder, path) && is_of_stack) {
                 recorded.entry(copy.data.name()).or_default().insert(copy.node);
             }
         }

@@ -4,12 +4,12 @@
 //! declared that they share data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 
 use cluster_state::decide::place;
 use cluster_state::decide::volume_jobs::CopyUser;
 use cluster_state::store::Tables;
 use common::object::lease::WRITERS_LABEL;
+use common::object::mount_groups::paths_overlap;
 use common::object::writers::{may_share, repository, written_data};
 use common::object::{LocalData, Service, ServiceSpec, VolumeCopy};
 
@@ -115,9 +115,7 @@ fn is_same_server(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 /// Returns the data in `own` that is also in `others`, contains one of their folders, or is inside one.
 fn overlapping(own: &BTreeSet<LocalData>, others: BTreeSet<LocalData>) -> impl Iterator<Item = &LocalData> {
     let overlap = |one: &LocalData, other: &LocalData| match (one, other) {
-        (LocalData::Folder(one), LocalData::Folder(other)) => {
-            Path::new(one).starts_with(other) || Path::new(other).starts_with(one)
-        }
+        (LocalData::Folder(one), LocalData::Folder(other)) => paths_overlap(one, other),
         _ => one == other,
     };
     own.iter().filter(move |data| others.iter().any(|other| overlap(data, other)))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster_state::store::Tables;
 use common::object::data_stamp::{DataFault, FoundData};
-use common::object::{LocalData, NodeId, NodeState, VolumeCopy};
+use common::object::{LocalData, NodeId, VolumeCopy};
 use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
@@ -29,7 +29,7 @@ impl NodeFindings {
         // Without an identity, a node has nothing to compare.
         let is_checkable = |copy: &VolumeCopy| copy.expected.identity.is_some() || copy.data.is_anonymous();
         let copies = tables.copies_of(data).filter(|copy| !copy.is_outdated && is_checkable(copy));
-        let ready = copies.filter(|copy| is_ready(tables, copy.node));
+        let ready = copies.filter(|copy| tables.is_ready(copy.node));
         let queries =
             ready.map(async |copy| Ok::<_, ApiError>((copy.node, inspect(control, copy, false).await?)));
         Ok(Self(try_join_all(queries.collect::<Vec<_>>()).await?.into_iter().collect()))
@@ -44,7 +44,7 @@ impl NodeFindings {
 
     /// Returns `true` if no task can start with the copy.
     pub fn is_lost(&self, tables: &Tables, copy: &VolumeCopy) -> bool {
-        !is_ready(tables, copy.node) || self.fault(copy).is_some()
+        !tables.is_ready(copy.node) || self.fault(copy).is_some()
     }
 }
 
@@ -78,8 +78,4 @@ pub async fn inspect_data(
         VolumeReport::Found(found) => Ok(found),
         _ => Err("unexpected response from its node".into()),
     }
-}
-
-fn is_ready(tables: &Tables, node: NodeId) -> bool {
-    tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready)
 }

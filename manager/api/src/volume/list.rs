@@ -8,7 +8,7 @@ use cluster_state::decide::volume_jobs::{self, CopyUser};
 use cluster_state::store::Tables;
 use common::engine_api::volume::VolumeCopySummary;
 use common::object::volume::LostDataPolicy;
-use common::object::{LocalData, NodeId, NodeState, TaskSlot, VolumeCopy};
+use common::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
 use common::time::Timestamp;
 use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::future::join_all;
@@ -24,10 +24,11 @@ const MEASURE_WAIT: Duration = Duration::from_secs(3);
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(&*context.host, call.query()).await?;
     let mut names: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-    let is_ready =
-        |node| view.tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready);
-    for copy in
-        view.tables.volume_copies.iter().filter(|copy| call.query().flag("size") && is_ready(copy.node))
+    for copy in view
+        .tables
+        .volume_copies
+        .iter()
+        .filter(|copy| call.query().flag("size") && view.tables.is_ready(copy.node))
     {
         if let LocalData::Volume(name) = &copy.data {
             names.entry(copy.node).or_default().push(name.clone());

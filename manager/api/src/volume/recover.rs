@@ -12,7 +12,7 @@ use common::object::replica_data::writable_local_data;
 use common::object::task_error::TaskCause;
 use common::object::volume::names_in_slot;
 use common::object::volume_job::VolumeJobKind;
-use common::object::{LocalData, NodeId, NodeState, Task, TaskState, VolumeCopy};
+use common::object::{LocalData, NodeId, Task, TaskState, VolumeCopy};
 use common::random::{Random, SystemRandom};
 use common::time::Timestamp;
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
@@ -247,14 +247,13 @@ async fn verify_unchanged(control: &dyn ClusterControl, copy: &VolumeCopy) -> Re
 
 /// Returns the node with the newest standby copy of data that is lost.
 fn standby_node(tables: &Tables, data: &LocalData, findings: &NodeFindings) -> Result<NodeId, ApiError> {
-    let is_ready = |node| tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready);
     let is_lost = |history| {
         let mut copies = tables.copies_of(data);
         copies.any(|copy| !copy.is_outdated && copy.history() == history && findings.is_lost(tables, copy))
     };
     let usable = tables
         .copies_of(data)
-        .filter(|copy| copy.is_standby && is_ready(copy.node) && is_lost(copy.history()));
+        .filter(|copy| copy.is_standby && tables.is_ready(copy.node) && is_lost(copy.history()));
     usable.max_by_key(|copy| copy.copied_at).map(|copy| copy.node).ok_or_else(|| {
         ApiError::conflict(format!(
             "the {data} is not lost, or no ready node has a standby copy. Select one of the copies in `swarm volume ls` \

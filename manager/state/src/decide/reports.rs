@@ -163,7 +163,7 @@ fn bounded(mut status: TaskStatus) -> TaskStatus {
         *ports = kept.into();
     }
     status.changed_files = status.changed_files.map(|changes| Box::new(changes.bounded()));
-    status.data = status.data.filter(|data| codec::encode(data).len() <= TASK_DATA_BYTES_MAX);
+    status.data = status.data.filter(|data| codec::encoded_bytes(data) <= TASK_DATA_BYTES_MAX);
     status
 }
 

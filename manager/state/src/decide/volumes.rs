@@ -36,11 +36,12 @@ pub(super) fn record(pass: &mut PlanningPass, all: bool) {
 /// that a user has recovered elsewhere, or it runs on a copy that has turned out to be outdated.
 pub(super) fn replace_misplaced_tasks(pass: &mut PlanningPass, slots: &mut BTreeSet<(ServiceId, TaskSlot)>) {
     let is_misplaced = |task: &&Arc<Task>| {
-        let data = place::assigned_data(pass.tables(), task);
-        // `slot` replaces the tasks of lost nodes.
+        // The module `slot` replaces the tasks of lost nodes.
         task.should_run()
             && !pass.node_state(task).is_lost()
-            && data.iter().any(|data| data.requirement == DataRequirement::Elsewhere)
+            && place::assigned_data(pass.tables(), task)
+                .iter()
+                .any(|data| data.requirement == DataRequirement::Elsewhere)
     };
     let misplaced: Vec<_> = tasks_with_data(pass.tables()).filter(is_misplaced).cloned().collect();
     for task in misplaced {

@@ -2,7 +2,6 @@
 //! are not updated.
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::node::is_safe_in_shell;
 use common::object::volume::copy_interval;
 use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use common::object::{LocalData, NodeId, NodeState, Service, ServiceId, Task, VolumeCopy};
@@ -44,9 +43,7 @@ pub(super) fn missing_data(
     };
     let first = waiting.iter().filter_map(details).min_by_key(|waiting| waiting.since)?;
     let reason = place::awaited_data_text(tables, &first.data, first.node);
-    // Users copy the command, and operators choose the names of volumes.
-    let is_safe = |name: &&str| name.split('/').all(|part| part.is_empty() || is_safe_in_shell(part));
-    let name = Some(first.data.name()).filter(is_safe).unwrap_or("NAME");
+    let name = first.data.name_in_command();
     let standbys = tables.copies_of(&first.data).filter(|copy| copy.is_standby && copy.node != first.node);
     let remedy = match standbys.max_by_key(|copy| copy.copied_at) {
         Some(standby) => {

@@ -120,6 +120,10 @@ impl Tables {
             .filter_map(|node| Some((node.id, node.description.as_ref()?.inventory.stamp_of(data)?)))
     }
 
+    pub fn is_ready(&self, node: NodeId) -> bool {
+        self.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready)
+    }
+
     /// Returns `true` if a node is down or was removed from the cluster.
     pub fn is_lost(&self, node: NodeId) -> bool {
         self.nodes.get(node).is_none_or(|node| node.status.state == NodeState::Down)

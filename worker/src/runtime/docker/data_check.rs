@@ -9,7 +9,6 @@ use common::object::container::{Mount, MountKind};
 use common::object::data_stamp::{
     AssignedData, DataFault, DataRequirement, ExpectedData, FoundData, TaskData,
 };
-use common::object::node::is_safe_in_shell;
 use common::object::task_error::{TaskCause, TaskError};
 
 use super::named_volumes::NamedVolumes;
@@ -71,8 +70,8 @@ async fn check_anonymous(
                          run --rm -v {name}:/old -v {}:/new busybox cp -a /old/. /new`, or start empty with `swarm volume \
                          release {}`",
                         setup.node_hostname,
-                        name_in_command(&new),
-                        name_in_command(&assigned.data),
+                        new.name_in_command(),
+                        assigned.data.name_in_command(),
                     )));
                 }
             }
@@ -86,7 +85,7 @@ async fn inspect(volumes: &NamedVolumes, data: &LocalData) -> Result<InspectedDa
 }
 
 fn describe(data: &LocalData, fault: DataFault, hostname: &str) -> String {
-    let name = name_in_command(data);
+    let name = data.name_in_command();
     let remedy = match fault {
         DataFault::Missing => format!("start without data with `swarm volume release {name}`"),
         DataFault::Different | DataFault::Older | DataFault::Superseded => {
@@ -96,12 +95,6 @@ fn describe(data: &LocalData, fault: DataFault, hostname: &str) -> String {
     format!(
         "the {data} on {hostname} {fault}. Use another copy with `swarm volume recover {name}`, restore a backup, or {remedy}"
     )
-}
-
-/// Users copy the commands, and operators choose the names of volumes.
-fn name_in_command(data: &LocalData) -> &str {
-    let is_safe = data.name().split('/').all(|part| part.is_empty() || is_safe_in_shell(part));
-    if is_safe { data.name() } else { "NAME" }
 }
 
 fn unusable(text: String) -> RunError {

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use common::object::{NodeId, NodeState, Task, TaskSlot, TaskState};
+use common::object::{NodeId, Task, TaskSlot, TaskState};
 
 use super::replicated_job::{of_current_run, stop_earlier_runs};
 use super::{ModeRules, NodeEligibility, node_eligibility};
@@ -37,7 +37,7 @@ fn reconcile_node(pass: &mut PlanningPass, context: &mut ServiceContext, node: N
     stop_earlier_runs(pass, context, slot);
     let tasks = pass.tasks_of_slot(context.service.id, slot);
     let alive = tasks.iter().any(|task| pass.is_alive(task));
-    let ready = pass.tables().nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready);
+    let ready = pass.tables().is_ready(node);
     match node_eligibility(pass, context, node) {
         NodeEligibility::Removed => tasks.iter().for_each(|task| pass.stop_and_delete(task.id)),
         NodeEligibility::Ineligible => {

@@ -9,7 +9,7 @@ use common::object::backup_policy::{BACKUP_COMMAND_LABEL, BackupMode, BackupPoli
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::volume::local_data_of_slot;
 use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, NodeState, Service, ServiceMode, TaskState, VolumeCopy};
+use common::object::{LocalData, NodeId, Service, ServiceMode, TaskState, VolumeCopy};
 use common::time::Timestamp;
 use common::wire::backups::TaskCommand;
 
@@ -94,7 +94,7 @@ fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>, now: Timestamp) -> bool {
             matches!(job.kind, VolumeJobKind::Standby | VolumeJobKind::Backup { is_scheduled: true, .. });
         !job.is_active() && (is_automatic || now >= job.since.plus(RESULT_PAUSE))
     };
-    tables.nodes.get(copy.node).is_some_and(|node| node.status.state == NodeState::Ready)
+    tables.is_ready(copy.node)
         && has_room(tables, copy.node)
         && group(tables, copy).iter().all(|other| other.job.as_ref().is_none_or(is_finished))
 }

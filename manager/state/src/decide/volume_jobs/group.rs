@@ -6,7 +6,6 @@ use std::sync::Arc;
 use common::object::volume::local_data_of_slot;
 use common::object::{LocalData, NodeId, Service, ServiceSpec, Task, VolumeCopy};
 
-use super::copy_on;
 use crate::store::Tables;
 
 /// A slot that uses a copy with one spec of its service.
@@ -76,7 +75,7 @@ pub(super) fn group(tables: &Tables, first: &Arc<VolumeCopy>) -> Vec<Arc<VolumeC
             needed.extend(tables.volume_copies.iter().filter(shares).map(|other| other.data.clone()));
         }
         for data in needed.iter().filter(|data| matches!(data, LocalData::Volume(_))) {
-            if let Some(other) = copy_on(tables, data, first.node).filter(|other| !other.is_outdated)
+            if let Some(other) = tables.copy_on(data, first.node).filter(|other| !other.is_outdated)
                 && group.insert(data.clone(), other.clone()).is_none()
             {
                 left.push(other.clone());

@@ -65,7 +65,3 @@ impl StoredJob {
         }
     }
 }
-
-fn copy_on<'a>(tables: &'a Tables, data: &'a LocalData, node: NodeId) -> Option<&'a Arc<VolumeCopy>> {
-    tables.copies_of(data).find(|copy| copy.node == node)
-}

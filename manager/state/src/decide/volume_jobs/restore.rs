@@ -9,11 +9,11 @@ use common::object::{LocalData, VolumeCopy, VolumeCopyId};
 use common::random::Random;
 use common::time::Timestamp;
 
+use super::StoredJob;
 use super::backup::{self, uses_command};
 use super::group::{group, users};
 use super::rules::check;
 use super::steps::{JobRequest, check_idle, clear_replaced, new_job};
-use super::{StoredJob, copy_on};
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
@@ -105,7 +105,7 @@ pub fn start(
 fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), String> {
     for user in users(tables, copy) {
         let data = LocalData::anonymous(&user.spec.name, user.slot);
-        let anonymous = copy_on(tables, &data, copy.node);
+        let anonymous = tables.copy_on(&data, copy.node);
         let mounts =
             user.spec.task.container.mounts.iter().filter(|mount| LocalData::of_mount(mount).is_some());
         let is_hidden =
@@ -141,7 +141,7 @@ pub(super) fn keep(
         let Some(name) = kept_name(copy, began_at) else { continue };
         let data = LocalData::Volume(name.clone());
         // The leader repeats a step whose outcome is unknown.
-        if copy_on(tables, &data, copy.node).is_none() {
+        if tables.copy_on(&data, copy.node).is_none() {
             job.kept.push(name);
             changes.push(ProposedChange::VolumeCopy(ObjectWrite::create(VolumeCopy {
                 hostname: copy.hostname.clone(),

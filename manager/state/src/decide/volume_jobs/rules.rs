@@ -7,7 +7,7 @@ use common::object::volume_job::VolumeJobKind;
 use common::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, ServiceMode, VolumeCopy};
 
 use super::group::{CopyUser, group, tasks_using, users};
-use super::{StoredJob, backup, copy_on};
+use super::{StoredJob, backup};
 use crate::decide::place;
 use crate::store::Tables;
 
@@ -87,7 +87,7 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
                 job.target == target && written == name
             })
     };
-    let present = copy_on(tables, &data, target);
+    let present = tables.copy_on(&data, target);
     if present.is_some_and(|there| !there.is_outdated) || tasks_using(tables, &data, target).next().is_some()
     {
         Err(format!("the {data} is already in use on {hostname}"))
@@ -127,7 +127,7 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<
     }
     for data in user.data() {
         if data.is_project() {
-            if copy_on(tables, &data, source.id).is_some_and(|copy| !copy.is_outdated) {
+            if tables.copy_on(&data, source.id).is_some_and(|copy| !copy.is_outdated) {
                 return Err(format!("{name} has changed the {data}, which would be left behind"));
             }
             continue;
@@ -138,7 +138,7 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<
                 "{name} also writes to the {data}, which would be left behind. Use a named volume"
             ));
         }
-        let is_unrecorded = !is_shared && copy_on(tables, &data, source.id).is_none();
+        let is_unrecorded = !is_shared && tables.copy_on(&data, source.id).is_none();
         if is_unrecorded && tasks_using(tables, &data, source.id).next().is_some() {
             return Err(format!("{name} is starting with the new {data}. Try again when it is running"));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use common::object::volume::copy_interval;
 use common::object::volume_job::{JobFailure, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeState, VolumeCopy};
+use common::object::{LocalData, VolumeCopy};
 use common::time::Timestamp;
 
 use super::StoredJob;
@@ -86,7 +86,7 @@ fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>) -> bool {
         .filter(|job| job.kind.backup_target().is_none())
         .map(|job| job.id)
         .collect();
-    tables.nodes.get(copy.node).is_some_and(|node| node.status.state == NodeState::Ready)
+    tables.is_ready(copy.node)
         && jobs.len() < STANDBY_JOBS_PER_NODE_MAX
         && group(tables, copy).iter().all(|other| other.active_job().is_none())
 }

@@ -9,7 +9,7 @@ use common::time::Timestamp;
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{StoredJob, backup, copy_on, restore, stamps, standby};
+use super::{StoredJob, backup, restore, stamps, standby};
 use crate::decide::place;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -215,7 +215,7 @@ fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
         tables.nodes.iter().map(|node| node.id).filter(|id| *id != copy.node).collect();
     nodes.sort_by_cached_key(|node| {
         let has_failed = failed.is_some_and(|job| job.target == *node);
-        let copied_at = copy_on(tables, &copy.data, *node).and_then(|there| there.copied_at);
+        let copied_at = tables.copy_on(&copy.data, *node).and_then(|there| there.copied_at);
         (
             std::cmp::Reverse(copied_at),
             has_failed,
@@ -278,7 +278,7 @@ fn received(
     random: &mut dyn Random,
 ) -> ProposedChange {
     let (target, (data, history)) = (stored.job.target, stored.on_target(copy));
-    let present = copy_on(tables, &data, target);
+    let present = tables.copy_on(&data, target);
     let is_standby = stored.job.kind == VolumeJobKind::Standby;
     let id = present.map_or_else(|| VolumeCopyId::generate(random), |present| present.id);
     let next = VolumeCopy {

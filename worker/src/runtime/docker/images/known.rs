@@ -7,6 +7,7 @@ use bollard::models::ImageInspect;
 use bollard::query_parameters::ListImagesOptions;
 use common::limits::ENGINE_CALL_TIME_MAX;
 use common::object::image::{ImageDigest, parse_digest};
+use common::object::registry::without_tag;
 
 use super::layers::chain_ids;
 use super::reference::find_image;
@@ -27,8 +28,8 @@ pub async fn known_layers(engine: &EngineClient, name: &str) -> Result<Vec<Image
         client.list_images(None::<ListImagesOptions>).await
     });
     let mut images = list.await?;
-    let repository = repository(name);
-    let is_other = |names: &[String]| !names.iter().any(|name| self::repository(name) == repository);
+    let repository = without_tag(name);
+    let is_other = |names: &[String]| !names.iter().any(|name| without_tag(name) == repository);
     images.sort_by_key(|image| (is_other(&image.repo_tags), Reverse(image.created)));
     let mut known = BTreeSet::new();
     for image in images.iter().take(IMAGES_INSPECTED_MAX) {
@@ -50,12 +51,4 @@ pub async fn known_layers(engine: &EngineClient, name: &str) -> Result<Vec<Image
 pub fn layers_of(image: &ImageInspect) -> Vec<ImageDigest> {
     let layers = image.root_fs.as_ref().and_then(|root| root.layers.as_deref()).unwrap_or_default();
     layers.iter().map(|layer| parse_digest(layer)).collect::<Option<_>>().unwrap_or_default()
-}
-
-/// Returns the name of an image without its tag.
-fn repository(name: &str) -> &str {
-    match name.rsplit_once(':') {
-        Some((repository, tag)) if !tag.contains('/') => repository,
-        _ => name,
-    }
 }
