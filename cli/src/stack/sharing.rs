@@ -158,7 +158,8 @@ impl Project {
         warnings
     }
 
-    /// Reports the paths that only overlap with a data folder because of a symbolic link. `resolve` follows links.
+    /// Adds an error for each path that leads into a data folder, or contains one, through a symbolic link. `resolve` returns
+    /// the path without links.
     pub fn check_links(&mut self, chosen: &[ChosenPath], resolve: impl Fn(&str) -> Option<PathBuf>) {
         let existing: Vec<_> =
             chosen.iter().filter_map(|one| Some((one, resolve(&one.path.source)?))).collect();
@@ -202,7 +203,7 @@ impl Project {
     }
 }
 
-/// `in_host_path` is a mount of a host path that contains the path.
+/// Returns an error if services cannot share the path. `in_host_path` is the mount of a host path that contains it.
 fn check_sharing(current: &ChosenPath, in_host_path: Option<&OuterMount>) -> Result<(), SharingError> {
     let ChosenPath { path, choice, .. } = current;
     if !path.is_shared || path.labelled == Some(Files) {

@@ -126,7 +126,7 @@ fn fields(entry: &TarEntry) -> Vec<u8> {
     let mut add = |key: &str, value: &[u8]| fields.extend(field(key.as_bytes(), value));
     match &entry.kind {
         TarEntryKind::File { size, parts } if entry.content_bytes() < *size => {
-            // GNU tar takes the size of the file from an empty last part.
+            // GNU tar only restores a hole at the end of a file if the list of parts ends with an empty part.
             let end = *size..*size;
             let map: Vec<_> = parts
                 .iter()

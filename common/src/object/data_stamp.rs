@@ -108,7 +108,7 @@ pub struct DataInventory {
 }
 
 impl ExpectedData {
-    /// Returns why the found data is not this data.
+    /// Returns an error if the data on the node is not the expected data.
     pub fn check(&self, found: FoundData) -> Result<(), DataFault> {
         match (self.identity, found) {
             (_, FoundData::Unverifiable) | (None, FoundData::Missing | FoundData::Unstamped) => Ok(()),

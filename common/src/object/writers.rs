@@ -1,4 +1,4 @@
-//! Finds the data that a service writes to permanently, so that an undeclared second writer can be detected. Pure.
+//! Finds the data that a long-running or scheduled service writes to, so that an undeclared second writer can be detected. Pure.
 //!
 //! Not here: leases, which enforce a single writer on shared storage (`lease`).
 
@@ -28,7 +28,7 @@ pub fn written_data(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeS
     if keeps_running { mounted_for_writing(spec, service, slot) } else { BTreeSet::new() }
 }
 
-/// Like [`written_data`], for services of any mode.
+/// Returns the named volumes and the folders that a slot mounts as writable, for services of any mode.
 pub fn mounted_for_writing(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeSet<LocalData> {
     let data = |mount: &Mount| match mount.kind {
         MountKind::Volume => (!mount.source.is_empty()).then(|| LocalData::Volume(mount.source.clone())),

@@ -35,7 +35,7 @@ pub enum BackupOrder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoredVolume {
     pub name: String,
-    /// Name of the new volume for the previous content. `None` if the volume must be empty.
+    /// Name of a new volume that keeps the previous content. With `None`, the restore fails unless the volume is empty.
     pub kept_as: Option<String>,
     /// The stamp for restored files.
     pub stamp: DataStamp,

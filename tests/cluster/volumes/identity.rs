@@ -54,7 +54,7 @@ async fn task_waits_for_deleted_data_and_its_standby_copy_is_kept() {
     assert_eq!((test.node_of_task().await, empty_starts()), (second, 1));
 }
 
-/// Stops the service, and deletes its volume without Swarm.
+/// Stops the service, and deletes its volume directly in the engine.
 async fn delete_volume(test: &VolumeCluster, worker: usize) {
     test.cluster.client(0).scale("db", 0).await.unwrap();
     let docker = test.engines[worker - 1].docker();

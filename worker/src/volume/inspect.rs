@@ -15,10 +15,10 @@ use crate::runtime::docker::NamedVolumes;
 
 /// Maximum size of the inventory, which is part of the node's description. Further volumes are left out.
 const INVENTORY_BYTES_MAX: usize = 24 << 10;
-/// Size of an encoded stamp, with a margin.
+/// Bytes that each volume adds to the inventory in addition to its name, rounded up.
 const INVENTORY_ENTRY_BYTES: usize = 64;
 
-/// A volume or folder as it is on this node.
+/// The result of inspecting a volume or folder on this node's disk.
 pub struct InspectedData {
     pub found: FoundData,
     /// `None` if the daemon cannot access the data.

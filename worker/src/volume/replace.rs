@@ -58,7 +58,7 @@ impl VolumeFolder {
 
     /// Moves the incoming content into an empty volume. Can be repeated, and deletes nothing after an error.
     pub fn keep_incoming(&self, kept: &Self) -> io::Result<()> {
-        // Nothing removes a folder with this name, which is the name of the other volume.
+        // The content first gets the name of the volume `kept`, so that no cleanup removes it as an incoming folder.
         let name = kept.data.parent().and_then(Path::file_name).ok_or(io::ErrorKind::InvalidInput)?;
         let parked = self.data.with_file_name(name);
         unless_missing(fs::rename(self.incoming(), &parked))?;

@@ -9,7 +9,7 @@
 //!   individual objects, and `draft` collects their changes. `problems` collects all errors of a request.
 //! - `project`: rules for the files of the project that services mount. `host_paths`: where services with paths of
 //!   the nodes run. `find_paths`: which nodes have these paths. `shared_folders`: which services share them.
-//! - `writers`: refuses a second writer after a service was renamed.
+//! - `writers`: checks what a deployment does to existing data, such as starting a second writer.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;

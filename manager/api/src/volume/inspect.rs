@@ -48,7 +48,7 @@ impl NodeFindings {
     }
 }
 
-/// Returns what the node of a copy has in its place. With `adopts`, content without a stamp gets a new identity.
+/// Queries the node of a copy for the data on its disk. With `adopts`, content without a stamp gets a new identity.
 pub(super) async fn inspect(
     control: &dyn ClusterControl,
     copy: &VolumeCopy,

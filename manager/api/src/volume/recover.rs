@@ -159,7 +159,7 @@ impl Selection<'_> {
     }
 }
 
-/// Returns the copies in whose place `chosen` is used. Other replicas keep their own data.
+/// Returns the copies that `chosen` replaces. Other replicas keep their own data.
 fn replaced_copies(tables: &Tables, chosen: &VolumeCopy, findings: &NodeFindings) -> Vec<VolumeCopy> {
     let mut others = copies(tables, &chosen.data);
     others.retain(|copy| copy.node != chosen.node);
@@ -208,7 +208,7 @@ fn check_known(tables: &Tables, copy: &VolumeCopy, found: FoundData) -> Result<(
     match found {
         FoundData::Missing => Err(is_missing(copy)),
         FoundData::Unverifiable => Ok(()),
-        // No task has used the content that a restore has replaced under its new name.
+        // A volume that a restore has kept has no recorded identity, because no task has used it under its new name.
         _ if tables.copy_on(&copy.data, copy.node).is_some_and(|known| known.expected.identity.is_none()) => {
             Ok(())
         }

@@ -1,5 +1,5 @@
-//! `POST /swarm/x/volumes/recover-all`: assigns the copies and backup targets of a lost node to the node as which its
-//! machine has joined again. The data stays the same, so standby copies and backups continue.
+//! `POST /swarm/x/volumes/recover-all`: assigns the copies and backup targets of a lost node to the new node of
+//! the same machine. The data stays the same, so standby copies and backups continue.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

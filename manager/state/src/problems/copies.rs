@@ -15,7 +15,7 @@ use super::backups::problem;
 use super::nodes::node_reference;
 use crate::store::Tables;
 
-/// Age of a record at which its node must have reported the volume.
+/// How long a node may take to report a new volume. After that, an unreported volume counts as lost.
 const REPORT_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// Returns the current copies and standby copies of services that their nodes no longer have.
@@ -49,7 +49,7 @@ pub(super) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
 /// Returns a problem for each node whose machine has data that the cluster still expects on its earlier node.
 pub(super) fn rejoined_nodes(view: &ProblemView<'_>) -> Vec<Problem> {
     let tables = view.tables;
-    // A task that waits reports any data. Here, only a stamp shows that the node really has the data.
+    // Only a stamp proves that the new node has the data. For other data, `missing_data` names the new node if a task waits.
     let is_verified =
         |copy: &VolumeCopy| matches!(copy.data, LocalData::Volume(_)) && copy.expected.identity.is_some();
     let current = tables.volume_copies.iter().filter(|copy| !copy.is_outdated && is_verified(copy));

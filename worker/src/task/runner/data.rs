@@ -1,5 +1,5 @@
 //! Delays the creation and the start of a task until this node has its data. Every task passes through these steps,
-//! whatever the managers believe about the node.
+//! regardless of the records of the managers.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Tests of services that write to the volume of a service that is no longer in the file.
+//! Tests of deployments that affect existing data: second writers, unused volumes, and data on different nodes.
 
 use common::object::{LocalData, NodeId, ServiceId, ServiceSpec, VolumeCopy, VolumeCopyId};
 

@@ -68,8 +68,8 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
     if looked {
         tasks = by_slot(pass, service);
     }
-    // Each slot has its own data, and members of a cluster know each other by their slots. Only the number then decides
-    // which slots are removed.
+    // Each slot has its own data, and members of a cluster know each other by their slots. Scaling down therefore
+    // removes the highest slots of such services.
     let is_ordered = context.slot_order().is_some() || place::has_data(pass.tables(), &context.service);
     let (mut filled, mut dead) = (Vec::new(), BTreeSet::new());
     for tasks in slots(&tasks) {

@@ -75,7 +75,7 @@ impl<'a> CopySearch<'a> {
         if sorted.nodes.is_empty() {
             sorted.nodes = current(&|copy| copy.users.iter().any(|(_, slot)| *slot == self.slot));
         }
-        // The copies of higher slots never stand in for the data of the first one, not even after its release.
+        // The copy of a higher slot never replaces the data of the first slot, even after `volume release`.
         let lowest = copies.values().map(KnownCopy::lowest_slot).min();
         if sorted.nodes.is_empty() && self.joins_others {
             sorted.nodes = current(&|copy| Some(copy.lowest_slot()) == lowest);
@@ -127,7 +127,7 @@ impl<'a> CopySearch<'a> {
             // its successor stays on the node or waits until that task has ended, unless the node is lost.
             let is_own = (user.service, user.slot) == (self.service.id, self.slot);
             let is_lost = || tables.is_lost(user.node);
-            // The record of a task on a lost node can have moved to the node as which its machine has joined again.
+            // If the machine of a lost node has joined again, `volume recover --all` moves the record to its new node.
             let is_replaced = || {
                 is_lost()
                     && tables.copy_on(data, user.node).is_none()

@@ -27,7 +27,7 @@ pub fn has_data(tables: &Tables, service: &Service) -> bool {
     !local_data(&service.spec().task.container).is_empty() || has_anonymous_volumes(tables, service)
 }
 
-/// Returns the volumes and folders of a slot, including its anonymous volumes. These come last.
+/// Returns the volumes and folders of a slot, including its anonymous volumes, which sort last.
 pub fn data_of_slot(
     tables: &Tables,
     service: &Service,
@@ -44,8 +44,8 @@ pub fn data_of_slot(
     data
 }
 
-/// Returns the data of a task that has records. The names in a global service are only known if they have no template, and
-/// its folders usually belong to the system of each node.
+/// Returns the volumes and folders of a task for which the cluster keeps records. For a global service, these are only the
+/// volumes without a template in their name, because its folders usually belong to the system of each node.
 pub fn data_of_task(tables: &Tables, task: &Task) -> BTreeSet<LocalData> {
     let Some(service) = tables.services.get(task.service) else { return BTreeSet::new() };
     let Some(spec) = service.spec_at(task.spec) else { return BTreeSet::new() };

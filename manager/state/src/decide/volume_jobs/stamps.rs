@@ -19,8 +19,8 @@ pub(super) fn reserve(stored: &mut StoredJob, now: Timestamp) {
     }
 }
 
-/// Records that an attempt has ended, whatever its nodes have written. Tasks can then start with a source that a failed move
-/// has retired, and the source gets a higher generation than the unused copy on the target.
+/// Marks the generations of an ended attempt as issued, whether or not its nodes have written them. After a failed move,
+/// tasks can then start with the retired source, which gets a higher generation than the unused copy on the target.
 pub(super) fn record_issued(stored: &mut StoredJob) {
     let job = &stored.job;
     for copy in stored.copies.iter_mut().filter(|_| job.generation > 0).map(Arc::make_mut) {
