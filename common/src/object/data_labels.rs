@@ -34,7 +34,7 @@ pub enum IneffectiveLabel {
     UnknownTarget { target: String },
     #[error(
         "backups and copies do not contain {path}, because the image declares a volume there: mount the named volume at \
-         this path. This starts without the data, so make a dump first"
+         this path. The task then waits, and shows the command that copies the data"
     )]
     AnonymousVolume { path: String },
     #[error("the standby copy cannot start the service, because it also needs the folder {path} of its node")]
