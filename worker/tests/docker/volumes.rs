@@ -1,6 +1,7 @@
 //! Anonymous volumes of containers that replace each other.
 
 use common::object::container::{ContainerSpec, Mount};
+use worker::runtime::docker::{LeftoverScope, remove_leftovers};
 use worker::runtime::{Predecessor, RunError, TaskSetup};
 
 use crate::support::{DockerTestNode, IMAGE, shell};
@@ -50,4 +51,26 @@ async fn a_container_gets_the_anonymous_volumes_of_its_predecessor() {
     let left = node.docker(&["volume", "ls", "-q"]);
     assert!(names.split_whitespace().all(|name| !left.contains(name)), "the volumes of a job are removed");
     node.docker(&["rmi", &image]);
+}
+
+#[tokio::test]
+async fn a_broken_node_that_leaves_keeps_anonymous_volumes_with_data() {
+    let Some(node) = DockerTestNode::of("a_broken_node_that_leaves_keeps_anonymous_volumes_with_data") else {
+        return;
+    };
+    let mounts = vec![Mount { target: "/anonymous".into(), ..Mount::default() }];
+    let container = ContainerSpec { mounts, ..shell("exec sleep 1000") };
+    let database = TaskSetup { predecessor: Predecessor::EndsBefore, ..node.task(container.clone()) };
+    let job = TaskSetup { predecessor: Predecessor::Unrelated, ..node.task(container) };
+    node.run(&database).await;
+    node.run(&job).await;
+    let volume_of =
+        |task: &TaskSetup| node.docker(&["inspect", "-f", "{{(index .Mounts 0).Name}}", &task.name]);
+    let (data, scratch) = (volume_of(&database), volume_of(&job));
+
+    remove_leftovers(node.engine(), node.id, LeftoverScope::Tasks).await.unwrap();
+    let left = node.docker(&["volume", "ls", "-q"]);
+    assert!(left.contains(&data), "the data of a service outlives its node");
+    assert!(!left.contains(&scratch), "the volume of a job is removed");
+    node.docker(&["volume", "rm", &data]);
 }

@@ -13,16 +13,16 @@ use common::object::NodeId;
 
 use super::bridge::NodeNetwork;
 use super::engine::{EngineCallKind, EngineClient, NOT_FOUND};
-use super::volumes::{anonymous_volumes, remove_unused};
+use super::volumes::{anonymous_volumes, marks_disposable, remove_unused};
 use super::{names, watch};
 use crate::runtime::RunError;
 
 /// Selects the containers of a node to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeftoverScope {
-    /// Containers of the cluster's tasks.
+    /// Containers of the cluster's tasks. Anonymous volumes that count as data remain.
     Tasks,
-    /// Also containers that users have started on cluster networks.
+    /// Also containers that users have started on cluster networks, and all anonymous volumes. For disposable clusters.
     AllContainers,
 }
 
@@ -35,9 +35,13 @@ pub async fn remove_leftovers(socket: &Path, node: NodeId, whose: LeftoverScope)
         if whose == LeftoverScope::Tasks && names::task_of(container.labels.as_ref(), node).is_none() {
             continue;
         }
-        volumes.extend(anonymous_volumes(container.mounts.as_deref()).into_values());
+        let with_volumes =
+            whose == LeftoverScope::AllContainers || marks_disposable(container.labels.as_ref());
+        if with_volumes {
+            volumes.extend(anonymous_volumes(container.mounts.as_deref()).into_values());
+        }
         let id = container.id.unwrap_or_default();
-        let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
+        let options = RemoveContainerOptionsBuilder::default().force(true).v(with_volumes).build();
         let remove = async |client: bollard::Docker| client.remove_container(&id, Some(options)).await;
         match engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, remove).await {
             Err(error) if !error.has_status(NOT_FOUND) => return Err(error.into()),

@@ -43,7 +43,11 @@ pub fn are_kept(setup: &TaskSetup) -> bool {
 
 /// Returns `true` if the anonymous volumes of the container may be removed with it.
 pub fn are_disposable(found: &ContainerInspectResponse) -> bool {
-    let labels = found.config.as_ref().and_then(|config| config.labels.as_ref());
+    marks_disposable(found.config.as_ref().and_then(|config| config.labels.as_ref()))
+}
+
+/// Like `are_disposable`, for the labels of a container.
+pub fn marks_disposable(labels: Option<&HashMap<String, String>>) -> bool {
     labels.is_some_and(|labels| labels.contains_key(DISPOSABLE_LABEL))
 }
 
