@@ -3,9 +3,11 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use common::object::http::DomainChallenge;
 use common::object::sensitive::Sensitive;
 use common::wire::http::{HttpRoute, HttpTable, RequestRate};
-use futures_util::stream;
+use futures_util::StreamExt;
+use futures_util::stream::{self, FuturesUnordered};
 use http_body_util::{BodyExt, Either, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
@@ -25,9 +27,9 @@ pub(super) async fn play_server(stream: tokio::io::DuplexStream, task: TaskId, i
             "/echo" => return Ok::<_, Infallible>(Response::new(Either::Left(request.into_body()))),
             "/events" => {
                 let first = stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from("data: first\n\n")))]);
-                let events = StreamBody::new(futures_util::StreamExt::chain(first, stream::pending()));
+                let events = StreamBody::new(first.chain(stream::pending()));
                 let response = response.header("content-type", "text/event-stream");
-                return Ok(response.body(Either::Right(events.boxed())).unwrap());
+                return Ok(response.body(Either::Right(BodyExt::boxed(events))).unwrap());
             }
             "/silent" => std::future::pending().await,
             "/socket" => {
@@ -102,6 +104,26 @@ async fn read_until(stream: &mut TcpStream, end: &str) -> String {
 }
 
 #[tokio::test]
+async fn only_a_few_requests_of_a_client_wait_for_a_challenge() {
+    let (scene, port) = start(&[PeerBehaviour::ServesHttp], Vec::new()).await;
+    let table = |challenge| HttpTable {
+        http_port: Some(port),
+        challenges: [("a".to_owned(), challenge)].into(),
+        ..HttpTable::default()
+    };
+    scene.world.agent.set_routes(table(None));
+    let mut requests: FuturesUnordered<_> =
+        (0..5).map(|_| ask(port, "GET /.well-known/acme-challenge/token", "a", "")).collect();
+    let first = requests.next().await.unwrap();
+    assert!(first.starts_with("HTTP/1.1 404"), "{first}");
+
+    let challenge = DomainChallenge { token: "token".into(), key_authorization: "proof".into() };
+    scene.world.agent.set_routes(table(Some(challenge)));
+    let others: Vec<_> = requests.collect().await;
+    assert!(others.iter().all(|response| response.ends_with("proof")), "{others:?}");
+}
+
+#[tokio::test]
 async fn routes_apply_their_rules() {
     let hash = bcrypt::hash_with_salt("secret", 4, [1; 16]).unwrap().to_string();
     let apr1 = "$apr1$saltsalt$LrttParrLPdxvgutaSXWJ0".to_owned();
@@ -152,6 +174,7 @@ async fn routes_apply_their_rules() {
         ("PUT /echo",     "small",    "Content-Length: 3\r\n\r\nabc", 200, "abc"),
         ("PUT /silent",   "small",    "Content-Length: 4\r\n\r\nabcd", 413, ""),
         ("PUT /silent",   "small",    "Transfer-Encoding: chunked\r\n\r\n4\r\nabcd\r\n0\r\n\r\n", 413, ""),
+        ("GET /echo",     "a",        "Transfer-Encoding: chunked\r\n\r\n4\r\nabcd\r\n0\r\n\r\n", 200, "abcd"),
         ("GET /silent",   "hasty",    "",     504, ""),
     ];
     for (start, host, rest, status, part) in cases {
@@ -258,7 +281,11 @@ async fn smuggled_requests_and_huge_headers_reach_no_task() {
         let response = send(headers).await;
         assert!(response.starts_with("HTTP/1.1 400"), "{headers}: {response}");
     }
-    for headers in [format!("X: {}", "x".repeat(200_000)), ["X: y"; 200].join("\r\n")] {
+    for headers in [200_000, 66_000]
+        .map(|bytes| format!("X: {}", "x".repeat(bytes)))
+        .into_iter()
+        .chain([["X: y"; 200].join("\r\n")])
+    {
         let response = send(&headers).await;
         assert!(response.is_empty() || response.starts_with("HTTP/1.1 431"), "{response}");
     }

@@ -27,7 +27,20 @@ const CONNECTION_HEADERS: [&str; 7] = [
     "upgrade",
 ];
 /// Headers with which proxies describe a request, in addition to `X-Forwarded-*`.
-const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-original-url", "x-real-ip", "x-rewrite-url"];
+const PROXY_HEADERS: [&str; 12] = [
+    "cf-connecting-ip",
+    "client-ip",
+    "fastly-client-ip",
+    "forwarded",
+    "forwarded-for",
+    "true-client-ip",
+    "x-client-ip",
+    "x-cluster-client-ip",
+    "x-forwarded",
+    "x-original-url",
+    "x-real-ip",
+    "x-rewrite-url",
+];
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct RequestTarget {
@@ -36,6 +49,16 @@ pub struct RequestTarget {
     pub domain: String,
     /// The path as the most tolerant server would understand it.
     pub plain_path: String,
+}
+
+/// Returns the size of the URL and of the headers, with their separators.
+pub fn size(head: &Parts) -> usize {
+    let url = head.uri.path_and_query().map_or(0, |path| path.as_str().len());
+    url + head
+        .headers
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + ": \r\n".len())
+        .sum::<usize>()
 }
 
 /// Returns what the request is for, or why it is ambiguous.
@@ -151,9 +174,9 @@ pub fn remove_connection_headers(headers: &mut HeaderMap) {
 /// Converts the headers of a client to the headers for a task.
 pub fn forward_headers(headers: &mut HeaderMap, target: &RequestTarget, origin: RequestOrigin) {
     remove_connection_headers(headers);
-    // Many servers treat `_` like `-`, and CGI programs use the header `Proxy` for their own requests.
+    // Many servers treat `_` and `.` like `-`, and CGI programs use the header `Proxy` for their own requests.
     let is_forged = |name: &&HeaderName| {
-        let plain = name.as_str().replace('_', "-");
+        let plain = name.as_str().replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         let is_of_proxy = plain.starts_with("x-forwarded-") || PROXY_HEADERS.contains(&plain.as_str());
         (is_of_proxy && (!origin.is_proxied || plain != name.as_str()))
             || matches!(&*plain, "proxy" | "trailer" | "expect")
@@ -267,6 +290,19 @@ mod tests {
         }
         assert_eq!((strip("/api//x", "/api").as_deref(), strip("/apiadmin", "/api")), (Some("/x"), None));
         fuzz_seeds().iter().for_each(|seed| fuzz(seed));
+    }
+
+    #[test]
+    fn no_spelling_of_a_proxy_header_reaches_the_task() {
+        let forged =
+            ["X.Forwarded.For", "X_Forwarded_Host", "x~real~ip", "True-Client-IP", "CF-Connecting-IP"];
+        let lines = forged.map(|name| format!("\n{name}: forged")).concat();
+        let mut head = parse_head(&format!("/\nHost: a\nX.Other: kept{lines}")).unwrap();
+        let (target, origin) =
+            (target(&head).unwrap(), origin(&head.headers, [10, 0, 0, 1].into(), false, &[]));
+        forward_headers(&mut head.headers, &target, origin);
+        assert!(head.headers.values().all(|value| value != "forged"), "{:?}", head.headers);
+        assert_eq!(head.headers["x.other"], "kept");
     }
 
     #[test]

@@ -15,7 +15,7 @@
 mod apr1;
 mod body;
 pub mod head;
-mod password;
+pub mod password;
 mod pool;
 mod quota;
 mod request;
@@ -47,13 +47,14 @@ pub(super) struct HttpServer {
     connections: ClientQuota,
     requests: ClientQuota,
     service_requests: Arc<PermitPool<ServiceId>>,
-    guesses: ClientQuota,
+    /// Requests that wait for a challenge.
+    challenges: ClientQuota,
     untrusted: OnceLock<Option<DomainTls>>,
 }
 
 impl HttpServer {
     pub fn new() -> Self {
-        let (routes, pool, stats, connections, requests, guesses, untrusted) = Default::default();
+        let (routes, pool, stats, connections, requests, challenges, untrusted) = Default::default();
         Self {
             routes,
             pool,
@@ -62,7 +63,7 @@ impl HttpServer {
             connections,
             requests,
             service_requests: PermitPool::new(usize::MAX, server::SERVICE_REQUESTS_MAX),
-            guesses,
+            challenges,
             untrusted,
         }
     }

@@ -1,37 +1,52 @@
 //! Basic authentication with the hashes of `htpasswd`.
 //!
-//! Hashing is slow on purpose, so correct passwords are remembered. Routes take turns with one processor for all other
-//! passwords: a client that guesses passwords only delays the first request of other users of the same route.
+//! Hashing is slow on purpose, so correct passwords are remembered. This must not help to guess them: a password is only
+//! remembered for the client that has sent it, and each client has one check at a time. A check that needs a hash
+//! continues if the client disconnects. Each guess therefore costs one hash, and a client that guesses only delays the
+//! first request of another client by one hash.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
+use common::object::http_labels::parse_users;
 use common::object::sensitive::Sensitive;
+use common::rate_limit::client_network;
+use common::shutdown::BackgroundTasks;
 use hyper::HeaderMap;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::{HttpServer, apr1, head};
+use super::{apr1, head};
+use crate::keyed_locks::KeyedLocks;
 
-/// Maximum number of passwords of one client that wait for their check. Further requests are rejected.
-const CLIENT_CHECKS_MAX: usize = 16;
+/// How long a request waits for the check of its password. It is then rejected.
+pub(super) const PASSWORD_WAIT: Duration = Duration::from_secs(20);
+/// Maximum number of remembered passwords of a route. At the limit, all of them are forgotten.
+const REMEMBERED_MAX: usize = 10_000;
 
+/// The passwords of one route.
 #[derive(Default)]
 pub struct PasswordCheck {
-    /// The digest of the last correct password of each user, salted with the user's hash.
-    correct: Mutex<BTreeMap<String, Vec<u8>>>,
-    turn: tokio::sync::Mutex<()>,
+    /// The digest of the last correct password of each user at each client, salted with the user's hash.
+    correct: Mutex<BTreeMap<(String, IpAddr), Vec<u8>>>,
+    clients: KeyedLocks<IpAddr>,
+    /// Routes take turns with the processor for hashes.
+    turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl PasswordCheck {
-    /// Returns `None` if too many passwords of the client are waiting.
+    /// Returns `None` if the password could not be checked in time. `hashing` has one permit for all routes.
     pub(super) async fn accepts(
         &self,
         users: &[(String, Sensitive)],
         headers: &HeaderMap,
         client: IpAddr,
-        server: &HttpServer,
+        hashing: &Arc<Semaphore>,
+        tasks: &BackgroundTasks,
     ) -> Option<bool> {
         let (Some((user, password)), Some(first)) = (head::credentials(headers), users.first()) else {
             return Some(false);
@@ -40,28 +55,87 @@ impl PasswordCheck {
         let (name, hash) = users.iter().find(|(name, _)| *name == user).unwrap_or(first).clone();
         let salted = Zeroizing::new([hash.reveal().as_bytes(), &password].concat());
         let proof = digest(&SHA256, &salted).as_ref().to_vec();
-        let is_known = || self.correct.lock().expect("no holder panics").get(&user) == Some(&proof);
-        if is_known() {
+        let (is_known_user, key) = (name == user, (user, client_network(client)));
+        let clients_turn = self.clients.get(key.1).lock_owned().await;
+        if self.correct.lock().expect("no holder panics").get(&key) == Some(&proof) {
             return Some(true);
         }
-        let _waiting = server.guesses.take(client, CLIENT_CHECKS_MAX, usize::MAX)?;
-        let _turn = self.turn.lock().await;
-        if is_known() {
-            return Some(true);
-        }
-        // The thread keeps the permit, because it continues if the client cancels its request.
-        let permit = server.hashing.clone().acquire_owned().await;
-        let checking = tokio::task::spawn_blocking(move || {
-            let _permit = permit;
-            match hash.reveal().starts_with(apr1::PREFIX) {
-                true => apr1::verify(&password, hash.reveal()),
-                false => bcrypt::verify(&password[..], hash.reveal()).unwrap_or(false),
-            }
+        let (turn, hashing, (result, checked)) = (self.turn.clone(), hashing.clone(), oneshot::channel());
+        tasks.spawn_until_stopped(async move {
+            let waiting = async { (turn.lock().await, hashing.acquire().await) };
+            let Ok(_permits) = timeout(PASSWORD_WAIT, waiting).await else { return };
+            let is_correct = tokio::task::spawn_blocking(move || verify(&password, hash.reveal())).await;
+            let _ = result.send((is_correct.unwrap_or(false), clients_turn)); // the client may have disconnected
         });
-        let is_correct = checking.await.unwrap_or(false) && name == user;
-        if is_correct {
-            self.correct.lock().expect("no holder panics").insert(user, proof);
+        let (is_correct, _clients_turn) = checked.await.ok()?;
+        if is_correct && is_known_user {
+            let mut correct = self.correct.lock().expect("no holder panics");
+            if correct.len() >= REMEMBERED_MAX {
+                correct.clear();
+            }
+            correct.insert(key, proof);
         }
-        Some(is_correct)
+        Some(is_correct && is_known_user)
+    }
+}
+
+fn verify(password: &[u8], hash: &str) -> bool {
+    match hash.starts_with(apr1::PREFIX) {
+        true => apr1::verify(password, hash),
+        false => bcrypt::verify(password, hash).unwrap_or(false),
+    }
+}
+
+/// Entry point for the fuzz program: reads a file of `htpasswd`, and checks a password against its hashes.
+pub fn fuzz(bytes: &[u8]) {
+    let users = parse_users(&String::from_utf8_lossy(bytes)).unwrap_or_default();
+    // Higher costs only repeat the same steps.
+    let is_fast = |hash: &&str| hash.starts_with(apr1::PREFIX) || hash.get(4..6) == Some("04");
+    for hash in users.iter().map(|(_, hash)| hash.as_str()).filter(is_fast).take(2) {
+        assert!(!verify(bytes, hash), "a file cannot contain its own hash");
+    }
+}
+
+pub fn fuzz_seeds() -> Vec<Vec<u8>> {
+    let bcrypt =
+        bcrypt::hash_with_salt("secret", 4, [1; 16]).map(|hash| hash.to_string()).unwrap_or_default();
+    vec![
+        format!("# users\nalice:{bcrypt}\n").into(),
+        "bob:$apr1$saltsalt$LrttParrLPdxvgutaSXWJ0,eve:x".into(),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD as BASE64;
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_remembered_password_does_not_speed_up_guessing() {
+        let users = [("alice".to_owned(), Sensitive::new(bcrypt::hash("right", 4).unwrap()))];
+        let (check, hashing, tasks) =
+            (PasswordCheck::default(), Arc::new(Semaphore::new(1)), BackgroundTasks::new());
+        let attempt = async |client: u8, password: &str| {
+            let mut headers = HeaderMap::new();
+            head::set(
+                &mut headers,
+                "authorization",
+                &format!("Basic {}", BASE64.encode(format!("alice:{password}"))),
+            );
+            check.accepts(&users, &headers, [10, 0, 0, client].into(), &hashing, &tasks).await
+        };
+        assert_eq!([attempt(1, "wrong").await, attempt(1, "right").await], [Some(false), Some(true)]);
+        assert_eq!(attempt(2, "right").await, Some(true));
+
+        let busy = hashing.acquire().await;
+        assert_eq!(attempt(3, "right").now_or_never(), None, "another client must wait for a hash");
+        assert_eq!(attempt(1, "wrong").now_or_never(), None);
+        assert_eq!(attempt(1, "right").now_or_never(), None, "a cancelled guess still has its cost");
+        assert_eq!(attempt(2, "right").now_or_never(), Some(Some(true)), "guesses of others cause no delay");
+        drop(busy);
+        assert_eq!(attempt(1, "right").await, Some(true));
     }
 }

@@ -3,7 +3,6 @@
 //! The responses of this process name no service, task or node, because anybody can read them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use common::wire::http::HttpRoute;
 use hyper::body::{Body, Incoming};
@@ -17,14 +16,13 @@ use tracing::info;
 
 use super::body::{self, HttpBody};
 use super::head::{self, RequestOrigin, RequestTarget};
+use super::password::PASSWORD_WAIT;
 use super::routes::ServedRoute;
-use super::server::{HttpClientConnection, find_challenge};
+use super::server::{HEAD_BYTES_MAX, HttpClientConnection, find_challenge};
 use super::task::{self, TaskRequest};
 use crate::traffic::forward::{ConnectionSide, forward_connection};
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
-/// How long a request waits for the check of its password. It is then rejected.
-const PASSWORD_WAIT: Duration = Duration::from_secs(20);
 /// Longer paths are truncated in the access log.
 const LOGGED_PATH_CHARS_MAX: usize = 500;
 
@@ -34,12 +32,16 @@ type VersionedResponse = (Response<HttpBody>, Option<u64>);
 pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incoming>) -> Response<HttpBody> {
     let (inner, arrived) = (&client.inner, Instant::now());
     let (head, content) = request.into_parts();
+    // hyper only limits the size of its buffer, and can read beyond the limit.
+    if head::size(&head) > HEAD_BYTES_MAX {
+        return page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the headers are too large");
+    }
     let target = match head::target(&head) {
         Ok(target) => target,
         Err(reason) => return page(StatusCode::BAD_REQUEST, reason),
     };
     if let Some(token) = head.uri.path().strip_prefix(CHALLENGE_PATH)
-        && let Some(challenge) = find_challenge(inner, &target.domain, Some(token)).await
+        && let Some(challenge) = find_challenge(inner, client.peer.ip(), &target.domain, Some(token)).await
     {
         return Response::new(body::full(challenge.key_authorization));
     }
@@ -108,8 +110,8 @@ async fn check(
         return with_header(page(StatusCode::TOO_MANY_REQUESTS, "try again later"), "retry-after", "1");
     }
     if !route.users.is_empty() {
-        let checking =
-            served.passwords.accepts(&route.users, &head.headers, origin.address, &client.inner.http);
+        let (hashing, tasks) = (&client.inner.http.hashing, &client.inner.tasks);
+        let checking = served.passwords.accepts(&route.users, &head.headers, origin.address, hashing, tasks);
         match timeout(PASSWORD_WAIT, checking).await {
             Ok(Some(true)) => {}
             Ok(Some(false)) => {
@@ -146,6 +148,10 @@ async fn forward(
     }
     if upgrade.is_some() {
         set_websocket(headers);
+    }
+    // Without this header, hyper sends no body with the methods that rarely have one.
+    if !route.is_h2c && !content.is_end_stream() && content.size_hint().exact().is_none() {
+        head::set(headers, "transfer-encoding", "chunked");
     }
     route.request_headers.iter().for_each(|(name, value)| head::set(headers, name, value));
     let mut url = head.uri.query().map_or(path.clone(), |query| format!("{path}?{query}"));

@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -35,7 +35,7 @@ const CLIENTS: ServiceId = ServiceId(0);
 /// Maximum time for the TLS handshake, and for the headers of the next request. The connection is then closed.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum size of the URL and the headers of a request. Larger requests are rejected.
-const HEAD_BYTES_MAX: usize = 64 << 10;
+pub(super) const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of concurrent requests on a connection with HTTP/2. Further ones wait in the client.
 const STREAMS_MAX: u32 = 100;
 /// Maximum size of the data that waits for the client of one request with HTTP/2.
@@ -51,6 +51,10 @@ const REQUESTS_MAX: usize = 20_000;
 pub(super) const SERVICE_REQUESTS_MAX: usize = REQUESTS_MAX / 2;
 /// How long an ACME server waits for a challenge that has not reached this node yet.
 const CHALLENGE_WAIT: Duration = Duration::from_secs(5);
+/// Maximum number of requests of one client, and of all clients, that wait for a challenge. They have passed no limit of a
+/// route yet. Further ones do not wait.
+const CLIENT_CHALLENGE_WAITS_MAX: usize = 4;
+const CHALLENGE_WAITS_MAX: usize = 256;
 
 /// The connection of a client. Each request that is in progress has a reference to it.
 pub struct HttpClientConnection {
@@ -85,7 +89,8 @@ pub(in crate::traffic) async fn serve(
     // The kernel closes the connection of a client that does not read.
     rustix::net::sockopt::set_tcp_user_timeout(&stream, MESH_STALL_MAX.as_millis() as u32)?;
     // The future is boxed, so that idle connections do not keep its memory.
-    let (stream, is_http2) = timeout(HEAD_TIME_MAX, Box::pin(open(inner, stream, is_tls))).await??;
+    let (stream, is_http2) =
+        timeout(HEAD_TIME_MAX, Box::pin(open(inner, stream, peer.ip(), is_tls))).await??;
     let client = Arc::new(HttpClientConnection {
         inner: inner.clone(),
         peer,
@@ -110,7 +115,12 @@ pub(in crate::traffic) async fn serve(
 }
 
 /// Returns the decrypted connection, and `true` if it uses HTTP/2.
-async fn open(inner: &TrafficState, stream: TcpStream, is_tls: bool) -> io::Result<(Box<dyn TlsIo>, bool)> {
+async fn open(
+    inner: &TrafficState,
+    stream: TcpStream,
+    client: IpAddr,
+    is_tls: bool,
+) -> io::Result<(Box<dyn TlsIo>, bool)> {
     if !is_tls {
         let mut start = [0; 4];
         stream.peek(&mut start).await?;
@@ -119,7 +129,7 @@ async fn open(inner: &TrafficState, stream: TcpStream, is_tls: bool) -> io::Resu
     let handshake = DomainHandshake::begin(stream).await?;
     let domain = handshake.domain();
     if handshake.is_challenge() {
-        let challenge = find_challenge(inner, &domain, None).await;
+        let challenge = find_challenge(inner, client, &domain, None).await;
         if let Some(tls) =
             challenge.and_then(|found| DomainTls::for_challenge(&domain, &found.key_authorization))
         {
@@ -135,6 +145,7 @@ async fn open(inner: &TrafficState, stream: TcpStream, is_tls: bool) -> io::Resu
 /// Returns the challenge of a domain whose certificate the cluster orders.
 pub(super) async fn find_challenge(
     inner: &TrafficState,
+    client: IpAddr,
     domain: &str,
     token: Option<&str>,
 ) -> Option<DomainChallenge> {
@@ -143,6 +154,10 @@ pub(super) async fn find_challenge(
         Some(challenge.filter(|challenge| token.is_none_or(|token| token == challenge.token)).cloned())
     };
     let mut routes = inner.http.routes.subscribe();
+    let Some(_waiting) = inner.http.challenges.take(client, CLIENT_CHALLENGE_WAITS_MAX, CHALLENGE_WAITS_MAX)
+    else {
+        return find(&routes.borrow())?;
+    };
     let routes =
         timeout(CHALLENGE_WAIT, routes.wait_for(|routes| find(routes) != Some(None))).await.ok()?.ok()?;
     find(&routes)?
