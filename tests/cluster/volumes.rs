@@ -3,6 +3,7 @@
 mod backup_faults;
 mod backups;
 mod copies;
+mod hostile;
 mod identity;
 mod leases;
 mod postgres;

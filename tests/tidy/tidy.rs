@@ -40,7 +40,9 @@ const IMPURE_AS_MACRO: [&str; 4] = ["info", "warn", "debug", "error"];
 const IMPURE_IN_PATH: [&str; 2] = ["env", "process"];
 
 /// External crates that only their owner may use: the name of the crate, and the files and folders of its owner.
-const OWNERS: [(&str, &[&str]); 21] = [
+const OWNERS: [(&str, &[&str]); 23] = [
+    ("landlock", &["worker/src/confine.rs"]),
+    ("seccompiler", &["worker/src/confine.rs"]),
     ("bcrypt", &["worker/src/traffic/http/", "worker/src/mesh/http_test.rs"]),
     ("md5", &["worker/src/traffic/http/apr1.rs"]),
     ("age_core", &["common/src/backup/age_key.rs"]),

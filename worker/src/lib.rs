@@ -11,14 +11,18 @@
 //!   that forwards its connections.
 //! - `volume`: copies volumes between nodes. `lease`: kills tasks that may no longer write to shared data.
 //! - `project`: unpacks the project files of stacks.
+//! - `folder_helper`: a child process that reads and deletes the folders of tasks.
+//! - `confine`: limits the files and system calls of this helper and of the traffic process.
 //! - `load`: measures the load of this node and its tasks.
 //! - `payloads`: secrets and configs that tasks of this node use. They are kept in memory only.
 //! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
 //! - `describe`: resources and platform of this machine. `keyed_locks`: one lock per key, such as a task or a port.
 
 pub mod agent;
+mod confine;
 pub mod describe;
 pub mod disk;
+pub mod folder_helper;
 mod keyed_locks;
 pub mod lease;
 pub mod load;

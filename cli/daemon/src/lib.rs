@@ -93,6 +93,7 @@ pub fn run_child_process() -> Option<ExitCode> {
         entry if entry == process::ENTRY => Some(process::supervisor_main(arguments)),
         entry if entry == worker::traffic::process::ENTRY => Some(mesh::traffic_main(arguments)),
         entry if entry == worker::lease::guard::ENTRY => Some(worker::lease::guard::main()),
+        entry if entry == worker::folder_helper::ENTRY => Some(worker::folder_helper::main()),
         _ => None,
     }
 }
@@ -100,6 +101,7 @@ pub fn run_child_process() -> Option<ExitCode> {
 /// Runs the daemon until it receives SIGTERM or SIGINT.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     process::close_inherited_files();
+    worker::folder_helper::use_processes();
     if args.simulate_next_version {
         common::program::simulate_next_version();
     }

@@ -539,10 +539,5 @@ fn leader_peers(gossip: &GossipHandle, tasks: &BackgroundTasks) -> watch::Receiv
 
 /// Deletes a directory and its contents. Does nothing if the directory does not exist.
 pub fn remove_folder(path: PathBuf) -> anyhow::Result<()> {
-    match std::fs::remove_dir_all(&path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", path.display()))
-        }
-        _ => Ok(()),
-    }
+    worker::folder_helper::remove(&path).with_context(|| format!("cannot remove {}", path.display()))
 }

@@ -8,7 +8,6 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use common::object::project::CHANGED_FILES_MAX;
@@ -34,18 +33,18 @@ struct FolderComparison<'a> {
 /// Returns the paths of changed, new and removed entries. Stops as soon as it has found enough of them for a message.
 pub fn changed_files(
     archive: &ProjectArchive,
-    top: &Path,
+    top: &FileHandle,
     mount_points: &BTreeSet<String>,
     verified: &mut VerifiedFiles,
-) -> io::Result<Vec<String>> {
+) -> Vec<String> {
     let missing = archive.entries.keys().map(String::as_str).collect();
     let mut comparison =
         FolderComparison { archive, mount_points, verified, missing, changed: BTreeSet::new(), visits: 0 };
-    comparison.visit("", &FileHandle::open(top)?, 0);
+    comparison.visit("", top, 0);
     if !comparison.is_finished() {
         comparison.changed.extend(comparison.missing.iter().map(|path| (*path).to_owned()));
     }
-    Ok(comparison.changed.into_iter().take(CHANGED_FILES_MAX).collect())
+    comparison.changed.into_iter().take(CHANGED_FILES_MAX).collect()
 }
 
 impl FolderComparison<'_> {

@@ -15,7 +15,7 @@
 //!
 //! Not here: the mounts of containers (`runtime::docker::project`). All functions that are not `async` block.
 
-mod compare;
+pub(crate) mod compare;
 mod download;
 #[cfg(test)]
 mod tests;
@@ -34,11 +34,12 @@ use common::wire::codec;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use self::compare::{VerifiedFiles, changed_files};
+use self::compare::VerifiedFiles;
 pub use self::download::BlobDownload;
 use self::unpack::unpack;
 pub use self::unpack::{needs_seed, seed_volume};
-use crate::volume::handle::{invalid, remove, unless_missing};
+use crate::folder_helper::{changed_files, remove};
+use crate::volume::handle::{invalid, unless_missing};
 
 const CLAIMS_KIND: &str = "project-claims";
 const ARCHIVE_KIND: &str = "project-archive";
@@ -167,8 +168,7 @@ impl ProjectFolders {
     fn compare(&self, claim: &FolderClaim, verified: &mut VerifiedFiles) -> io::Result<Vec<String>> {
         let stored = disk::load(&self.root.join(&claim.name).join("archive"), ARCHIVE_KIND);
         let (_, bytes) = stored.map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
-        let archive = ProjectArchive::decode(&bytes).map_err(|reason| invalid(&reason))?;
-        changed_files(&archive, &self.content(&claim.name), &claim.mount_points, verified)
+        changed_files(bytes, &self.content(&claim.name), &claim.mount_points, verified)
     }
 
     /// Renames the folder to `renamed` first, so that no task mounts a part of it after a crash.

@@ -12,11 +12,11 @@ use common::wire::volumes::{BaseRecord, VolumeRecord};
 
 use super::handle::{check_depth, invalid};
 use super::pack::{
-    BLOCK_BYTES, FolderPacker, PackPass, RecordSink, SentBlocks, SentContent, SentEntries, SentEntry,
-    block_digest,
+    BLOCK_BYTES, PackPass, RecordSink, SentBlocks, SentContent, SentEntries, SentEntry, block_digest,
 };
 use super::survey::FolderSurvey;
 use super::unpack::FolderUnpacker;
+use crate::folder_helper::HelperPacker;
 
 /// Number of records that the base of even an empty volume may have.
 const BASE_RECORDS_MIN: u64 = 100_000;
@@ -51,7 +51,7 @@ pub fn copy(
     send: &mut dyn FnMut(BaseRecord) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut sink = BaseSink { unpacker, send, records_left: records_max };
-    match FolderPacker::new(earlier).pass(PackPass::Live { now: Timestamp::default() }, &mut sink) {
+    match HelperPacker::new(earlier).pass(PackPass::Live { now: Timestamp::default() }, &mut sink) {
         Err(error) if error.kind() == io::ErrorKind::OutOfMemory && sink.records_left == 0 => {
             sink.unpacker.abandon_pass();
             Ok(())

@@ -27,7 +27,7 @@ use tracing::{debug, info};
 
 use super::folder::VolumeFolder;
 use super::handle::remove;
-use super::survey::survey;
+use crate::folder_helper::survey;
 use crate::keyed_locks::KeyedLocks;
 use crate::runtime::docker::{EngineCallError, EngineVolume, NamedVolumes};
 

@@ -9,9 +9,9 @@ use std::path::PathBuf;
 use common::object::data_stamp::{DataStamp, FoundData, StampChange};
 use rustix::fs::{CWD, RenameFlags};
 
-use super::handle::{remove, unless_missing};
+use super::handle::unless_missing;
 use super::stamp;
-use super::survey::survey;
+use crate::folder_helper::{remove, survey};
 
 #[derive(Clone, Debug)]
 pub struct VolumeFolder {

@@ -6,11 +6,13 @@
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
+
+use super::empty::empty_folder;
 
 /// Maximum depth of nested folders. A deeper folder cannot be copied. Each level needs an open file.
 const DEPTH_MAX: usize = 256;
@@ -34,11 +36,16 @@ impl FileHandle {
         if matches!(name, b"" | b"." | b"..") || name.contains(&b'/') {
             return Err(invalid("invalid file name"));
         }
-        // The kernel would resolve the name in the target of a link.
-        if !self.metadata()?.is_dir() {
-            return Err(io::ErrorKind::NotADirectory.into());
+        Ok(self.entry_self()?.join(OsStr::from_bytes(name)))
+    }
+
+    /// Returns a path of this folder that `open` accepts. Fails for other kinds of files.
+    pub fn entry_self(&self) -> io::Result<PathBuf> {
+        // If this file were a symbolic link, the path would lead into the target of the link.
+        match self.metadata()?.is_dir() {
+            true => Ok(self.path().join(".")),
+            false => Err(io::ErrorKind::NotADirectory.into()),
         }
-        Ok(self.path().join(OsStr::from_bytes(name)))
     }
 
     /// Opens an entry of this folder. Returns `None` if the entry does not exist.
@@ -71,10 +78,24 @@ impl FileHandle {
     }
 }
 
-/// Removes a file or a whole folder, if it exists.
+impl From<OwnedFd> for FileHandle {
+    fn from(file: OwnedFd) -> Self {
+        Self(file.into())
+    }
+}
+
+impl AsFd for FileHandle {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
+
+/// Removes a file or a whole folder that no task has used, if it exists. Other folders need `folder_helper::remove`.
 pub fn remove(path: &Path) -> io::Result<()> {
     match unless_missing(fs::symlink_metadata(path))? {
-        Some(found) if found.is_dir() => fs::remove_dir_all(path),
+        Some(found) if found.is_dir() => {
+            empty_folder(&FileHandle::open(path)?).and_then(|()| fs::remove_dir(path))
+        }
         Some(_) => fs::remove_file(path),
         None => Ok(()),
     }

@@ -14,10 +14,11 @@ use common::time::Timestamp;
 use common::wire::volumes::VolumeRecord;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 
 use super::attributes;
 use super::handle::{FileHandle, check_depth, invalid};
-use super::survey::survey;
+use super::survey::survey_in_this_process as survey;
 
 /// Files are compared in blocks of this size. Databases overwrite data in place, so fixed boundaries are sufficient.
 pub const BLOCK_BYTES: u64 = 64 << 10;
@@ -32,7 +33,7 @@ pub trait RecordSink {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PackPass {
     /// The folder is in use. `now` is the time of the system clock.
     Live {

@@ -11,9 +11,10 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::folder::VolumeFolder;
-use super::handle::{remove, unless_missing};
-use super::pack::{FolderPacker, PackPass};
+use super::handle::unless_missing;
+use super::pack::PackPass;
 use super::unpack::FolderUnpacker;
+use crate::folder_helper::{HelperPacker, remove};
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct PlannedVolume {
@@ -129,7 +130,7 @@ fn move_folder(from: &Path, to: &VolumeFolder) -> io::Result<()> {
         // A volume can have a disk of its own.
         Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
             to.remove_incoming()?;
-            FolderPacker::new(from).pass(PackPass::Last, &mut FolderUnpacker::create(&to.incoming())?)?;
+            HelperPacker::new(from).pass(PackPass::Last, &mut FolderUnpacker::create(&to.incoming())?)?;
             fs::rename(to.incoming(), &to.data)?;
         }
         renamed => renamed?,

@@ -14,6 +14,7 @@ use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
 use common::wire::codec;
 use common::wire::frame::{MessageError, expect_message, write_frame, write_message};
+use common::wire::volumes::BaseRecord;
 use common::wire::volumes::{
     VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer,
     VolumeTransferStart,
@@ -23,15 +24,15 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::base::{self, BaseReader};
+use super::base;
 use super::exchange::{
     MESSAGE_WAIT, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
 };
 use super::folder::VolumeFolder;
 use super::handle::{invalid, remove};
 use super::inspect::InspectedData;
-use super::pack::{FolderPacker, PackPass, RecordSink, SentEntries};
-use super::survey::survey;
+use super::pack::{PackPass, RecordSink};
+use crate::folder_helper::{HelperPacker, survey};
 use crate::runtime::docker::NamedVolumes;
 
 /// Maximum number of passes while the volumes are in use. They end earlier if a pass no longer halves the changes.
@@ -42,13 +43,17 @@ const PAUSE_TIME_MAX: Duration = Duration::from_secs(10);
 const CONTINUE_ATTEMPTS_MAX: usize = 3;
 /// How long the source waits for `Proceed`. The leader gives up earlier if the tasks do not stop.
 const PROCEED_WAIT: Duration = Duration::from_secs(3_600);
+/// Maximum size of a message in which the target describes a file or block that it has. A larger one fails the transfer.
+const BASE_RECORD_BYTES_MAX: usize = 1 << 10;
+/// Maximum number of these messages that the daemon passes to the helper process in one request.
+const BASE_RECORDS_AT_ONCE_MAX: usize = 1_000;
 /// Maximum number of records that wait for the network. The packer waits if the queue is full.
 const RECORDS_WAITING_MAX: usize = 32;
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
 
 pub(super) struct OutgoingTransfer {
     pub stream: TransportStream,
-    pub packers: Vec<FolderPacker>,
+    pub packers: Vec<HelperPacker>,
     pub progress: Arc<SendProgress>,
 }
 
@@ -134,8 +139,8 @@ impl VolumeExchange {
         timeout(MESSAGE_WAIT, write_message(&mut stream.send, &start)).await??;
         let mut packers = Vec::new();
         for folder in &folders {
-            let base = read_base(&mut stream, start.base_records_max, &progress).await?;
-            packers.push(FolderPacker::with_base(&folder.data, base));
+            let packer = HelperPacker::new(&folder.data);
+            packers.push(read_base(&mut stream, packer, start.base_records_max, &progress).await?);
         }
         let mut outgoing = OutgoingTransfer { stream, packers, progress };
         outgoing.live_passes().await?;
@@ -237,20 +242,26 @@ pub(super) async fn await_proceed(order: &mut TransportStream) -> OrderResult {
     timeout(PROCEED_WAIT, proceed(&mut order.recv)).await?
 }
 
+/// Passes the description of the target's files to the packer.
 async fn read_base(
     stream: &mut TransportStream,
+    mut packer: HelperPacker,
     records_max: u64,
     progress: &SendProgress,
-) -> OrderResult<SentEntries> {
-    let mut reader = BaseReader::new(records_max);
-    loop {
-        let record =
-            timeout(VOLUME_STALL_MAX, expect_message(&mut stream.recv, VOLUME_MESSAGE_BYTES_MAX)).await??;
-        progress.steps.fetch_add(1, Relaxed);
-        if let Some(base) = reader.apply(record)? {
-            return Ok(base);
+) -> OrderResult<HelperPacker> {
+    let mut is_complete = false;
+    while !is_complete {
+        let mut records = Vec::new();
+        while !is_complete && records.len() < BASE_RECORDS_AT_ONCE_MAX {
+            let record = expect_message(&mut stream.recv, BASE_RECORD_BYTES_MAX);
+            let record = timeout(VOLUME_STALL_MAX, record).await??;
+            progress.steps.fetch_add(1, Relaxed);
+            is_complete = record == BaseRecord::End;
+            records.push(record);
         }
+        packer = blocking(move || packer.add_base(records_max, records).map(|()| packer)).await?;
     }
+    Ok(packer)
 }
 
 /// Pauses the containers until `resumed` is closed. The markers let the next daemon continue the containers after a crash.

@@ -15,10 +15,10 @@ use tokio::runtime::Handle;
 use super::backup::supervise;
 use super::exchange::{OrderResult, VolumeExchange, blocking};
 use super::folder::VolumeFolder;
-use super::pack::{FolderPacker, PackPass};
+use super::pack::PackPass;
 use super::send::{OutgoingTransfer, SendProgress, await_proceed};
-use super::survey::survey;
 use super::unpack::{FolderUnpacker, UnpackState, check_space};
+use crate::folder_helper::{HelperPacker, survey};
 
 /// What keeps the containers from writing during the last pass.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl VolumeExchange {
         let (recv, send) = tokio::io::split(near);
         let outgoing = OutgoingTransfer {
             stream: TransportStream { send: Box::new(send), recv: Box::new(recv) },
-            packers: folders.iter().map(|folder| FolderPacker::for_backup(&folder.data)).collect(),
+            packers: folders.iter().map(|folder| HelperPacker::for_backup(&folder.data)).collect(),
             progress: Arc::new(SendProgress::default()),
         };
         let all = folders.to_vec();

@@ -6,10 +6,11 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use aws_lc_rs::digest::{Context, SHA256};
+use serde::{Deserialize, Serialize};
 
 use super::handle::{FileHandle, check_depth};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FolderSurvey {
     pub disk_bytes: u64,
     pub entries: u64,
@@ -28,7 +29,8 @@ struct SurveyWalk {
     linked: HashSet<(u64, u64)>,
 }
 
-pub fn survey(folder: &Path) -> io::Result<FolderSurvey> {
+/// The daemon must use `folder_helper::survey` instead.
+pub fn survey_in_this_process(folder: &Path) -> io::Result<FolderSurvey> {
     let (listing, fingerprint) = (Context::new(&SHA256), Context::new(&SHA256));
     let mut walk = SurveyWalk { disk_bytes: 0, entries: 0, listing, fingerprint, linked: HashSet::new() };
     walk.folder(&FileHandle::open(folder)?, 0)?;

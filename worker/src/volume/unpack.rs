@@ -16,7 +16,8 @@ use rustix::fs::{CWD, FileType, Mode};
 use super::attributes;
 use super::handle::{FileHandle, check_depth, invalid, remove};
 use super::pack::RecordSink;
-use super::survey::{FolderSurvey, survey};
+use super::survey::FolderSurvey;
+use crate::folder_helper::survey;
 
 /// Space that remains free for other programs: this amount, but at most a twentieth of the disk.
 const RESERVE_BYTES: u64 = 1 << 30;

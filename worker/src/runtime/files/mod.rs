@@ -11,6 +11,7 @@
 mod layout;
 mod memory;
 
+use crate::folder_helper;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -136,11 +137,10 @@ impl TaskFiles {
     /// Deletes the secrets and configs of a task.
     pub async fn remove(self: &Arc<Self>, task: TaskId) -> Result<(), RunError> {
         let files = self.clone();
-        blocking(move || match fs::remove_dir_all(files.folder(task)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(RunError::Temporary(format!("cannot delete the secrets of task {task}: {error}").into()))
-            }
-            _ => Ok(()),
+        blocking(move || {
+            folder_helper::remove(&files.folder(task)).map_err(|error| {
+                RunError::Temporary(format!("cannot delete the secrets of task {task}: {error}").into())
+            })
         })
         .await
     }
@@ -157,7 +157,7 @@ impl TaskFiles {
     /// Deletes the files of all tasks, because this node has left its cluster.
     pub fn close(&self) {
         for task in self.tasks() {
-            let _ = fs::remove_dir_all(self.folder(task)); // if this fails, the folder disappears with the tmpfs
+            let _ = folder_helper::remove(&self.folder(task)); // if this fails, the folder disappears with the tmpfs
         }
         memory::unmount(&self.root);
     }

@@ -85,6 +85,7 @@ use super::{
     CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskAddresses, TaskExit,
     TaskRuntime, TaskSetup, blocking, port_conflict,
 };
+use crate::folder_helper;
 use crate::mesh::dns::TaskDirectory;
 
 pub(crate) use self::folder::make_dir;
@@ -226,7 +227,7 @@ impl ProcessRuntimeState {
             // Ignore damaged records here. They are reported when the task's state is queried.
             let folder = self.folder(task);
             if folder.is_half_created() {
-                let _ = fs::remove_dir_all(folder.path()); // if this fails, the next start of the daemon tries again
+                let _ = folder_helper::remove(folder.path()); // if this fails, the next start of the daemon tries again
             }
             if let Ok(Some(launch)) = folder.launch() {
                 if matches!(folder.watch_alive(), Ok(Some(_))) {
@@ -241,7 +242,7 @@ impl ProcessRuntimeState {
         }
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(".removed-")) {
-            let _ = fs::remove_dir_all(entry.path()); // if this fails, the next start of the daemon tries again
+            let _ = folder_helper::remove(&entry.path()); // if this fails, the next start of the daemon tries again
         }
         Ok(())
     }
@@ -297,7 +298,7 @@ impl ProcessRuntimeState {
         if created.is_err() {
             // Delete the incomplete folder now. Without the record of its setup, the task counts as absent, so the
             // agent would never delete the folder.
-            let _ = fs::remove_dir_all(folder.path()); // if this fails, the next start of the daemon tries again
+            let _ = folder_helper::remove(folder.path()); // if this fails, the next start of the daemon tries again
             self.release(setup.task);
         }
         created
@@ -489,10 +490,7 @@ impl ProcessRuntimeState {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
             _ => {}
         }
-        match fs::remove_dir_all(&removed) {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => {}
-        }
+        folder_helper::remove(&removed).map_err(failed)?;
         self.release(task);
         if let Some(live) = self.live.lock().expect("no holder panics").remove(&task) {
             live.notify();

@@ -1,0 +1,40 @@
+//! The content of a volume cannot harm the daemon.
+
+use std::fs::{self, File};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+use super::setup::VolumeCluster;
+
+#[tokio::test]
+async fn deeply_nested_folders_only_fail_their_job() {
+    let Some(test) = VolumeCluster::start("deeply_nested_folders_only_fail_their_job", 1).await else {
+        return;
+    };
+    let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
+    test.cluster.client(0).create_service(&service).await.unwrap();
+    let node = test.node_of_task().await;
+    test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
+    let data = test.folder(node, "data");
+    nest(&data);
+    let failed = test.swarm("volume clone data other", false).await;
+    assert!(failed.contains("nested too deeply"), "{failed}");
+
+    // A restore leaves the previous content in this folder, and the next job deletes it.
+    let incoming = data.with_file_name("swarm-incoming");
+    fs::create_dir(&incoming).unwrap();
+    fs::rename(data.join("d"), incoming.join("d")).unwrap();
+    test.add_folder_target(node).await;
+    test.swarm("volume backup data", true).await;
+    assert!(!incoming.join("d").exists());
+}
+
+/// Creates 19,000 nested folders. Their path is longer than the kernel accepts.
+fn nest(top: &Path) {
+    let mut folder = File::open(top).unwrap();
+    for _ in 0..19_000 {
+        let next = format!("/proc/self/fd/{}/d", folder.as_raw_fd());
+        fs::create_dir(&next).unwrap();
+        folder = File::open(next).unwrap();
+    }
+}
