@@ -92,6 +92,7 @@ fn zone() -> Zone {
             aliases: vec![format!("alias{number}")],
         }],
         labels: Default::default(),
+        force_update: 0,
     };
     let endpoint = |number: u32| RoutedEndpoint {
         task: TaskId(number.into()),

@@ -242,6 +242,7 @@ async fn node_reports_a_port_in_use_and_other_nodes_publish_it() {
         "the other node should publish the port"
     );
     drop(holder);
+    client.change_service("web", |spec| spec.with("TaskTemplate.ForceUpdate", json!(1))).await.unwrap();
     wait_until_reached(&cluster, 28_085, 2).await;
 }
 

@@ -12,6 +12,7 @@ use common::random::{Random, SeededRandom};
 use common::time::Timestamp;
 use harness::sample;
 use manager::api::stack_rules::{self, DeployOptions, PlanContext, StackContent};
+use manager::api::{Proposer, admit};
 use manager::decide::{Ctx, Planner};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use serde_json::{Value, json};
@@ -76,7 +77,9 @@ impl DeploymentSimulation {
         let random = &mut self.random;
         let context = PlanContext { role: AccessRole::Operator, author: "alice", now: NOW, random };
         let planned = stack_rules::deploy(&tables, STACK, &content, options, context);
-        let (changes, _) = planned.expect("the stack can be deployed");
+        let (mut changes, _) = planned.expect("the stack can be deployed");
+        let proposer = Proposer { role: AccessRole::Operator, author: "alice".into() };
+        admit(&proposer, &tables, &mut changes).expect("an operator may deploy the stack");
         let parts = if changes.is_empty() { Vec::new() } else { (self.division)(changes) };
         parts.into_iter().map(|changes| self.proposal(changes)).collect()
     }

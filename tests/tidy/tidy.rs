@@ -6,6 +6,7 @@
 mod cycles;
 mod dependencies;
 mod programs;
+mod proposals;
 
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
@@ -82,6 +83,7 @@ fn workspace_follows_all_rules() {
     let rules = [
         pure_code_has_no_side_effects(&files),
         external_crates_have_one_owner(&files),
+        proposals::api_proposes_in_one_place(&files),
         dependencies::crates_only_have_allowed_dependencies(&files),
         long_files_have_a_reason(&files),
         files_have_a_module_header(&files),

@@ -27,6 +27,7 @@ use common::identity::DataKey;
 use common::limits::{LEAVE_TASKS_WAIT, LOG_STREAMS_MAX, STOP_PARALLEL_MAX};
 use common::metrics::MetricsPage;
 use common::object::node::Platform;
+use common::object::ports::PortProtocol;
 use common::object::service::RuntimeKind;
 use common::object::task_error::TaskError;
 use common::object::{NodeId, TaskId, TaskState, TaskStatus};
@@ -312,6 +313,21 @@ impl AgentHandle {
         let table = self.shared.table();
         let running = table.entries.iter().filter(|(_, entry)| !entry.state().is_final());
         running.map(|(task, entry)| (*task, entry.desired.borrow().spec.networks.clone())).collect()
+    }
+
+    /// Returns `true` if a task of this node that has not ended publishes the port in host mode.
+    pub(crate) fn has_host_port(&self, protocol: PortProtocol, port: u16) -> bool {
+        let table = self.shared.table();
+        let mut running = table.entries.values().filter(|entry| !entry.state().is_final());
+        running.any(|entry| {
+            entry
+                .status
+                .borrow()
+                .ports
+                .iter()
+                .flatten()
+                .any(|own| (own.protocol, own.published) == (protocol, port))
+        })
     }
 
     /// Returns the runtime that runs the task.

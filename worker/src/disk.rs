@@ -178,6 +178,7 @@ mod tests {
             task: Arc::new(TaskSpec { registry_auth, ..TaskSpec::default() }),
             ports: Vec::new(),
             networks: Vec::new(),
+            is_sandboxed: false,
         })
     }
 

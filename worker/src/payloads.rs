@@ -237,6 +237,7 @@ pub mod tests {
             task: Arc::new(task),
             ports: Vec::new(),
             networks: Vec::new(),
+            is_sandboxed: false,
         }
     }
 

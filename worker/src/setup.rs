@@ -80,6 +80,7 @@ pub fn task_setup(
         files,
         addresses: Vec::new(),
         data: task.data.clone(),
+        is_sandboxed: spec.is_sandboxed,
     };
     Ok((setup, problem))
 }
@@ -120,6 +121,7 @@ mod tests {
             task: Arc::new(task),
             ports: vec![port(PublishMode::Ingress, 80), port(PublishMode::Host, 81)],
             networks: Vec::new(),
+            is_sandboxed: false,
         }
     }
 

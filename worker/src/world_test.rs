@@ -110,6 +110,7 @@ impl AgentFixture {
                 task: Arc::new(self.spec.clone()),
                 ports: Vec::new(),
                 networks: Vec::new(),
+                is_sandboxed: false,
             }],
             tasks,
             removed,

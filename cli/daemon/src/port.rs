@@ -8,7 +8,7 @@ use common::object::ports::PortProtocol;
 use manager::api::ApiError;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use worker::mesh::holder::{ANOTHER_PROGRAM, port_holder};
+use worker::mesh::holder::port_holder;
 
 /// How long `init` and `join` wait for a UDP port that the node still uses for the cluster that it has just left.
 const PORT_RELEASE_WAIT: Duration = Duration::from_secs(2);
@@ -44,7 +44,7 @@ impl PortUnavailable {
             port_holder(protocol, Some(ip).filter(|ip| !ip.is_unspecified()), bound?.port())
         };
         let program = tokio::task::spawn_blocking(search).await.ok().flatten();
-        Self::InUse { address, program: program.unwrap_or_else(|| ANOTHER_PROGRAM.into()) }
+        Self::InUse { address, program: program.unwrap_or_default().to_string() }
     }
 }
 

@@ -63,6 +63,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                     projects: setup.folder.projects_folder(),
                     names: attached.containers.clone(),
                     api_sockets: setup.task_sockets.clone(),
+                    foreign_ports: setup.folder.path().join("foreign-host-ports"),
                 };
                 let docker = DockerRuntime::new(settings, tasks);
                 attached.bridge = docker.bridge();

@@ -12,6 +12,7 @@ use super::http::HttpState;
 use super::job_labels::JobLabelSettings;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
+use super::volume_owner::VolumeOwners;
 use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
@@ -49,6 +50,8 @@ pub struct Cluster {
     pub http: HttpState,
     #[serde(default, skip_serializing_if = "is_default")]
     pub job_labels: JobLabelSettings,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub volume_owners: VolumeOwners,
 }
 
 impl Cluster {
@@ -73,6 +76,7 @@ impl Cluster {
             backup_targets: BTreeMap::new(),
             http: HttpState::default(),
             job_labels: JobLabelSettings::default(),
+            volume_owners: VolumeOwners::new(),
         }
     }
 }

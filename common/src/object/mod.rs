@@ -40,6 +40,7 @@ pub mod replica_data;
 pub mod resources;
 pub mod rollout;
 pub mod rollout_policy;
+pub mod sandbox;
 pub mod scaling;
 pub mod schedule;
 pub mod sensitive;
@@ -56,6 +57,7 @@ pub mod trial;
 pub mod version;
 pub mod volume;
 pub mod volume_job;
+pub mod volume_owner;
 mod words;
 pub mod writers;
 

@@ -4,6 +4,7 @@
 //! The subnets are assigned when a network is created and never change, because an address must not refer to something
 //! else later.
 
+use crate::wire::codec::is_default;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -24,11 +25,14 @@ pub struct Network {
     pub spec: NetworkSpec,
     /// Subnets that are assigned to the network. They do not overlap with the subnets of any other cluster network.
     pub subnets: Vec<Subnet>,
+    /// `true` if an operator has created the network, and has therefore chosen its addresses.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_from_operator: bool,
 }
 
 impl Network {
     pub fn new(id: NetworkId, spec: NetworkSpec, subnets: Vec<Subnet>) -> Self {
-        Self { id, meta: ObjectMeta::default(), spec, subnets }
+        Self { id, meta: ObjectMeta::default(), spec, subnets, is_from_operator: false }
     }
 }
 

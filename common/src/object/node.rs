@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::AccessRole;
 use super::data_stamp::DataInventory;
+use super::labels::node_access;
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
 use super::words::words;
@@ -53,6 +55,12 @@ impl Node {
             self.spec = spec;
             self.version_before_spec_change = self.meta.version;
         }
+    }
+
+    /// Returns `true` if the root user of this node is an admin of the cluster. Only such nodes run tasks with the role
+    /// `admin`, so that nobody gains this role by moving a task.
+    pub fn has_admin_access(&self) -> bool {
+        self.spec.role == NodeRole::Manager || node_access(&self.spec.labels) == Some(AccessRole::Admin)
     }
 
     /// Returns the highest feature level that the node has reported to support.

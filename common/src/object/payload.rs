@@ -15,6 +15,7 @@ use super::sensitive::SensitiveBytes;
 use super::words::words;
 use super::{ObjectMeta, PayloadId, ServiceId, TaskId};
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload {
@@ -50,6 +51,9 @@ pub struct PayloadVersion {
     pub created_at: Timestamp,
     /// Content of this version of the secret or config. Empty if a secret provider supplies the value.
     pub data: SensitiveBytes,
+    /// `true` if an operator has set the data. Services with privileged settings never receive such a version.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_from_operator: bool,
 }
 
 impl Payload {
@@ -60,7 +64,7 @@ impl Payload {
         data: SensitiveBytes,
         now: Timestamp,
     ) -> Self {
-        let first = PayloadVersion { number: 1, created_at: now, data };
+        let first = PayloadVersion { number: 1, created_at: now, data, is_from_operator: false };
         Self { id, meta: ObjectMeta::default(), kind, spec, versions: vec![first] }
     }
 

@@ -18,6 +18,7 @@ use super::node::{NodeDescription, Platform, is_safe_in_shell};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
 use super::volume_job::{BackupRecord, COPY_LABEL, JobFailure, VolumeJob, parse_copy_interval};
+use super::volume_owner::VolumeOwner;
 use super::words::words;
 use super::{NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId};
 use crate::time::Timestamp;
@@ -25,6 +26,9 @@ use crate::wire::codec::is_default;
 
 /// Label of a volume or a service that determines what happens if the node with the data is lost.
 pub const LOST_LABEL: &str = "swarm.volume.lost";
+
+/// A restore keeps the previous content of a volume in a new volume, whose name has this text between the old name and the time.
+pub const REPLACED_INFIX: &str = "-replaced-";
 
 /// Folders that belong to the operating system, and folders without permanent data. Each machine has its own, so they do
 /// not bind a task to a node.
@@ -84,6 +88,9 @@ pub struct VolumeCopy {
     /// Set if the last transfer to a standby copy has failed. It outlives the job, which a backup can replace.
     #[serde(default, skip_serializing_if = "is_default")]
     pub standby_failure: Option<JobFailure>,
+    /// The owner of anonymous volumes, according to their last task. A new service with the same name would inherit them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owner: Option<VolumeOwner>,
 }
 
 impl VolumeCopy {
@@ -106,6 +113,7 @@ impl VolumeCopy {
             expected: ExpectedData::default(),
             anonymous: AnonymousVolumes::new(),
             standby_failure: None,
+            owner: None,
         }
     }
 
@@ -216,7 +224,7 @@ impl LocalData {
 }
 
 /// Returns `true` if a volume with this driver stores its data only on its node.
-fn stores_locally(driver: &DriverConfig) -> bool {
+pub fn stores_locally(driver: &DriverConfig) -> bool {
     let kind = driver.options.get("type").map_or("", |kind| kind.as_str());
     let is_shared = kind.starts_with("nfs") || matches!(kind, "cifs" | "smb3" | "ceph" | "glusterfs" | "9p");
     matches!(driver.name.as_str(), "" | "local") && !is_shared && kind != "tmpfs"

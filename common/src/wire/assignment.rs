@@ -65,6 +65,9 @@ pub struct AssignedSpec {
     pub ports: Vec<PortConfig>,
     /// Cluster networks of the tasks.
     pub networks: Vec<AssignedNetwork>,
+    /// `true` if an operator controls the service (see `object::sandbox`).
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_sandboxed: bool,
 }
 
 /// The properties of a cluster network that its tasks are isolated with. They never change. A node stores them together

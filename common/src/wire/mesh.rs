@@ -42,6 +42,9 @@ pub struct RoutedService {
     pub networks: Vec<RoutedServiceNetwork>,
     /// Labels of the service that configure how its connections are handled.
     pub labels: BTreeMap<String, String>,
+    /// Number of updates with `--force`. After each one, nodes try again to open a port that another program had.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub force_update: u64,
 }
 
 /// Properties of a service on one of its networks.
@@ -153,6 +156,7 @@ pub fn service_digest(service: &RoutedService) -> u64 {
     let networks = service.networks.iter().map(|on| (on.network, &on.network_name, on.vip, &on.aliases));
     let (ports, networks): (Vec<_>, Vec<_>) = (ports.collect(), networks.collect());
     digest_of(2, &encode(&(service.id, &service.name, service.mode, ports, networks, &service.labels)))
+        .wrapping_add(service.force_update)
 }
 
 /// Returns the hash that one endpoint contributes to the digest of a node's assignments.
@@ -182,6 +186,7 @@ mod tests {
             ports: vec![PortConfig { target: 80, published: 8080, ..PortConfig::default() }],
             networks: Vec::new(),
             labels: BTreeMap::new(),
+            force_update: 0,
         };
         let endpoint = RoutedEndpoint {
             task: TaskId(1),
@@ -209,6 +214,7 @@ mod tests {
                 addresses: vec![(NetworkId(1), [10, 0, 0, 1].into())],
                 ..endpoint.clone()
             }),
+            service_digest(&RoutedService { force_update: 1, ..service.clone() }),
         ];
         let different: std::collections::BTreeSet<u64> = digests.into_iter().collect();
         assert_eq!(different.len(), digests.len());

@@ -58,6 +58,7 @@ mod tests;
 mod volume;
 mod worker_access;
 
+pub use access::proposal::{Proposer, admit};
 pub use blobs::needed_blobs;
 pub use cluster::rules as cluster_rules;
 pub use container::serve::TaskContainerServer;

@@ -28,7 +28,6 @@ use super::http::response::{self, ApiResult, CreatedObjectId};
 use super::http::trace;
 use super::responder::{self, Responder};
 use super::routes::{self, Route, TimeLimit};
-use super::worker_access::apply_headers;
 use crate::metrics;
 
 /// Maximum sustained number of API requests per second with one client certificate. If another node forwards the
@@ -108,11 +107,10 @@ impl Router {
 
     pub async fn answer(
         &self,
-        mut request: Request<HttpBody>,
-        mut connection: ApiClientConnection,
+        request: Request<HttpBody>,
+        connection: ApiClientConnection,
         caller: Arc<ApiCaller>,
     ) -> Response<HttpBody> {
-        let caller = apply_headers(&mut request, &mut connection, caller);
         let began = SystemClock.monotonic();
         let id = format!("{:016x}", SystemRandom.next_u64());
         let span = trace::span(&request, &id);
@@ -217,7 +215,13 @@ impl Router {
         }
         let control = self.context.host.manager();
         let now = control.as_ref().map_or_else(|| SystemClock.now(), |control| control.now());
-        caller.check(control.map(|control| control.local_tables()).as_ref(), now)
+        let tables = control.map(|control| control.local_tables());
+        // A worker forwards the requests of its tasks to a manager, which checks them.
+        if let (CallerIdentity::Task { role, node: None }, Some(_)) = (&caller.who, &tables) {
+            let who = CallerIdentity::Task { role: *role, node: self.context.host.status().node };
+            return ApiCaller { from: String::new(), who }.check(tables.as_ref(), now);
+        }
+        caller.check(tables.as_ref(), now)
     }
 
     /// Counts a rejected request of the caller group `of`. Returns `false` if the group has reached its limit for audit

@@ -4,8 +4,8 @@
 //! Requests for other paths are forwarded to the Docker Engine of this node, or of the node that runs the container.
 //! They require the role `admin`, because an engine has root access to its machine.
 //!
-//! Some handlers check more than the role of their row: only admins may change the role of a node (`cluster::nodes`),
-//! see the join tokens (`cluster::membership`), or use networks and events of the engine (`network`, `events`).
+//! What a request writes is checked in `access::proposal`. Some handlers also limit what it reads: only admins may see the
+//! join tokens (`cluster::membership`), or use networks and events of the engine (`network`, `events`).
 
 use common::object::AccessRole;
 use futures_util::future::BoxFuture;
@@ -28,10 +28,10 @@ use super::{blobs, events, logs, overview, port_forward, volume};
 type Handler = for<'a> fn(&'a ApiContext, ApiCall) -> BoxFuture<'a, ApiResult>;
 
 pub(crate) struct Route {
-    method: &'static str,
+    pub method: &'static str,
     /// Path without the API version. `*` matches the segment that names the object, and `**` matches one or more
     /// segments.
-    path: &'static str,
+    pub path: &'static str,
     /// The least privileged role that may use the endpoint.
     pub role: AccessRole,
     pub audit: AuditMode,
@@ -75,7 +75,7 @@ impl TimeLimit {
 
 macro_rules! routes {
     ($($method:ident $path:literal $role:ident $audit:ident $time_limit:ident $handler:path;)+) => {
-        static ROUTES: &[Route] = &[$(Route {
+        pub(crate) static ROUTES: &[Route] = &[$(Route {
             method: stringify!($method),
             path: $path,
             role: AccessRole::$role,

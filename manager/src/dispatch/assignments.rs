@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::limits::{ASSIGNMENT_TASKS_MAX, SESSION_CHANGED_TASKS_MAX};
+use common::object::sandbox::is_sandboxed;
 use common::object::sensitive::SensitiveBytes;
 use common::object::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use common::wire::assignment::{
@@ -337,7 +338,8 @@ fn spec(tables: &Tables, (service, number): SentSpecKey) -> Option<AssignedSpec>
         return Some(attached::assigned_spec(tables, attachment));
     }
     let service = tables.services.get(service)?;
-    let spec = service.spec_at(number)?;
+    let version = service.version_at(number)?;
+    let spec = &version.spec;
     let task = TaskSpec { registry_auth: None, ..spec.task.clone() };
     Some(AssignedSpec {
         service: service.id,
@@ -347,6 +349,7 @@ fn spec(tables: &Tables, (service, number): SentSpecKey) -> Option<AssignedSpec>
         networks: mesh::assigned_networks(tables, &task),
         task: Arc::new(task),
         ports: service.ports.clone(),
+        is_sandboxed: is_sandboxed(tables.cluster().map(|cluster| &**cluster), service, version),
     })
 }
 

@@ -58,6 +58,7 @@ pub fn assigned_spec(tables: &Tables, attachment: &Attachment) -> AssignedSpec {
         networks: assigned_networks(tables, &task),
         task: Arc::new(task),
         ports: Vec::new(),
+        is_sandboxed: false,
     }
 }
 
@@ -78,6 +79,7 @@ pub fn routed_service(
         ports: Vec::new(),
         networks: shared,
         labels: BTreeMap::new(),
+        force_update: 0,
     })
 }
 

@@ -215,6 +215,7 @@ fn service_for(tables: &Tables, service: &Service, networks: &BTreeSet<NetworkId
     (!ports.is_empty() || !there.is_empty() || http::is_routed(tables, service)).then(|| RoutedService {
         id: service.id,
         name: service.name().into(),
+        force_update: service.spec().task.force_update,
         mode: service.spec().endpoint_mode(),
         ports,
         networks: there,
@@ -333,7 +334,7 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
         is_known.then(|| {
             let (name, mode) = (service.name().to_owned(), spec.endpoint_mode());
             let vips = (!service.removed).then(|| service.virtual_ips.clone());
-            (name, mode, published(service), networks, vips, labels(service), routes)
+            (name, mode, published(service), networks, vips, labels(service), routes, spec.task.force_update)
         })
     };
     before.and_then(seen) != after.and_then(seen)

@@ -256,6 +256,9 @@ fn only_connection_labels_are_sent_to_nodes() {
     assert_eq!(sent, [("swarm.balance.80".to_string(), "local".to_string())].into());
     assert!(affects_mesh(Some(&plain), Some(&labelled)));
     assert!(!affects_mesh(Some(&plain), Some(&with(&[]).1)), "other labels do not affect the mesh");
+    let mut forced = plain.clone();
+    Arc::make_mut(&mut forced.current.spec).task.force_update += 1;
+    assert!(affects_mesh(Some(&plain), Some(&forced)), "nodes try again to open the ports");
 }
 
 #[test]

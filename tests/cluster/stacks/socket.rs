@@ -18,7 +18,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
     stop_signal: KILL
     labels: {{{TEST_LABEL}: '{}'}}
     pre_start: [{{command: 'test -S /docker.sock'}}]
-    volumes: ['/var/run/docker.sock:/docker.sock:ro']
+    volumes: ['/var/run/docker.sock:/docker.sock']
     deploy: {{placement: {{constraints: [node.role == {role}]}}, update_config: {{monitor: 100ms}}}}
 ",
             run::label()
@@ -29,6 +29,12 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
     shell.set("deploy", &format!("stack deploy --resolve-image never -c {} tools", file.display()));
     shell.table([row("swarm $deploy", 125, "*--grant*")]).await;
     for grant in ["viewer", "admin"] {
+        if grant == "admin" {
+            for worker in shell.run("swarm node ls -q -f role=worker").await.unwrap().stdout.lines() {
+                shell.set("worker", worker);
+                shell.table([row("swarm node update --label-add swarm.access=admin $worker", 0, "*")]).await;
+            }
+        }
         let deployed = shell.run(&format!("swarm $deploy --grant {grant}")).await.unwrap();
         assert_eq!(deployed.code, Some(0), "{deployed:?}");
         for service in ["manager", "worker"] {
@@ -52,6 +58,10 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
                 eventually("sh $docker ps --format '{{.Names}}'", 0, "*tools_worker.1.*"),
             ])
             .await;
+            let socket = format!("/proc/{}/root/docker.sock", pid.stdout.trim());
+            let closed =
+                std::fs::set_permissions(socket, std::os::unix::fs::PermissionsExt::from_mode(0o600));
+            assert!(closed.is_err(), "a task can take the socket away from other tasks");
             task.table(match grant {
                 "viewer" => [
                     row(

@@ -35,6 +35,7 @@ fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
                 task: Arc::new(task),
                 ports: Vec::new(),
                 networks: Vec::new(),
+                is_sandboxed: false,
             }
         });
     let states =

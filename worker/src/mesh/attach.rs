@@ -132,9 +132,9 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         // If the journal was lost, the agent does not know the running tasks until a manager responds. Their rules then
         // stay unchanged.
         let is_known = networks.values().any(|networks| !networks.is_empty());
-        let wanted = behind.as_ref().and_then(|bridge| match is_known {
+        let wanted = behind.as_ref().and_then(|bridge| match is_known || applied.containers.is_some() {
             true => isolated.container_rules(bridge),
-            false => applied.containers.clone(),
+            false => None,
         });
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
@@ -304,6 +304,7 @@ impl IsolatedTasks<'_> {
             networks: subnets(self.networks),
             port: self.port((bridge.address, None)),
             outside: has_internal.then(outside),
+            mesh_users: crate::traffic::process::possible_users(),
             pings: self.pings.groups(&self.attached.containers.all(), self.networks),
         })
     }
@@ -336,7 +337,9 @@ impl IsolatedTasks<'_> {
     }
 
     fn may_connect_outside(&self, task: TaskId) -> bool {
-        self.networks.get(&task).is_some_and(|networks| networks.iter().any(|network| !network.internal))
+        self.networks
+            .get(&task)
+            .is_some_and(|networks| networks.is_empty() || networks.iter().any(|network| !network.internal))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Finds the process that has a socket of this machine open, as far as the daemon may read `/proc`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -9,8 +10,6 @@ use common::object::ports::PortProtocol;
 
 use super::socket_table::bound;
 use crate::runtime::process::procfs;
-
-pub const ANOTHER_PROGRAM: &str = "another program";
 
 /// A process that has a socket open.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,15 +54,38 @@ pub fn find_holders(sockets: &[u64], pids: impl IntoIterator<Item = i32>) -> Vec
     found
 }
 
-/// Returns the program that already uses a port, such as `nginx (pid 812)`, or `another program` if the daemon cannot
-/// identify it. Returns `None` if the port is free. Without `address`, the program can use the port at any address.
-pub fn port_holder(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Option<String> {
+/// The program that uses a port. It is displayed as `nginx (pid 812)`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PortHolder {
+    /// The name and the ID of the process, if the daemon can identify it.
+    process: Option<(String, i32)>,
+}
+
+impl PortHolder {
+    /// Returns `true` for a process of Swarm, which closes a port when no service needs it.
+    pub fn is_swarm(&self) -> bool {
+        self.process.as_ref().is_some_and(|(name, _)| matches!(name.as_str(), "swarm" | "swarm-traffic"))
+    }
+}
+
+impl fmt::Display for PortHolder {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.process {
+            Some((name, pid)) => write!(out, "{name} (pid {pid})"),
+            None => out.write_str("another program"),
+        }
+    }
+}
+
+/// Returns the program that already uses a port, or `None` if the port is free. Without `address`, the program can use
+/// the port at any address.
+pub fn port_holder(protocol: PortProtocol, address: Option<IpAddr>, port: u16) -> Option<PortHolder> {
     let sockets = conflicting(protocol, address, port);
     if sockets.is_empty() {
         return None;
     }
     let holder = find_holders(&sockets, procfs::all().into_iter().map(|(pid, _)| pid)).into_iter().next();
-    Some(holder.map_or(ANOTHER_PROGRAM.into(), |holder| format!("{} (pid {})", holder.program(), holder.pid)))
+    Some(PortHolder { process: holder.map(|holder| (holder.program(), holder.pid)) })
 }
 
 /// Returns `true` if the port is used by one of `nodes`, which are identified by the addresses that they listen on.
@@ -113,7 +135,7 @@ mod tests {
     fn the_holder_of_a_port_is_found_until_it_closes_the_port() {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let at = listener.local_addr().unwrap();
-        let found = port_holder(PortProtocol::Tcp, Some(at.ip()), at.port()).unwrap();
+        let found = port_holder(PortProtocol::Tcp, Some(at.ip()), at.port()).unwrap().to_string();
         assert!(found.ends_with(&format!("(pid {})", std::process::id())), "{found}");
         assert_eq!(port_holder(PortProtocol::Tcp, Some(Ipv4Addr::new(127, 0, 0, 2).into()), at.port()), None);
 

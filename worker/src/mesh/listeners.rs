@@ -31,9 +31,13 @@ impl Listeners {
         self.0.send_replace(files);
     }
 
+    pub fn is_open(&self, id: ListenerId) -> bool {
+        self.0.borrow().contains_key(&id)
+    }
+
     /// Calls `bind` and adds its files, unless the listener is open.
     pub fn open(&self, id: ListenerId, bind: impl FnOnce() -> io::Result<Vec<OwnedFd>>) -> io::Result<()> {
-        if !self.0.borrow().contains_key(&id) {
+        if !self.is_open(id) {
             let files = Arc::new(bind()?);
             self.0.send_modify(|open| drop(open.insert(id, files)));
         }

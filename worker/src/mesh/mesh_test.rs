@@ -446,12 +446,12 @@ async fn failed_connection_is_reset_for_the_client() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_said_and_taken_when_it_is_free() {
+async fn the_port_of_another_program_is_only_taken_after_a_forced_update() {
     let mut scene = MeshFixture::new(&[PeerBehaviour::Echoes]);
     let holder = TcpListener::bind((HERE, 0)).await.unwrap();
     let (taken, free) = (holder.local_addr().unwrap().port(), free_port().await);
     let tasks = vec![endpoint(1, 1, 1, false), endpoint(2, 2, 1, false)];
-    scene.assign(vec![service(1, taken), service(2, free)], tasks);
+    scene.assign(vec![service(1, taken), service(2, free)], tasks.clone());
     assert_eq!(echoed(&mut client(free).await, b"other").await.unwrap(), b"other");
     let reported = async {
         while scene.mesh.problems().borrow().list().is_empty() {
@@ -464,6 +464,11 @@ async fn a_port_in_use_is_said_and_taken_when_it_is_free() {
     let ending = format!("(pid {}): clients there reach that program", std::process::id());
     assert!(problem.contains(&ending), "{problem}");
     drop(holder);
+    // The pause is longer than the first pauses between attempts for a port that a task of the node still has.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    drop(TcpListener::bind((HERE, taken)).await.expect("the program can start again"));
+
+    scene.assign(vec![RoutedService { force_update: 1, ..service(1, taken) }, service(2, free)], tasks);
     let freed = async {
         while !scene.mesh.problems().borrow().list().is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -17,6 +17,7 @@
 mod attach;
 pub mod dns;
 mod feed;
+pub(crate) mod foreign_ports;
 pub mod holder;
 mod listeners;
 mod metrics;

@@ -35,7 +35,15 @@ fn on(network: NetworkId, vip: &str, aliases: &[&str]) -> RoutedServiceNetwork {
 
 fn service(id: u128, name: &str, networks: Vec<RoutedServiceNetwork>) -> RoutedService {
     let (mode, labels) = (EndpointMode::Vip, BTreeMap::new());
-    RoutedService { id: ServiceId(id), name: name.into(), mode, ports: Vec::new(), networks, labels }
+    RoutedService {
+        id: ServiceId(id),
+        name: name.into(),
+        mode,
+        ports: Vec::new(),
+        networks,
+        labels,
+        force_update: 0,
+    }
 }
 
 fn endpoint(task: u128, service: u128, slot: TaskSlot, addresses: &[(NetworkId, &str)]) -> RoutedEndpoint {

@@ -1,6 +1,7 @@
 //! Opens the published ports of this node, and its TCP port for other nodes.
 //!
-//! If this node cannot listen on a port, it reports the problem and retries. The other ports are not affected.
+//! If this node cannot listen on a port, it reports the problem and retries, unless another program has the port (see
+//! `foreign_ports`). The other ports are not affected.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,11 +12,13 @@ use std::time::Duration;
 
 use common::object::ports::{HOST_IP_LABEL, PortProtocol};
 use common::shutdown::BackgroundTasks;
+use common::wire::http::HttpTable;
 use tokio::net::TcpSocket;
 
+use super::foreign_ports::{ForeignPorts, PortUsers};
 use super::problems::TrafficProblem;
 use super::redirect::socket::mark;
-use super::table::PublishedPort;
+use super::table::{MeshTable, PublishedPort};
 use super::{MeshState, holder};
 use crate::traffic::orders::ListenerId;
 
@@ -33,24 +36,29 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     inner.agent.wait_for_mesh().await;
     let mut table = inner.table.clone();
     let mut routes = inner.agent.shared.http.subscribe();
-    let mut opening: BTreeMap<PublishedPort, BackgroundTasks> = BTreeMap::new();
+    let foreign = Arc::new(ForeignPorts::load(inner.state_dir.join("foreign-ports")));
+    let mut opening: BTreeMap<PublishedPort, (PortUsers, BackgroundTasks)> = BTreeMap::new();
     loop {
-        let mut wanted = table.borrow_and_update().published();
-        let http = routes.borrow_and_update().clone();
-        let http = http.http_port.into_iter().chain(http.https_port);
-        wanted.extend(http.map(|port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None }));
-        let unused: BTreeMap<_, _>;
-        (opening, unused) = opening.into_iter().partition(|(port, _)| wanted.contains(port));
-        for (port, tasks) in unused {
+        let (services, http) = (table.borrow_and_update().clone(), routes.borrow_and_update().clone());
+        let wanted = wanted_ports(&services, &http);
+        let outdated: BTreeMap<_, _>;
+        (opening, outdated) =
+            opening.into_iter().partition(|(port, (users, _))| wanted.get(port) == Some(users));
+        for (port, (_, tasks)) in outdated {
             tasks.stop().await;
             inner.problems.set_port(port, None);
         }
-        inner.listeners.retain(|id| !matches!(id, ListenerId::Published(port) if !wanted.contains(port)));
-        for port in wanted {
+        inner.listeners.retain(|id| !matches!(id, ListenerId::Published(port) if !wanted.contains_key(port)));
+        for (port, users) in wanted {
             opening.entry(port).or_insert_with(|| {
                 let tasks = inner.tasks.child();
-                tasks.spawn_until_stopped(open_published(inner.clone(), port));
-                tasks
+                tasks.spawn_until_stopped(open_published(
+                    inner.clone(),
+                    foreign.clone(),
+                    port,
+                    users.clone(),
+                ));
+                (users, tasks)
             });
         }
         tokio::select! {
@@ -61,7 +69,22 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     }
 }
 
-async fn open_published(inner: Arc<MeshState>, opening: PublishedPort) {
+fn wanted_ports(table: &MeshTable, http: &HttpTable) -> BTreeMap<PublishedPort, PortUsers> {
+    let user = |id| (id, table.service(id).map_or(0, |known| known.service.force_update));
+    let published = table.published().into_iter().map(|(port, service)| (port, [user(service)].into()));
+    let of_routes = http.http_port.into_iter().chain(http.https_port).map(|port| {
+        let users = http.routes.iter().map(|route| user(route.service)).collect();
+        (PublishedPort { protocol: PortProtocol::Tcp, port, address: None }, users)
+    });
+    published.chain(of_routes).collect()
+}
+
+async fn open_published(
+    inner: Arc<MeshState>,
+    foreign: Arc<ForeignPorts>,
+    opening: PublishedPort,
+    users: PortUsers,
+) {
     let PublishedPort { protocol, port, address } = opening;
     let address = address.or(inner.listen);
     let bind = || match protocol {
@@ -71,14 +94,31 @@ async fn open_published(inner: Arc<MeshState>, opening: PublishedPort) {
             Err(io::Error::new(io::ErrorKind::Unsupported, "SCTP is not supported in ingress mode"))
         }
     };
+    let (id, key) = (ListenerId::Published(opening), (protocol, port));
     let mut pause = MESH_LISTEN_RETRY_MIN;
-    while let Err(error) =
-        inner.listeners.open(ListenerId::Published(opening), || Ok(vec![bind().inspect(mark)?]))
-    {
-        inner.problems.set_port(opening, explain(&inner, &error, opening, address).await);
+    let problem = loop {
+        if let Some(holder) = foreign.holder(key, &users).filter(|_| !inner.listeners.is_open(id)) {
+            break Some(explain_holder(&inner, opening, &holder, &users));
+        }
+        // After an update from host mode to ingress mode, the old task still has the port, so the node keeps trying.
+        let is_of_task = inner.agent.has_host_port(protocol, port);
+        let Err(error) = inner.listeners.open(id, || Ok(vec![bind().inspect(mark)?])) else { break None };
+        if error.kind() != io::ErrorKind::AddrInUse {
+            inner.problems.set_port(opening, Some(explain_error(&inner, &error, opening)));
+        } else if let Some(holder) = find_holder(&inner, opening, address).await {
+            let name = holder.to_string();
+            inner.problems.set_port(opening, Some(explain_holder(&inner, opening, &name, &users)));
+            if !is_of_task && !holder.is_swarm() {
+                let (foreign, users) = (foreign.clone(), users.clone());
+                let _ = tokio::task::spawn_blocking(move || foreign.refuse(key, &users, name)).await;
+                continue;
+            }
+        } else {
+            inner.problems.set_port(opening, None);
+        }
         wait_for_retry(&mut pause).await;
-    }
-    inner.problems.set_port(opening, None);
+    };
+    inner.problems.set_port(opening, problem);
 }
 
 /// Opens the port on which the traffic process accepts links from other nodes.
@@ -131,39 +171,43 @@ fn bind_udp(address: SocketAddr) -> io::Result<OwnedFd> {
     Ok(socket.into())
 }
 
-/// Explains why clients cannot reach a published port on this node, and what to do about it. `bound` is the address on
-/// which the node tried to listen.
+/// Returns the program that has a port. `bound` is the address on which the node tried to listen.
 ///
-/// Returns `None` if another node of the cluster already listens at this address. In a lab, all nodes share the address
-/// 127.0.0.1, and clients reach the service through any of them.
-async fn explain(
+/// Returns `None` if the port is free again, or if another node of the cluster listens at this address. In a lab, all nodes
+/// share the address 127.0.0.1, and clients reach the service through any of them.
+async fn find_holder(
     inner: &MeshState,
-    error: &io::Error,
     opening: PublishedPort,
     bound: Option<IpAddr>,
-) -> Option<String> {
-    let PublishedPort { protocol, port, address } = opening;
-    let name = holder::port_name(protocol, port);
-    let node = &inner.agent.shared.local_node().hostname;
-    Some(match (error.kind(), address) {
-        (io::ErrorKind::AddrInUse, _) => {
-            let nodes = inner.neighbours();
-            let searching = tokio::task::spawn_blocking(move || {
-                let is_node = holder::is_used_by_node(protocol, bound, port, &nodes);
-                (is_node, holder::port_holder(protocol, bound, port))
-            });
-            let (is_node, holder) = searching.await.unwrap_or_default();
-            if is_node {
-                return None;
-            }
-            let holder = holder.unwrap_or(holder::ANOTHER_PROGRAM.into());
-            format!(
-                "port {name} on node {node} is in use by {holder}: clients there reach that program. Stop it, or publish another port."
-            )
-        }
+) -> Option<holder::PortHolder> {
+    let (PublishedPort { protocol, port, .. }, nodes) = (opening, inner.neighbours());
+    let searching =
+        tokio::task::spawn_blocking(move || match holder::is_used_by_node(protocol, bound, port, &nodes) {
+            true => None,
+            false => holder::port_holder(protocol, bound, port),
+        });
+    searching.await.ok()?
+}
+
+fn explain_holder(inner: &MeshState, opening: PublishedPort, holder: &str, users: &PortUsers) -> String {
+    let (name, node) =
+        (holder::port_name(opening.protocol, opening.port), &inner.agent.shared.local_node().hostname);
+    let table = inner.table.borrow().clone();
+    let service =
+        users.iter().find_map(|(id, _)| table.service(*id)).map_or("SERVICE", |known| &known.service.name);
+    format!(
+        "port {name} on node {node} is in use by {holder}: clients there reach that program. Stop it and run `swarm service \
+         update --force {service}`, or publish another port."
+    )
+}
+
+fn explain_error(inner: &MeshState, error: &io::Error, opening: PublishedPort) -> String {
+    let (name, node) =
+        (holder::port_name(opening.protocol, opening.port), &inner.agent.shared.local_node().hostname);
+    match (error.kind(), opening.address) {
         (io::ErrorKind::AddrNotAvailable, Some(address)) => format!(
             "port {name} is not published on node {node}: the node does not have the address {address} of the label {HOST_IP_LABEL}"
         ),
         _ => format!("port {name} is not published on node {node}: {error}"),
-    })
+    }
 }

@@ -134,15 +134,17 @@ impl MeshTable {
         self.services.get(&service).map(Arc::as_ref)
     }
 
-    /// Returns the published ports on which this node must listen.
-    pub fn published(&self) -> BTreeSet<PublishedPort> {
+    /// Returns the published ports on which this node must listen, with their services.
+    pub fn published(&self) -> BTreeMap<PublishedPort, ServiceId> {
         let opening = |service: &RoutedService, port: &PortConfig| PublishedPort {
             protocol: port.protocol,
             port: port.published,
             address: host_ip(&service.labels, port.published),
         };
         let services = self.services().map(|known| &known.service);
-        services.flat_map(|service| service.ports.iter().map(move |port| opening(service, port))).collect()
+        services
+            .flat_map(|service| service.ports.iter().map(move |port| (opening(service, port), service.id)))
+            .collect()
     }
 
     /// Returns the options for a connection on this route, such as load balancing and affinity, from the labels of its

@@ -15,6 +15,7 @@ pub fn service(id: u128, published: u16) -> RoutedService {
         ports: vec![PortConfig { target: 80, published, ..PortConfig::default() }],
         networks: Vec::new(),
         labels: BTreeMap::new(),
+        force_update: 0,
     }
 }
 
@@ -94,7 +95,7 @@ fn rollout_divides_connections_regardless_of_the_number_of_tasks() {
 fn ports_lead_to_their_service() {
     let table = table(&[service(1, 8080), service(2, 9090)], &[]);
     let opening = |port| PublishedPort { protocol: PortProtocol::Tcp, port, address: None };
-    assert_eq!(table.published(), [opening(8080), opening(9090)].into());
+    assert!(table.published().into_keys().eq([opening(8080), opening(9090)]));
     let way = published(2);
     assert_eq!(table.route(PortProtocol::Tcp, 9090), Some(way));
     assert_eq!(table.route(PortProtocol::Udp, 9090), None);
@@ -188,7 +189,7 @@ fn a_port_may_be_listened_on_at_one_address() {
     let all = labelled(&[("swarm.host-ip.8080", "127.0.0.1")], service(2, 9090));
     let table = table(&[one, all], &[]);
     let openings: Vec<_> =
-        table.published().into_iter().map(|opening| (opening.port, opening.address)).collect();
+        table.published().into_keys().map(|opening| (opening.port, opening.address)).collect();
     assert_eq!(openings, [(8080, Some([127, 0, 0, 1].into())), (9090, None)]);
 }
 

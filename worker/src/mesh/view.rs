@@ -18,7 +18,8 @@ pub fn services(table: &MeshTable, taken: &StatsByService, served: &StatsByServi
 }
 
 fn service(known: &KnownService, taken: &StatsByService, served: &StatsByService) -> MeshService {
-    let wire::RoutedService { id, name, mode: _, ports, networks, labels: _ } = &known.service;
+    let wire::RoutedService { id, name, mode: _, ports, networks, labels: _, force_update: _ } =
+        &known.service;
     let (taken, served) = (taken.get(id), served.get(id));
     let of_task = |task: TaskId| {
         let counts = |of: Option<&crate::traffic::stats::ServiceStats>| of?.tasks.get(&task).map(connections);

@@ -57,6 +57,8 @@ pub struct TaskSetup {
     /// Addresses of the task, in the order of its networks. Only set for `prepare`.
     pub addresses: Vec<ClusterAddress>,
     pub data: Vec<AssignedData>,
+    /// `true` if the task belongs to an operator (see `docker::sandbox`).
+    pub is_sandboxed: bool,
 }
 
 /// The address of a task on a cluster network. Labels of containers store this type as JSON.

@@ -14,6 +14,7 @@ fn spec(number: u64) -> AssignedSpec {
         task: Arc::new(TaskSpec::default()),
         ports: Vec::new(),
         networks: Vec::new(),
+        is_sandboxed: false,
     }
 }
 

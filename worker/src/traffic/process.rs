@@ -1,9 +1,10 @@
 //! Start and end of the traffic process.
 //!
 //! The daemon starts its own program with the argument `ENTRY` and a socket as standard input. The process gives up its
-//! privileges before it reads anything. It ends when its control socket is deleted from the state directory, or after a
+//! privileges and confines itself before it reads anything. It ends when its control socket is deleted from the state directory, or after a
 //! newer process has taken over and its connections have ended.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
@@ -12,6 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use common::object::NodeId;
@@ -21,12 +23,16 @@ use common::shutdown::BackgroundTasks;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Gid, Pid, Uid, User, geteuid, setgid, setgroups, setsid, setuid};
+use rustix::fs::{Mode, OFlags};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
+use tracing::warn;
 
 use super::links::RETIRED_TIME_MAX;
 use super::{TrafficSettings, TrafficState};
+use crate::confine::{Confinement, confine};
+use crate::mesh::dns::RESOLV_CONF;
 
 /// First argument of the program when it runs as the traffic process.
 pub const ENTRY: &str = "traffic-process";
@@ -34,8 +40,12 @@ pub const ENTRY: &str = "traffic-process";
 pub(crate) const SOCKET_NAME: &str = "traffic.sock";
 /// Name of the process, and of its user if the machine has such a user.
 const NAME: &std::ffi::CStr = c"swarm-traffic";
-/// Numbers for the user and the group on other machines. They are next to the ranges of `service_user`.
+/// Numbers for the user and the group on other machines. By default, neither systemd nor `useradd` assigns them.
 const USERS: [u32; 2] = [0x7c00_0000, 61_183];
+/// What the process may read: the kernel's tables of sockets, and the folders in which programs keep `resolv.conf`. They
+/// replace this file, and Landlock would not recognize the new one.
+const READABLE: [&str; 5] =
+    ["/proc/self/net", "/etc", "/run/NetworkManager", "/run/resolvconf", "/run/systemd/resolve"];
 /// Maximum number of threads. The process uses half of the processors, because its tasks need the others.
 const THREADS_MAX: usize = 8;
 /// Interval at which the process checks whether it is still needed.
@@ -43,6 +53,9 @@ const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// Interval and maximum number of the checks whether a killed process has ended.
 const END_CHECK_PERIOD: Duration = Duration::from_millis(2);
 const END_CHECKS_MAX: usize = 1_000;
+
+/// The restrictions that the kernel lacks. They are logged when a daemon has connected the log.
+static CONFINEMENT_GAPS: OnceLock<Vec<String>> = OnceLock::new();
 
 /// Starts a traffic process. `options` are the arguments after the node.
 pub fn spawn(state_dir: &Path, node: NodeId, options: &[String], socket: OwnedFd) -> io::Result<Child> {
@@ -77,7 +90,7 @@ pub fn main(
             .map_or(1, |cores| (cores.get() / 2).clamp(1, THREADS_MAX)),
         sockets_max: FileShares::current().mesh_sockets,
         tracked_connections: File::open("/proc/net/nf_conntrack").ok(),
-        redirect_log: |pipe| nix::unistd::dup2_stderr(pipe).unwrap_or_default(),
+        redirect_log,
         random: Box::new(SystemRandom),
     };
     // Signals for the daemon's terminal or process group must not reach this process.
@@ -91,21 +104,50 @@ pub fn main(
     let daemon = std::os::unix::net::UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     // The daemon must notice when this process closes the socket.
     nix::unistd::dup2_stdin(File::open("/dev/null")?)?;
+    confine_process();
     runtime.enable_all().build()?.block_on(async {
         super::run(settings, UnixStream::from_std(daemon)?, BackgroundTasks::new()).await;
         Ok(())
     })
 }
 
+fn redirect_log(pipe: OwnedFd) {
+    let _ = nix::unistd::dup2_stderr(pipe); // there is no other place to report this
+    for reason in CONFINEMENT_GAPS.get().into_iter().flatten() {
+        warn!(reason, "traffic process is not fully confined");
+    }
+}
+
+fn confine_process() {
+    let target = std::fs::canonicalize(RESOLV_CONF).ok();
+    let paths = READABLE.iter().map(Path::new).chain(target.as_deref().and_then(Path::parent));
+    let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok();
+    let paths: Vec<OwnedFd> = paths.filter_map(open).collect();
+    let paths: Vec<_> = paths.iter().map(AsFd::as_fd).collect();
+    CONFINEMENT_GAPS.get_or_init(|| confine(Confinement::Network, &paths));
+}
+
+/// Returns the users as which the daemon and its traffic process can run.
+pub(crate) fn possible_users() -> BTreeSet<u32> {
+    unprivileged_users().map(|(user, _)| user).chain([geteuid()]).map(Uid::as_raw).collect()
+}
+
+/// Returns the users for the process, in the order of preference.
+fn unprivileged_users() -> impl Iterator<Item = (Uid, Gid)> {
+    // The user database can be on a server in the network.
+    static NAMED: OnceLock<Option<(Uid, Gid)>> = OnceLock::new();
+    let named = NAMED.get_or_init(|| {
+        let user = User::from_name(&NAME.to_string_lossy()).ok().flatten();
+        user.filter(|user| !user.uid.is_root()).map(|user| (user.uid, user.gid))
+    });
+    named.iter().copied().chain(USERS.map(|number| (Uid::from_raw(number), Gid::from_raw(number))))
+}
+
 fn drop_privileges() -> io::Result<()> {
     if geteuid().is_root() {
-        let named =
-            User::from_name(&NAME.to_string_lossy()).ok().flatten().filter(|user| !user.uid.is_root());
-        let numbered = USERS.map(|number| (Uid::from_raw(number), Gid::from_raw(number)));
-        let mut users = named.map(|user| (user.uid, user.gid)).into_iter().chain(numbered);
         // In a container, not all numbers exist.
         let switch = |(user, group)| setgroups(&[]).and_then(|()| setgid(group)).and_then(|()| setuid(user));
-        if !users.any(|user| switch(user).is_ok()) {
+        if !unprivileged_users().any(|user| switch(user).is_ok()) {
             return Err(io::Error::other("cannot switch to an unprivileged user"));
         }
     }

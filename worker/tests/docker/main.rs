@@ -10,6 +10,7 @@ mod images;
 mod names;
 mod registry;
 mod restart;
+mod sandbox;
 mod secrets;
 mod separate_engine;
 mod support;

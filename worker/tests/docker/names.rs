@@ -33,6 +33,7 @@ fn zone() -> Zone {
             aliases: vec!["www".into()],
         }],
         labels: Default::default(),
+        force_update: 0,
     };
     let endpoint = RoutedEndpoint {
         task: TaskId(1),

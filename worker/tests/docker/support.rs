@@ -87,6 +87,7 @@ impl DockerTestNode {
             projects: std::env::temp_dir().join(format!("swarm-test-projects-{id}")),
             names: names.clone(),
             api_sockets: "/nonexistent".into(),
+            foreign_ports: "/nonexistent/ports".into(),
         };
         let runtime = Arc::new(DockerRuntime::new(settings, &tasks));
         let (bridge, images) = (runtime.bridge(), runtime.image_exchange());
@@ -118,6 +119,7 @@ impl DockerTestNode {
             files: Vec::new(),
             addresses: Vec::new(),
             data: Vec::new(),
+            is_sandboxed: false,
         }
     }
 
@@ -228,8 +230,9 @@ impl Drop for DockerTestNode {
             let _ = try_docker(&self.engine, &["network", "rm", network]);
         }
         let table = format!("swarm-{}", self.id);
-        for family in ["ip", "bridge"] {
-            let delete = ["delete", "table", family, &table];
+        let sources = format!("swarm-sources-sw{}", self.id.short());
+        for (family, table) in [("ip", &table), ("bridge", &table), ("bridge", &sources)] {
+            let delete = ["delete", "table", family, table];
             let _ = Command::new("nft").args(delete).stderr(Stdio::null()).status();
         }
     }

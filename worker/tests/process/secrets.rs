@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
+use common::object::PayloadKind;
 use common::object::sensitive::SensitiveBytes;
-use common::object::{PayloadKind, ServiceId};
 use worker::runtime::{RunError, TaskFile, TaskRuntime, TaskSetup};
 
 use crate::world::{DEADLINE, ProcessTestNode, everything, shell, within};
@@ -94,38 +94,6 @@ async fn other_users_cannot_read_secrets() {
     assert_eq!((as_user(65_533), as_user(65_532)), (b"hunter2".to_vec(), Vec::new()));
     within(world.runtime.remove(web.task)).await.unwrap();
     assert!(!path.exists());
-    world.end().await;
-}
-
-/// Operators may run process tasks only as `nobody`.
-#[tokio::test]
-async fn services_that_run_as_nobody_cannot_read_or_stop_each_other() {
-    if !nix::unistd::geteuid().is_root() {
-        return; // only root can switch to another user
-    }
-    let world = ProcessTestNode::new();
-    let of_service = |id, line: &str| {
-        let key =
-            TaskFile { uid: 65_534, gid: 65_534, mode: 0o400, ..file(PayloadKind::Secret, "key", "hunter2") };
-        let mut setup = with(shell(line), vec![key]);
-        let spec = &mut std::sync::Arc::make_mut(&mut setup.spec).container;
-        (spec.user, spec.env) = ("nobody".into(), vec!["PASSWORD=hunter2".into()]);
-        TaskSetup { service: ServiceId(id), ..setup }
-    };
-    let web = of_service(1, "cat $SWARM_SECRETS_DIR/key; echo; exec sleep 1000");
-    world.start(&web).await;
-    wrote(&world, &web, "hunter2").await;
-    let (pid, path) = (world.pid(&web).await, world.files.folder(web.task).join("secrets/key"));
-    let line = format!(
-        "exec 2>/dev/null; cat {} || echo no secret; grep -q hunter2 /proc/{pid}/environ || echo no environment; \
-         kill -0 {pid} || echo no signal",
-        path.display()
-    );
-    let (other, replica) = (of_service(2, &line), of_service(1, &line));
-    world.start(&other).await;
-    assert_eq!(world.output(&other).await, "no secret\nno environment\nno signal\n");
-    world.start(&replica).await;
-    assert_eq!(world.output(&replica).await, "hunter2");
     world.end().await;
 }
 

@@ -12,6 +12,7 @@ use common::object::{AccessRole, ClientSerial, NodeId};
 use common::time::Timestamp;
 use hyper::StatusCode;
 
+use super::proposal::Proposer;
 use crate::audit::user_name;
 use crate::http::error::ApiError;
 use crate::http::request::{RequestTarget, shortened};
@@ -192,6 +193,11 @@ impl ApiCaller {
         }
     }
 
+    /// Returns the caller as the author of a proposal.
+    pub async fn proposer(&self) -> Proposer {
+        Proposer { role: self.role().unwrap_or(AccessRole::Viewer), author: self.author().await }
+    }
+
     /// Returns the name of the caller in the history of services and stacks, which is the same as in the audit log: the
     /// name of the local user or in the client certificate, or the ID of the node that forwarded the request.
     pub async fn author(&self) -> String {
@@ -255,11 +261,13 @@ pub(crate) fn access_of_node(tables: &Tables, node: NodeId) -> Option<AccessRole
 /// Returns the highest role that a task of the node has on its socket. A node could delay the report that a task has
 /// ended, so the role ends when the task should stop.
 fn granted_on_node(tables: &Tables, node: NodeId) -> Option<AccessRole> {
+    let has_admin_access = tables.nodes.get(node)?.has_admin_access();
     let tasks = tables.tasks_on_node(node).filter(|task| task.is_on_node() && task.should_run());
     tasks
         .filter_map(|task| {
             tables.services.get(task.service)?.spec_at(task.spec)?.task.container.granted_role()
         })
+        .filter(|role| *role < AccessRole::Admin || has_admin_access)
         .max()
 }
 

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::{AccessRole, PayloadId, Service};
+use common::object::{AccessRole, PayloadId, Service, StackRevision};
 
-use super::privileges::{is_rotated, runs_the_same};
+use super::payloads::is_rotated;
+use super::services::runs_the_same;
 
 /// Marks each service that an operator creates, or whose program or data an operator changes. Tasks with a `refresh`
 /// setting receive new data of a secret or config without an update of their service. In this case, adds a change that
@@ -55,6 +56,34 @@ pub fn record_control(role: AccessRole, tables: &Tables, changes: &mut Vec<Propo
                 let marked = Service { controlled_by_operators: true, ..Service::clone(service) };
                 changes.push(ProposedChange::Service(ObjectWrite::update(marked)));
             }
+        }
+    }
+}
+
+/// Records in a new revision of a stack which of its services belong to operators after the changes.
+pub fn record_revision(tables: &Tables, changes: &mut [ProposedChange]) {
+    let Some((ProposedChange::StackRevision(ObjectWrite::Create(revision)), others)) =
+        changes.split_first_mut()
+    else {
+        return;
+    };
+    let mut after = tables.clone();
+    others.iter().for_each(|change| change.preview(&mut after));
+    let services = revision.services.iter().filter_map(|spec| after.service_by_name(&spec.name));
+    let names =
+        services.filter(|service| service.controlled_by_operators).map(|service| service.name().into());
+    let names = names.collect();
+    Arc::make_mut(revision).services_of_operators = names;
+}
+
+/// Marks the services that get the spec of an operator from a revision, also if an admin has requested the rollback.
+pub fn record_restored(revision: &StackRevision, changes: &mut [ProposedChange]) {
+    for change in changes {
+        if let ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) =
+            change
+            && revision.services_of_operators.iter().any(|name| name == next.name())
+        {
+            Arc::make_mut(next).controlled_by_operators = true;
         }
     }
 }

@@ -1,9 +1,18 @@
 //! Access control: identifies the caller, checks what the caller's role permits, and describes the request for the
 //! audit log.
+//!
+//! - `caller`: who has sent a request. `record`, `redact`: what the audit log and viewers see.
+//! - `proposal`: the one check of all writes, with the rules in `services`, `payloads`, `networks` and `volumes`.
+//! - `privileges`: the settings that need an admin. `control`, `author`: record who has changed a service.
 
-pub(crate) mod author;
+mod author;
 pub(crate) mod caller;
 pub(crate) mod control;
+mod networks;
+mod payloads;
 pub(crate) mod privileges;
+pub(crate) mod proposal;
 pub(crate) mod record;
 pub(crate) mod redact;
+mod services;
+mod volumes;

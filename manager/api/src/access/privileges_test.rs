@@ -5,17 +5,19 @@ use cluster_state::store::{ClusterStore, Proposal};
 use common::engine_api::convert::service_spec_from_api;
 use common::object::cluster::Authority;
 use common::object::container::FileReference;
+use common::object::labels::OPERATORS_LABEL;
 use common::object::payload::PayloadSpec;
 use common::object::sensitive::{Sensitive, SensitiveBytes};
 use common::object::{
-    Cluster, ClusterId, NetworkId, NetworkSpec, PayloadId, PayloadKind, Service, ServiceId, TaskId, TaskSlot,
-    TaskState,
+    Cluster, ClusterId, Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind, Service, ServiceId,
+    ServiceMode, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
 };
 use common::time::Timestamp;
 use hyper::StatusCode;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::access::privileges::{authorize_connection, privileged_setting};
 
 const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
 
@@ -75,12 +77,8 @@ fn settings_that_can_give_root_on_a_node_are_privileged() {
         (container("User", json!("root")),                                ""), // root only inside the container
         (container("Sysctls", json!({"net.core.somaxconn": "1024"})),     ""),
         (container("Ulimits", json!([{"Name": "nofile", "Soft": 1, "Hard": 1}])), ""),
-        (process(json!({"Command": ["id"]})),                             "ContainerSpec.User"),
-        (process(json!({"Command": ["id"], "User": "0"})),                "ContainerSpec.User"),
-        (process(json!({"Command": ["id"], "User": "alice"})),            "ContainerSpec.User"),
-        (process(json!({"Command": ["id"], "User": "nobody:docker"})),    "ContainerSpec.User"),
-        (process(json!({"Command": ["id"], "User": "nobody", "Groups": ["docker"]})), "ContainerSpec.User"),
-        (process(json!({"Command": ["id"], "User": "nobody"})),           ""),
+        (process(json!({"Command": ["id"]})),                             "TaskTemplate.Runtime"),
+        (process(json!({"Command": ["id"], "User": "nobody"})),           "TaskTemplate.Runtime"),
     ];
     for (task, field) in cases {
         let found = privileged_setting(&spec(task.clone()).task).map_or("", |privilege| privilege.field);

@@ -1,5 +1,5 @@
 //! Endpoints below `/swarm/x/blobs`, with which a client uploads large project files before it deploys a stack, and the
-//! checks that these files are never accepted or left without enough copies.
+//! check that these files are never left without enough copies. `context::change` checks new configs.
 //!
 //! Not here: the format of blobs (`common::object::project_blobs`), and their replication (`manager/src/blobs`).
 
@@ -45,23 +45,6 @@ pub(crate) async fn missing(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let copies = context.control()?.keep_blobs(&digests).await;
     let missing = digests.iter().filter(|digest| !copies.has_majority(digest));
     response::json(&BlobList { digests: missing.map(format_digest).collect() })
-}
-
-/// Returns an error unless a majority of the managers stores the blobs of each config. They then keep the blobs long
-/// enough for the deployment to be committed.
-pub(crate) async fn check_stored(
-    control: &dyn ClusterControl,
-    configs: &[(&str, Vec<BlobDigest>)],
-) -> Result<(), ApiError> {
-    let all: BTreeSet<BlobDigest> = configs.iter().flat_map(|(_, blobs)| blobs).copied().collect();
-    let copies = control.keep_blobs(&all).await;
-    match configs.iter().find(|(_, blobs)| !blobs.iter().all(|digest| copies.has_majority(digest))) {
-        None => Ok(()),
-        Some((name, _)) => Err(ApiError::unavailable(format!(
-            "the large project files of config {name} are not stored on a majority of the managers. Check the \
-             managers with `swarm doctor`, and deploy again"
-        ))),
-    }
 }
 
 /// Returns an error if a manager has blobs that the remaining managers lack, because a demotion deletes its blobs.

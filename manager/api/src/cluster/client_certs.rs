@@ -39,7 +39,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let csr = request_from_pem(&request.csr).map_err(|error| ApiError::invalid(error.to_string()))?;
     let control = context.control()?;
     let serial = ClientSerial::generate(&mut SystemRandom);
-    let (certificate, ca, expires) = change(&*control, |tables| {
+    let (certificate, ca, expires) = change(&*control, &call.caller, |tables| {
         let cluster = tables.cluster().ok_or_else(no_cluster)?;
         let now = control.now().max(tables.newest);
         let record = ClientRecord {
@@ -105,7 +105,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn revoke(context: &ApiContext, call: ApiCall) -> ApiResult {
     let text = &call.name;
     let control = context.control()?;
-    let serials = change(&*control, |tables| {
+    let serials = change(&*control, &call.caller, |tables| {
         let cluster = tables.cluster().ok_or_else(no_cluster)?;
         let found = find_clients(&cluster.clients, text);
         if found.is_empty() {

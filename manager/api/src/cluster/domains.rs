@@ -28,7 +28,7 @@ pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: HttpSettingsRequest = call.json(context).await?;
-    change(&*context.control()?, |tables| {
+    change(&*context.control()?, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
         apply(&mut next.http, &request).map_err(ApiError::invalid)?;
         Ok((vec![ProposedChange::Cluster(ObjectWrite::update(next))], ()))

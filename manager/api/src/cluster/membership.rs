@@ -136,8 +136,13 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         unlock_key: locks.then(|| UnlockKey::generate(&mut SystemRandom).to_text()),
         authority,
     };
-    let change = rules::update_cluster(cluster, read_at, spec, rotation).map_err(ApiError::with_code)?;
-    control.propose(vec![change]).await?;
+    let update = rules::update_cluster(cluster, read_at, spec, rotation).map_err(ApiError::with_code)?;
+    // The update contains tokens and keys for the cluster as it was read above, so it is not retried after a conflict.
+    change(&*control, &call.caller, |tables| match tables.cluster().map(|now| now.meta.version) {
+        Some(version) if version == cluster.meta.version => Ok((vec![update.clone()], ())),
+        Some(_) | None => Err(ApiError::out_of_sequence()),
+    })
+    .await?;
     Ok(response::empty_ok())
 }
 
@@ -195,9 +200,10 @@ pub(crate) async fn unlock(context: &ApiContext, mut call: ApiCall) -> ApiResult
 
 /// Makes every manager replace its data key. The response does not wait for the managers: each one replaces its key
 /// independently, and `/swarm/x/raft` on each manager shows the version of its key.
-pub(crate) async fn rotate_data_keys(context: &ApiContext, _: ApiCall) -> ApiResult {
+pub(crate) async fn rotate_data_keys(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
-    change(&*control, |tables| Ok((vec![rules::rotate_data_keys(cluster(tables)?)], ()))).await?;
+    change(&*control, &call.caller, |tables| Ok((vec![rules::rotate_data_keys(cluster(tables)?)], ())))
+        .await?;
     Ok(response::empty_ok())
 }
 

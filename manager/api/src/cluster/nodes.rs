@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use cluster_state::store::Tables;
 use common::engine_api::convert::{node_spec_from_api, node_to_api};
 use common::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
-use common::object::labels::{ACCESS_LABEL, check_node_labels};
+use common::object::labels::check_node_labels;
 use common::object::{AccessRole, Node, NodeId, NodeRole};
-use hyper::StatusCode;
 
 use crate::blobs;
 use crate::cluster::rules;
@@ -53,22 +52,9 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     {
         blobs::check_demotion(&*control, &control.read().await?, &node).await?;
     }
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let node = lookup::node(tables, name)?;
-        if spec.role != node.spec.role && role < AccessRole::Admin {
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                format!("changing the role of node {} needs the role admin", node.id),
-            ));
-        }
-        let labels = (&node.spec.labels, &spec.labels);
-        if labels.0.get(ACCESS_LABEL) != labels.1.get(ACCESS_LABEL) && role < AccessRole::Admin {
-            return Err(ApiError::new(
-                StatusCode::FORBIDDEN,
-                format!("changing the label {ACCESS_LABEL} of node {} needs the role admin", node.id),
-            ));
-        }
-        check_node_labels(labels.0, labels.1).map_err(ApiError::invalid)?;
+        check_node_labels(&node.spec.labels, &spec.labels).map_err(ApiError::invalid)?;
         let reachable = reachable(tables, &*control);
         let changes = rules::update_node(tables, &node, read_at, spec.clone(), &reachable);
         Ok((changes.map_err(ApiError::with_code)?, ()))
@@ -81,7 +67,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let force = call.query().flag("force");
     let control = context.control()?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let node = lookup::node(tables, name)?;
         let changes = rules::remove_node(tables, &node, force, control.now());
         Ok((changes.map_err(ApiError::with_code)?, ()))

@@ -67,7 +67,7 @@ pub(crate) async fn login(context: &ApiContext, mut call: ApiCall) -> ApiResult 
     }
     let control = context.control()?;
     let unchecked = check(context, registry, &auth).await?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
         let before = next.registry_logins.remove(registry).map(|login| Timestamp(login.updated_at.0 + 1));
         if next.registry_logins.len() >= REGISTRY_LOGINS_MAX {
@@ -93,7 +93,7 @@ pub(crate) async fn login(context: &ApiContext, mut call: ApiCall) -> ApiResult 
 pub(crate) async fn logout(context: &ApiContext, call: ApiCall) -> ApiResult {
     let registry = host(&call.name)?;
     let control = context.control()?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
         if next.registry_logins.remove(registry).is_none() {
             return Err(ApiError::not_found(format!("the cluster has no credentials for {registry}")));

@@ -23,7 +23,7 @@ pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 /// Raises the cluster's level to the highest one that all managers support, and returns the new status. Succeeds without a
 /// change if no node supports a higher level.
-pub(crate) async fn finish(context: &ApiContext, _: ApiCall) -> ApiResult {
+pub(crate) async fn finish(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
     let tables = control.read().await?;
     let status = upgrade_status(&tables);
@@ -38,7 +38,7 @@ pub(crate) async fn finish(context: &ApiContext, _: ApiCall) -> ApiResult {
              demote them"
         )));
     }
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let cluster = tables.cluster().filter(|cluster| cluster.level < level);
         Ok((cluster.map(|cluster| raise(cluster, level)).into_iter().collect(), ()))
     })

@@ -1,12 +1,19 @@
 //! Applies the change that a client requests: reads the state, computes the changes, and writes them. If another write
 //! conflicts, all steps are repeated.
 //!
+//! All handlers write to the store through `change`, which authorizes each write. `cargo tidy` rejects other ways.
+//!
 //! The leader first uses its local state, without confirming with a majority that the state is current. A successful
 //! write proves that it was. If the write is rejected, or if the local state does not permit the request, the changes
 //! are computed again from a confirmed state.
 
-use cluster_state::store::{ProposedChange, Rejection, Tables};
+use std::collections::BTreeSet;
 
+use cluster_state::store::{ObjectWrite, ProposedChange, Rejection, Tables};
+use common::object::project_blobs::{BlobDigest, blobs_of_config};
+
+use crate::access::caller::ApiCaller;
+use crate::access::proposal::admit;
 use crate::host::{ClusterControl, ControlError};
 use crate::http::error::ApiError;
 
@@ -24,12 +31,20 @@ const API_CONFLICT_ATTEMPTS_MAX: usize = 32;
 /// the state.
 pub(crate) async fn change<T>(
     control: &dyn ClusterControl,
+    caller: &ApiCaller,
     mut compute_changes: impl FnMut(&Tables) -> Result<(Vec<ProposedChange>, T), ApiError>,
 ) -> Result<T, ApiError> {
+    let proposer = caller.proposer().await;
+    let mut admitted_changes = |tables: &Tables| {
+        let (mut changes, result) = compute_changes(tables)?;
+        admit(&proposer, tables, &mut changes)?;
+        Ok::<_, ApiError>((changes, result))
+    };
     if let Some((tables, lead)) = control.tables_if_leader()
-        && let Ok((changes, result)) = compute_changes(&tables)
+        && let Ok((changes, result)) = admitted_changes(&tables)
         && !changes.is_empty()
     {
+        check_blobs(control, &tables, &changes).await?;
         match control.propose_in_term(lead, changes).await {
             Ok(Some(_)) => return Ok(result),
             // An object has changed, or another manager is the leader now. Try again with a state that a majority has
@@ -40,10 +55,12 @@ pub(crate) async fn change<T>(
     }
     let mut attempts = 1;
     loop {
-        let (changes, result) = compute_changes(&control.read().await?)?;
+        let tables = control.read().await?;
+        let (changes, result) = admitted_changes(&tables)?;
         if changes.is_empty() {
             return Ok(result);
         }
+        check_blobs(control, &tables, &changes).await?;
         match control.propose(changes).await {
             Ok(_) => return Ok(result),
             Err(ControlError::Rejected(Rejection::Conflict { .. }))
@@ -53,5 +70,36 @@ pub(crate) async fn change<T>(
             }
             Err(error) => return Err(error.into()),
         }
+    }
+}
+
+/// Returns an error unless a majority of the managers stores the new blobs of each config. They then keep the blobs long
+/// enough for the proposal to be committed. A config with missing blobs would make every backup incomplete.
+async fn check_blobs(
+    control: &dyn ClusterControl,
+    tables: &Tables,
+    changes: &[ProposedChange],
+) -> Result<(), ApiError> {
+    let configs = changes.iter().filter_map(|change| match change {
+        ProposedChange::Payload(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
+            let blobs = Some(blobs_of_config(next)).filter(|blobs| !blobs.is_empty())?;
+            let stored =
+                tables.payloads.get(next.id).map(|stored| blobs_of_config(stored)).unwrap_or_default();
+            Some((&next.spec.name, &blobs - &stored))
+        }
+        _ => None,
+    });
+    let configs: Vec<_> = configs.collect();
+    let all: BTreeSet<BlobDigest> = configs.iter().flat_map(|(_, blobs)| blobs).copied().collect();
+    if all.is_empty() {
+        return Ok(());
+    }
+    let copies = control.keep_blobs(&all).await;
+    match configs.iter().find(|(_, blobs)| !blobs.iter().all(|digest| copies.has_majority(digest))) {
+        None => Ok(()),
+        Some((name, _)) => Err(ApiError::unavailable(format!(
+            "the large project files of config {name} are not stored on a majority of the managers. Check the \
+             managers with `swarm doctor`, and deploy again"
+        ))),
     }
 }

@@ -25,7 +25,6 @@ use serde_json::Value;
 use tracing::debug;
 
 use crate::access::caller::require_role;
-use crate::access::privileges;
 use crate::container::forward::forward_to_engine;
 use crate::container_id::is_container_id;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
@@ -165,11 +164,8 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let spec = network_spec_from_api(wanted)?;
     let control = context.control()?;
     let id = NetworkId::generate(&mut SystemRandom);
-    let written = change(&*control, |tables| {
-        let mut changes = vec![rules::create(tables, id, spec.clone())?];
-        privileges::authorize(call.role(), tables, &mut changes)?;
-        Ok((changes, ()))
-    });
+    let written =
+        change(&*control, &call.caller, |tables| Ok((vec![rules::create(tables, id, spec.clone())?], ())));
     written.await.map_err(|error| match error.kind {
         ApiErrorKind::NameConflict => rules::name_taken_error(&spec.name),
         _ => error,
@@ -194,11 +190,9 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
         None => Some(lookup::network(&tables, name)?.id),
     };
     let Some(id) = ours else { return forward(context, call).await };
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let network = lookup::network(tables, &id.to_string())?;
-        let mut changes = vec![rules::remove(tables, &network)?];
-        privileges::authorize(call.role(), tables, &mut changes)?;
-        Ok((changes, ()))
+        Ok((vec![rules::remove(tables, &network)?], ()))
     })
     .await?;
     Ok(response::no_content())
@@ -208,10 +202,8 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: UpdateRequest = call.json(context).await?;
     let control = context.control()?;
-    change(&*control, |tables| {
-        let mut changes = vec![rules::update(&*lookup::network(tables, &call.name)?, &request)?];
-        privileges::authorize(call.role(), tables, &mut changes)?;
-        Ok((changes, ()))
+    change(&*control, &call.caller, |tables| {
+        Ok((vec![rules::update(&*lookup::network(tables, &call.name)?, &request)?], ()))
     })
     .await?;
     Ok(response::empty_ok())

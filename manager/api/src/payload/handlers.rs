@@ -10,9 +10,6 @@ use common::engine_api::payload::{
 use common::object::{Payload, PayloadId, PayloadKind};
 use common::random::SystemRandom;
 
-use crate::access::author::record_author;
-use crate::access::control::record_control;
-use crate::access::privileges;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::{ApiError, ApiErrorKind};
 use crate::http::filter::Filters;
@@ -53,16 +50,18 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let spec = payload_spec_from_api(kind, spec)?;
     let control = context.control()?;
     let id = PayloadId::generate(&mut SystemRandom);
-    change(&*control, |tables| Ok((vec![rules::create(tables, id, kind, spec.clone(), control.now())?], ())))
-        .await
-        .map_err(|error| {
-            if error.kind == ApiErrorKind::NameConflict {
-                rules::name_taken_error(kind, &spec.0.name)
-            } else {
-                error
-            }
-        })
-        .map_err(ApiError::with_code)?;
+    change(&*control, &call.caller, |tables| {
+        Ok((vec![rules::create(tables, id, kind, spec.clone(), control.now())?], ()))
+    })
+    .await
+    .map_err(|error| {
+        if error.kind == ApiErrorKind::NameConflict {
+            rules::name_taken_error(kind, &spec.0.name)
+        } else {
+            error
+        }
+    })
+    .map_err(ApiError::with_code)?;
     response::created(&PayloadCreated { id: id.to_string() })
 }
 
@@ -73,7 +72,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let name = &call.name;
     let spec = payload_spec_from_api(kind, spec)?;
     let control = context.control()?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let payload = lookup::payload(tables, kind, name)?;
         let updated = rules::update(&payload, read_at, spec.clone());
         Ok((vec![updated.map_err(ApiError::with_code)?], ()))
@@ -86,7 +85,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
     let kind = kind_of(&call.target);
     let name = &call.name;
     let control = context.control()?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let removed = rules::remove(tables, &*lookup::payload(tables, kind, name)?);
         Ok((vec![removed.map_err(ApiError::with_code)?], ()))
     })
@@ -102,16 +101,12 @@ pub(crate) async fn rotate(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let name = &call.name;
     let data = payload_data_from_api(kind, request)?;
     let control = context.control()?;
-    let author = call.caller.author().await;
     let mut rotation = PayloadRotation::default();
     let mut id = None::<String>;
     while !rotation.complete {
-        let next = change(&*control, |tables| {
+        let next = change(&*control, &call.caller, |tables| {
             let payload = lookup::payload(tables, kind, id.as_deref().unwrap_or(name))?;
-            let (mut changes, next) = rotation::step(tables, &payload, &data, &rotation, control.now())?;
-            privileges::authorize(call.role(), tables, &mut changes)?;
-            record_control(call.role(), tables, &mut changes);
-            record_author(&author, tables, &mut changes);
+            let (changes, next) = rotation::step(tables, &payload, &data, &rotation, control.now())?;
             Ok((changes, (payload.id, next)))
         });
         let (found, next) = next.await?;

@@ -119,7 +119,12 @@ pub(crate) fn with_new_version(
         return Ok(value);
     }
     let number = newest.number.saturating_add(1);
-    value.versions.push(PayloadVersion { number, created_at: now, data: data.clone() });
+    value.versions.push(PayloadVersion {
+        number,
+        created_at: now,
+        data: data.clone(),
+        is_from_operator: false,
+    });
     remove_old_versions(tables, &mut value)?;
     Ok(value)
 }

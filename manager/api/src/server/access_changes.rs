@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use cluster_state::store::AppliedChange;
 use tokio::sync::watch;
+use tracing::info;
 
+use crate::access::caller::ApiCaller;
+use crate::http::connection::ApiClientConnection;
 use crate::router::Router;
 
 /// Interval at which the access of open connections is checked again, even without a change.
@@ -35,5 +38,31 @@ pub async fn watch_access(
             }
         };
         let _ = tokio::time::timeout(ACCESS_CHECK_PERIOD, changed).await; // check again even without a change
+    }
+}
+
+/// Closes the connection of a task when no task on its node has its role any more. Returns when the connection has ended.
+pub fn close_after_grant(
+    router: Arc<Router>,
+    caller: Arc<ApiCaller>,
+    connection: &ApiClientConnection,
+) -> impl Future<Output = ()> + use<> {
+    let (permit, cut) = (Arc::downgrade(&connection.permit), connection.cut.clone());
+    async move {
+        loop {
+            // Wait before the first check, so that a task without the role receives an error before its connection closes.
+            tokio::time::sleep(ACCESS_CHECK_PERIOD).await;
+            if permit.strong_count() == 0 {
+                return;
+            }
+            if let Err(error) = router.check(&caller) {
+                info!(
+                    from = caller.from,
+                    reason = error.message,
+                    "closed API connection, the task lost its role"
+                );
+                return cut.cancel();
+            }
+        }
     }
 }

@@ -8,6 +8,7 @@ mod tcp;
 
 use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use common::error_chain::Report;
@@ -41,7 +42,9 @@ use crate::http::error::ApiError;
 use crate::http::response;
 use crate::http::stall::StallTimeoutStream;
 use crate::router::Router;
+use crate::server::access_changes::close_after_grant;
 use crate::server::tcp::TcpApiServer;
+use crate::worker_access::apply_headers;
 
 /// Maximum number of clients of the local socket that get an error response at the same time because too many
 /// connections are open. Further connections are closed without a response.
@@ -170,12 +173,20 @@ pub(crate) async fn connection<S>(
 {
     let cut = admitted.cut.clone();
     let stream = StallTimeoutStream::new(stream, API_WRITE_STALL_MAX, admitted.may_pause.clone());
+    let is_watched = AtomicBool::new(false);
     let service = service_fn(move |request: Request<Incoming>| {
-        let (router, admitted, caller) = (router.clone(), admitted.clone(), caller.clone());
-        async move {
-            let request = request.map(|body| body.map_err(Into::into).boxed());
-            Ok::<_, Infallible>(router.answer(request, admitted, caller).await)
+        let (router, mut admitted) = (router.clone(), admitted.clone());
+        let mut request = request.map(|body| body.map_err(Into::into).boxed());
+        let caller = apply_headers(&mut request, &mut admitted, caller.clone());
+        // A local connection has one role, and needs one watcher. A forwarded request has its role in a header.
+        if caller.is_task() && (caller.is_on_other_node() || !is_watched.swap(true, Ordering::Relaxed)) {
+            router.context.tasks.spawn_until_stopped(close_after_grant(
+                router.clone(),
+                caller.clone(),
+                &admitted,
+            ));
         }
+        async move { Ok::<_, Infallible>(router.answer(request, admitted, caller).await) }
     });
     let connection = builder().serve_connection(TokioIo::new(stream), service).with_upgrades();
     tokio::pin!(connection);

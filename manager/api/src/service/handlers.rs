@@ -24,9 +24,7 @@ use common::random::SystemRandom;
 use common::time::Timestamp;
 use hyper::StatusCode;
 
-use crate::access::author::record_author;
-use crate::access::control::record_control;
-use crate::access::{privileges, redact};
+use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::filter::Filters;
@@ -88,11 +86,10 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     spec.task.image_content = find_content(context, &spec.task).await;
     let id = ServiceId::generate(&mut SystemRandom);
     let mut warnings = rules::warnings(&control.local_tables(), &spec);
-    let author = call.caller.author().await;
     let agent = call.headers().get(hyper::header::USER_AGENT);
     let keeps_dockers_meaning = !agent.is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
         && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
-    let made = change(&*control, |tables| {
+    let made = change(&*control, &call.caller, |tables| {
         if nameless {
             spec.name = free_name(tables);
         }
@@ -108,9 +105,6 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         if let [ProposedChange::Service(ObjectWrite::Create(service))] = &mut changes[..] {
             Arc::make_mut(service).replicas_may_share_data = keeps_dockers_meaning;
         }
-        privileges::authorize(call.role(), tables, &mut changes)?;
-        record_control(call.role(), tables, &mut changes);
-        record_author(&author, tables, &mut changes);
         let warning = rules::scaling_warning(tables, &changes[0]);
         Ok((changes, warning))
     });
@@ -147,8 +141,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     // is then only checked again if the specs have changed. Managers often write other fields of a service, for example
     // during an update.
     let mut seen: Option<(u64, usize)> = None;
-    let author = call.caller.author().await;
-    let made = change(&*control, |tables| {
+    let made = change(&*control, &call.caller, |tables| {
         let service = lookup::service(tables, name)?;
         let version = (service.current.number, service.earlier.len());
         let read_at = (seen != Some(version)).then_some(read_at);
@@ -162,10 +155,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
             };
         }
         let updated = rules::update(tables, &service, read_at, wanted, control.now());
-        let mut changes = vec![updated.map_err(ApiError::with_code)?];
-        privileges::authorize(call.role(), tables, &mut changes)?;
-        record_control(call.role(), tables, &mut changes);
-        record_author(&author, tables, &mut changes);
+        let changes = vec![updated.map_err(ApiError::with_code)?];
         seen = Some(version);
         let about_data = rules::data_warnings(tables, &changes[0]);
         Ok((changes, about_data))
@@ -194,7 +184,8 @@ async fn forecast(context: &ApiContext, service: String) -> Option<String> {
 pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let control = context.control()?;
-    change(&*control, |tables| Ok((vec![rules::remove(&*lookup::service(tables, name)?)], ()))).await?;
+    change(&*control, &call.caller, |tables| Ok((vec![rules::remove(&*lookup::service(tables, name)?)], ())))
+        .await?;
     Ok(response::empty_ok())
 }
 
@@ -202,7 +193,10 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn rebalance(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let control = context.control()?;
-    change(&*control, |tables| Ok((vec![rules::rebalance(&*lookup::service(tables, name)?)], ()))).await?;
+    change(&*control, &call.caller, |tables| {
+        Ok((vec![rules::rebalance(&*lookup::service(tables, name)?)], ()))
+    })
+    .await?;
     Ok(response::empty_ok())
 }
 
@@ -232,7 +226,7 @@ async fn change_rollout(
         let service = lookup::service(tables, &call.name)?;
         Ok((vec![rule(tables, &service, &user, control.now())?], ()))
     };
-    change(&*control, changes).await?;
+    change(&*control, &call.caller, changes).await?;
     Ok(response::empty_ok())
 }
 

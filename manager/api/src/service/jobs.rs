@@ -51,12 +51,12 @@ pub(crate) async fn run(context: &ApiContext, call: ApiCall) -> ApiResult {
         let started = start(tables, &mut service, &user, control.now())?;
         Ok((vec![ProposedChange::Service(ObjectWrite::update(service))], started))
     };
-    response::json(&change(&*control, changes).await?)
+    response::json(&change(&*control, &call.caller, changes).await?)
 }
 
 pub(crate) async fn update_settings(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: JobSettingsRequest = call.json(context).await?;
-    change(&*context.control()?, |tables| {
+    change(&*context.control()?, &call.caller, |tables| {
         let cluster =
             tables.cluster().ok_or_else(|| ApiError::conflict("the cluster is not initialized yet"))?;
         let mut next = Cluster::clone(cluster);

@@ -6,14 +6,13 @@ use std::fmt::Display;
 use cluster_state::store::{ProposedChange, Tables};
 use common::engine_api::stack::{StackChange, StackResult};
 use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
-use common::object::AccessRole;
+use common::object::{AccessRole, StackRevision};
 use common::random::Random;
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
 
 use super::problems::{StackProblems, object_label};
-use crate::access::author::record_author;
-use crate::access::privileges;
+use crate::access::proposal::authorize;
 use crate::http::error::ApiError;
 use crate::payload::rotation::ENVELOPE_BYTES;
 
@@ -34,6 +33,8 @@ pub struct StackDraft<'a> {
     /// A copy of the tables, to which all changes of this draft are applied.
     pub after: Tables,
     pub changes: Vec<ProposedChange>,
+    /// The revision that a rollback restores.
+    pub restored: Option<&'a StackRevision>,
     pub problems: StackProblems,
     /// The response to the client, which describes the changes of this draft.
     pub result: StackResult,
@@ -47,6 +48,7 @@ impl<'a> StackDraft<'a> {
             before: tables,
             after: tables.clone(),
             changes: Vec::new(),
+            restored: None,
             problems: StackProblems::default(),
             result: StackResult::default(),
         }
@@ -57,8 +59,7 @@ impl<'a> StackDraft<'a> {
     pub fn push(&mut self, change: ProposedChange, about: StackChange) -> Result<(), ApiError> {
         let mut change = [change];
         // Check the permissions against the stored objects, because `after` may already contain parts of this change.
-        privileges::authorize(self.context.role, self.before, &mut change)?;
-        record_author(self.context.author, self.before, &mut change);
+        authorize(self.context.role, self.before, &mut change)?;
         let [change] = change;
         change.preview(&mut self.after);
         self.changes.push(change);

@@ -5,7 +5,6 @@ use common::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRe
 use common::limits::IMAGE_LOOK_UPS_MAX;
 use common::object::ServiceSpec;
 use common::object::image::ImageContent;
-use common::object::project_blobs::referenced_blobs;
 use common::random::SystemRandom;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
@@ -17,7 +16,6 @@ use super::find_paths::find_paths;
 use super::plan::{self, DeployOptions};
 use super::{history, remove};
 use crate::access::privileges::is_limited;
-use crate::blobs;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::response::{self, ApiResult};
 use crate::image::find_content;
@@ -46,13 +44,6 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;
     }
-    if !dry_run {
-        let payloads = content.payloads.iter();
-        let configs: Vec<_> = payloads
-            .map(|payload| (payload.spec.name.as_str(), referenced_blobs(payload.data.reveal())))
-            .collect();
-        blobs::check_stored(&*control, &configs).await?;
-    }
     write(context, call, StackAction::Deploy(content, options)).await
 }
 
@@ -72,7 +63,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
     let (stack, author, role) = (&call.name, call.caller.author().await, call.role());
     let mut removed = StackResult::default();
     loop {
-        let step = change(&*control, |tables| {
+        let step = change(&*control, &call.caller, |tables| {
             let context =
                 PlanContext { role, author: &author, now: control.now(), random: &mut SystemRandom };
             remove::remove(tables, stack, context)
@@ -101,7 +92,7 @@ pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
 async fn write(context: &ApiContext, call: ApiCall, action: StackAction) -> ApiResult {
     let control = context.control()?;
     let (stack, author, role) = (&call.name, call.caller.author().await, call.role());
-    let written = change(&*control, |tables| {
+    let written = change(&*control, &call.caller, |tables| {
         let context = PlanContext { role, author: &author, now: control.now(), random: &mut SystemRandom };
         match &action {
             StackAction::Deploy(content, options) => plan::deploy(tables, stack, content, *options, context),

@@ -10,6 +10,7 @@ use super::draft::{StackDraft, stack_change};
 use super::members::check_member;
 use super::problems::object_label;
 use super::project;
+use crate::access::privileges::is_limited;
 use crate::http::error::ApiError;
 use crate::network::rules as network_rules;
 use crate::payload::{rotation, rules as payload_rules};
@@ -95,6 +96,16 @@ impl StackDraft<'_> {
             None => rotation::with_new_version(&self.after, payload, data, self.context.now)?,
         };
         next.spec.labels.clone_from(&spec.labels);
+        // A value that an admin deploys no longer counts as an operator's. A rollback keeps the origin of the restored value.
+        let is_from_operator = match self.restored {
+            Some(_) => {
+                payload.versions.iter().any(|version| version.is_from_operator && version.data == *data)
+            }
+            None => payload.newest().is_from_operator && is_limited(self.context.role, self.before),
+        };
+        if let Some(newest) = next.versions.last_mut() {
+            newest.is_from_operator = is_from_operator;
+        }
         Ok(next)
     }
 }

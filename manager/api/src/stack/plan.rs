@@ -19,7 +19,8 @@ pub use super::draft::PlanContext;
 use super::draft::{StackDraft, stack_change};
 use super::members::{StackMembers, not_found, portable};
 use super::services::AUTH_CHANGED;
-use crate::access::control::record_control;
+use crate::access::control::record_restored;
+use crate::access::proposal::{Proposer, admit};
 use crate::host::ControlError;
 use crate::http::error::ApiError;
 use crate::service::rules as service_rules;
@@ -48,6 +49,9 @@ pub fn deploy(
 ) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
     check_base(tables, stack, options.base_revision)?;
     let mut draft = StackDraft::new(tables, stack, context);
+    let mut revisions = tables.revisions_of_stack(stack).into_iter();
+    draft.restored =
+        revisions.find(|revision| Some(revision.number) == options.restored).map(|found| &**found);
     draft.problems = content.problems.clone();
     draft.result.notes.clone_from(&content.notes);
     // Remove services first, so that other services can publish the ports of the removed services.
@@ -162,7 +166,9 @@ impl StackDraft<'_> {
     /// its new revision.
     fn finish(mut self, options: DeployOptions) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
         std::mem::take(&mut self.problems).into_result()?;
-        record_control(self.context.role, self.before, &mut self.changes);
+        if let Some(revision) = self.restored {
+            record_restored(revision, &mut self.changes);
+        }
         let revisions = self.before.revisions_of_stack(self.stack);
         let newest = revisions.last().map_or(0, |revision| revision.number);
         self.result.revision = newest;
@@ -196,6 +202,8 @@ impl StackDraft<'_> {
         if self.changes.is_empty() {
             return Ok(());
         }
+        let proposer = Proposer { role: self.context.role, author: self.context.author.into() };
+        admit(&proposer, self.before, &mut self.changes)?;
         let id = self.context.random.next_u64().max(1);
         let proposal = Proposal { id, at: self.context.now, changes: std::mem::take(&mut self.changes) };
         let version = Version(self.before.version.0 + 1);
@@ -217,6 +225,7 @@ impl StackDraft<'_> {
         let newest = self.before.revisions_of_stack(self.stack).pop();
         StackRevision {
             follows_failure: newest.is_some_and(|newest| is_failed_revision(self.before, newest)),
+            services_of_operators: Vec::new(), // set when the proposal is admitted
             deployed: deployed.collect(),
             id: StackRevisionId::generate(self.context.random),
             meta: ObjectMeta::default(),

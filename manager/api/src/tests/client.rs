@@ -64,6 +64,14 @@ impl TestApi {
         })
     }
 
+    /// Serves the socket that tasks with this role mount.
+    pub fn for_tasks(host: Arc<dyn ApiHost>, role: common::object::AccessRole) -> Self {
+        Self::start(|listener, tasks| {
+            ApiServer::new(host, EngineSettings::default(), Audit::default(), tasks)
+                .serve_task_socket(listener, role)
+        })
+    }
+
     fn start<F>(serve: impl FnOnce(UnixListener, BackgroundTasks) -> F) -> Self
     where
         F: Future<Output = ()> + Send + 'static,

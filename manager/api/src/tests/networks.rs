@@ -36,7 +36,7 @@ async fn network_is_shown_in_docker_format() {
     let mut document = json!({
         "Name": "front", "Id": id, "Created": "2026-11-20T08:00:00Z", "Scope": "swarm", "Driver": "overlay",
         "EnableIPv4": true, "EnableIPv6": false,
-        "IPAM": {"Driver": "default", "Options": {}, "Config": [{"Subnet": "10.0.0.0/24", "Gateway": "10.0.0.1"}]},
+        "IPAM": {"Driver": "default", "Options": {}, "Config": [{"Subnet": "10.0.1.0/24", "Gateway": "10.0.1.1"}]},
         "Internal": false, "Attachable": true, "Ingress": false, "ConfigFrom": {"Network": ""}, "ConfigOnly": false,
         "Containers": {}, "Options": {"encrypted": ""}, "Labels": {"a": "1"},
     });
@@ -126,7 +126,7 @@ async fn invalid_networks_have_docker_messages() {
         (json!({"Name": "x", "Driver": "bridge", "Ingress": true}),   501, "only overlay driver is currently supported for ingress network"),
         (config(json!({"Subnet": "10.0.0.300/24"})),   400, "ipam configuration: invalid subnet 10.0.0.300/24"),
         (config(json!({"Subnet": "10.0.0.1/24"})),     400, "ipam configuration: invalid subnet 10.0.0.1/24: it should be 10.0.0.0/24"),
-        (config(json!({"Subnet": "10.0.0.0/16"})),     403, "Pool overlaps with other one on this address space: 10.0.0.0/16 and 10.0.0.0/24 of network front"),
+        (config(json!({"Subnet": "10.0.0.0/16"})),     403, "Pool overlaps with other one on this address space: 10.0.0.0/16 and 10.0.1.0/24 of network front"),
         (config(json!({"Subnet": "10.7.0.0/24", "Gateway": "10.8.0.1"})), 400, "ipam configuration: subnet 10.7.0.0/24 does not contain gateway 10.8.0.1"),
         (config(json!({"Subnet": "fd00::/64"})),       400, "the IP version of subnet fd00::/64 is not enabled for the network"),
     ];
@@ -168,11 +168,11 @@ async fn services_reference_networks_by_id() {
     let stored = cluster.service("web");
     let network = id.parse().expect("valid ID");
     let mut with_address = common::object::Service::clone(&stored);
-    with_address.virtual_ips = vec![(network, [10, 0, 0, 2].into())];
+    with_address.virtual_ips = vec![(network, [10, 0, 1, 2].into())];
     let mut task =
         Task::new(TaskId(1 << 127), stored.id, common::object::TaskSlot::Number(1), 1, TaskState::Running);
     task.status.state = TaskState::Running;
-    task.addresses = Some([(network, [10, 0, 0, 3].into())].into());
+    task.addresses = Some([(network, [10, 0, 1, 3].into())].into());
     let mut waiting = Task::new(
         TaskId((1 << 127) + 1),
         stored.id,
@@ -188,10 +188,10 @@ async fn services_reference_networks_by_id() {
     ];
     cluster.apply(changes).expect("the store accepts the changes");
     let service = api.get("/services/web").await.json();
-    assert_eq!(service["Endpoint"]["VirtualIPs"], json!([{"NetworkID": id, "Addr": "10.0.0.2/24"}]));
+    assert_eq!(service["Endpoint"]["VirtualIPs"], json!([{"NetworkID": id, "Addr": "10.0.1.2/24"}]));
     let task = api.get(&format!("/tasks/{}", TaskId(1 << 127))).await.json();
     let attachment = &task["NetworksAttachments"][0];
-    assert_eq!(attachment["Addresses"], json!(["10.0.0.3/24"]));
+    assert_eq!(attachment["Addresses"], json!(["10.0.1.3/24"]));
     assert_eq!(
         (&attachment["Network"]["ID"], &attachment["Network"]["Spec"]["Name"]),
         (&json!(id), &json!("front"))
@@ -200,7 +200,7 @@ async fn services_reference_networks_by_id() {
     let reason = "network front has no free address: all 253 are given out";
     assert_eq!(shown["Addresses"], json!({"Total": 253, "Used": 2, "Waiting": [reason]}));
     let web = &shown["Services"]["web"];
-    assert_eq!((&web["VIP"], &web["Tasks"][0]["EndpointIP"]), (&json!("10.0.0.2"), &json!("10.0.0.3")));
+    assert_eq!((&web["VIP"], &web["Tasks"][0]["EndpointIP"]), (&json!("10.0.1.2"), &json!("10.0.1.3")));
 }
 
 #[tokio::test]
@@ -217,10 +217,10 @@ async fn network_lists_the_containers_of_this_node() {
         let task = cluster.task("web", node, TaskSlot::Number(1), Some(node), TaskState::Running);
         cluster.change_task(task.id, |task| {
             task.status = running(id);
-            task.addresses = Some([(network, [10, 0, 0, node].into())].into());
+            task.addresses = Some([(network, [10, 0, 1, node].into())].into());
         });
     }
-    let address = AttachedNetwork { network, address: [10, 0, 0, 3].into(), aliases: Vec::new() };
+    let address = AttachedNetwork { network, address: [10, 0, 1, 3].into(), aliases: Vec::new() };
     let mut attachment = Attachment::new(TaskId(id_of(3)), NodeId(id_of(1)), vec![address]);
     (attachment.container, attachment.status) = ("shell".into(), running('c'));
     let change = ProposedChange::Attachment(ObjectWrite::create(attachment));
@@ -231,6 +231,6 @@ async fn network_lists_the_containers_of_this_node() {
     let found: Vec<_> = containers
         .map(|(id, container)| format!("{} {} {}", &id[..2], container["Name"], container["IPv4Address"]))
         .collect();
-    let web = format!("aa \"web.1.{}\" \"10.0.0.1/24\"", TaskId(id_of(1)));
-    assert_eq!(found, [web, "cc \"shell\" \"10.0.0.3/24\"".into()]);
+    let web = format!("aa \"web.1.{}\" \"10.0.1.1/24\"", TaskId(id_of(1)));
+    assert_eq!(found, [web, "cc \"shell\" \"10.0.1.3/24\"".into()]);
 }

@@ -235,3 +235,38 @@ async fn networks_of_the_cluster_can_be_used_from_a_worker() {
     assert_eq!(nodes.api.send("DELETE", "/networks/front", "").await.status, 204);
     assert_eq!(nodes.api.get("/networks/front").await.status, 404);
 }
+
+#[tokio::test]
+async fn streams_of_a_task_end_with_its_grant() {
+    let nodes = ManagerAndWorker::start(EngineSettings::default());
+    let hosts = [(1, FakeHost::manager(&nodes.cluster)), (2, nodes.host.clone())];
+    for (node, host) in hosts {
+        let (name, api) = (format!("proxy{node}"), TestApi::for_tasks(host, AccessRole::Viewer));
+        create_service(&nodes.manager, &with_grant(&name, AccessRole::Viewer)).await;
+        let task = nodes.cluster.task(&name, node, TaskSlot::Number(1), Some(node), TaskState::Running);
+        let mut stream = send(&api, "GET /swarm/x/events HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
+        nodes.cluster.change_task(task.id, |task| task.desired = TaskState::Shutdown);
+        read_until(&mut stream, "").await;
+        assert_eq!(api.get("/services").await.status, 403);
+    }
+}
+
+#[tokio::test]
+async fn a_worker_does_not_become_an_admin_through_a_task() {
+    let nodes = ManagerAndWorker::start(EngineSettings::default());
+    let api = TestApi::for_tasks(nodes.host.clone(), AccessRole::Admin);
+    create_service(&nodes.manager, &with_grant("panel", AccessRole::Admin)).await;
+    nodes.cluster.task("panel", 1, TaskSlot::Number(1), Some(2), TaskState::Running);
+    assert_eq!(api.get("/services").await.status, 403);
+    nodes.permit(Some(AccessRole::Admin));
+    assert_eq!(api.get("/services").await.status, 200);
+}
+
+fn with_grant(name: &str, role: AccessRole) -> Value {
+    let mut spec = spec(name, "nginx");
+    let source = common::object::task_socket::socket_source(role);
+    spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+        json!([{"Type": "bind", "Source": source, "Target": "/docker.sock"}]);
+    spec
+}

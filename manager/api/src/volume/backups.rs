@@ -35,7 +35,7 @@ use crate::lookup;
 pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
     let (control, id) = (context.control()?, SystemRandom.next_u64());
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let copy = select_copy(tables, &request, "--node", |copy| !copy.is_outdated)?;
         let mode = match request.mode.as_str() {
             "" => backup::policy_or_default(tables, &copy).mode,
@@ -142,7 +142,7 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
         allows_privileged_files: request.allow_privileged_files,
         kept: Vec::new(),
     };
-    let id = change(&*control, |tables| {
+    let id = change(&*control, &call.caller, |tables| {
         let copy = restored_copy(tables, &request)?;
         restore::start(tables, copy, job.clone(), control.now(), &mut SystemRandom).map_err(refused)
     })

@@ -11,23 +11,30 @@ use common::object::{TaskSlot, TaskState, VolumeCopy};
 use common::random::{Random, SystemRandom};
 
 use super::{find, ready_node, select_copy};
+use crate::access::caller::ApiCaller;
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
 pub(crate) async fn start_move(context: &ApiContext, mut call: ApiCall) -> ApiResult {
-    start(context, &call.json(context).await?, VolumeJobKind::Move).await
+    let request = call.json(context).await?;
+    start(context, &call.caller, &request, VolumeJobKind::Move).await
 }
 
 pub(crate) async fn start_clone(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
-    start(context, &request, VolumeJobKind::Clone { name: request.new_name.clone() }).await
+    start(context, &call.caller, &request, VolumeJobKind::Clone { name: request.new_name.clone() }).await
 }
 
-async fn start(context: &ApiContext, request: &VolumeRequest, kind: VolumeJobKind) -> ApiResult {
+async fn start(
+    context: &ApiContext,
+    caller: &ApiCaller,
+    request: &VolumeRequest,
+    kind: VolumeJobKind,
+) -> ApiResult {
     let (control, id) = (context.control()?, SystemRandom.next_u64());
-    change(&*control, |tables| {
+    change(&*control, caller, |tables| {
         let copy = select_copy(tables, request, "--from", |copy| !copy.is_outdated)?;
         let target = match request.to.as_str() {
             "" => (kind != VolumeJobKind::Move).then_some(copy.node),
@@ -49,7 +56,7 @@ pub(super) fn started(id: u64) -> ApiResult {
 pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
     let control = context.control()?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let data = find(tables, &request.name)?;
         let mut jobs = tables.copies_of(&data).filter_map(|copy| copy.active_job());
         let job = jobs.next().ok_or_else(|| ApiError::conflict(format!("the {data} is not being copied")))?;

@@ -19,6 +19,7 @@ use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
 use super::inspect::{NodeFindings, inspect};
 use super::{NodeOrder, copies, find, list, new_copy, ready_node, users, write};
+use crate::access::caller::ApiCaller;
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
@@ -31,7 +32,7 @@ pub(crate) async fn release(context: &ApiContext, mut call: ApiCall) -> ApiResul
     let tables = control.read().await?;
     let data = find(&tables, &request.name)?;
     let findings = NodeFindings::of(&*control, &tables, &data).await?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let mut released: Vec<_> =
             copies(tables, &data).into_iter().filter(|copy| !copy.is_outdated).collect();
         if released.iter().any(|copy| findings.is_lost(tables, copy)) {
@@ -66,7 +67,7 @@ pub(crate) async fn recover(context: &ApiContext, mut call: ApiCall) -> ApiResul
         check_known(&tables, &copy, found)?;
         selected.push((copy.data, found));
     }
-    select(&*control, &request, node, selected).await
+    select(&*control, &call.caller, &request, node, selected).await
 }
 
 /// Makes any content on a node the current data, such as files that a user has copied there.
@@ -86,11 +87,12 @@ pub(crate) async fn accept(context: &ApiContext, mut call: ApiCall) -> ApiResult
     if found == FoundData::Missing {
         return Err(is_missing(&copy));
     }
-    select(&*control, &request, node, vec![(data, found)]).await
+    select(&*control, &call.caller, &request, node, vec![(data, found)]).await
 }
 
 async fn select(
     control: &dyn ClusterControl,
+    caller: &ApiCaller,
     request: &VolumeRequest,
     node: NodeId,
     selected: Vec<(LocalData, FoundData)>,
@@ -99,7 +101,7 @@ async fn select(
     for (data, _) in &selected {
         findings.push(NodeFindings::of(control, &tables, data).await?);
     }
-    let before = change(control, |tables| {
+    let before = change(control, caller, |tables| {
         let (mut changes, mut before) = (Vec::new(), Vec::new());
         for ((data, found), findings) in selected.iter().zip(&findings) {
             let chosen = copy_or_new(tables, data, node);

@@ -34,10 +34,12 @@ pub(crate) async fn recover_all(context: &ApiContext, mut call: ApiCall) -> ApiR
         )));
     }
     for copy in &copies {
-        change(&*control, |tables| Ok((reassign(tables, copy.id, &node), ()))).await?;
+        change(&*control, &call.caller, |tables| Ok((reassign(tables, copy.id, &node), ()))).await?;
     }
-    change(&*control, |tables| Ok((reassign_targets(tables, &targets, node.id).into_iter().collect(), ())))
-        .await?;
+    change(&*control, &call.caller, |tables| {
+        Ok((reassign_targets(tables, &targets, node.id).into_iter().collect(), ()))
+    })
+    .await?;
     let names = copies.iter().map(|copy| copy.data.name().to_owned());
     response::json(
         &names.chain(targets.iter().map(|name| format!("backup target {name}"))).collect::<Vec<_>>(),

@@ -53,7 +53,7 @@ pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult
     for order in orders {
         delete(&*control, &data, node, order).await?;
     }
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let removal =
             |copy: &Arc<VolumeCopy>| ObjectWrite::Remove { id: copy.id, read_at: copy.meta.version };
         let copies = tables.copies_of(&data).filter(|copy| copy.node == node);

@@ -54,7 +54,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let target = parse(&control.read().await?, &spec)?;
     let listing = async { BackupStorage::open(&*control, &target.location).await?.list("check/").await };
     in_time(&spec.name, listing).await?;
-    change(&*control, |tables| {
+    change(&*control, &call.caller, |tables| {
         let mut next = cluster(tables)?.clone();
         if next.backup_targets.insert(spec.name.clone(), target.clone()).is_some() {
             return Err(ApiError::conflict(format!(
@@ -70,7 +70,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
 }
 
 pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
-    change(&*context.control()?, |tables| {
+    change(&*context.control()?, &call.caller, |tables| {
         let mut next = cluster(tables)?.clone();
         let missing = || ApiError::not_found(format!("no backup target is named {}", shortened(&call.name)));
         next.backup_targets.remove(&call.name).ok_or_else(missing)?;

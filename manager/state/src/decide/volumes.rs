@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use common::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
 use common::object::volume::{LostDataPolicy, local_data};
+use common::object::volume_owner::VolumeOwner;
 use common::object::{
     LocalData, NodeId, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
 };
@@ -110,6 +111,7 @@ fn record_copy(pass: &mut PlanningPass, task: &Task, service: &Service, data: Lo
         }
         if data.is_anonymous() {
             copy.anonymous.extend(used.anonymous.clone());
+            copy.owner = VolumeOwner::of(service, &service.current).or(copy.owner);
         }
     }
     if stored.is_none_or(|stored| *stored != copy) {

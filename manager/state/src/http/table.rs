@@ -213,6 +213,12 @@ fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<
             .find_map(|name| tables.payload_by_name(PayloadKind::Secret, name));
         let secret =
             secret.ok_or_else(|| format!("secret {name} does not exist: run `swarm secret create`"))?;
+        if service.current.privileged && secret.newest().is_from_operator {
+            let name = &secret.spec.name;
+            return Err(format!(
+                "secret {name} has a value from an operator, but the service is privileged: run `swarm secret rotate {name}`"
+            ));
+        }
         values.push(secret.newest().data.reveal());
     }
     let bytes = Zeroizing::new(values.join(&b'\n'));

@@ -43,7 +43,8 @@ pub fn check_spec(
             return Ok(());
         }
         let other = users_of_operators(tables, network.id).find(|user| !user.is_service(service.id));
-        other.map_or(Ok(()), |other| Err(conflict(network, service, &other)))
+        other.map_or(Ok(()), |other| Err(conflict(network, service, &other)))?;
+        check_creator(network, service)
     })
 }
 
@@ -82,6 +83,20 @@ fn check_operators(tables: &Tables, network: &Network, user: &NetworkUser<'_>) -
             && has_version(tables, service, |version| version.privileged && uses(version, network.id))
     });
     privileged.map_or(Ok(()), |service| Err(conflict(network, service, user)))
+}
+
+/// Rejects a network of an operator for a privileged service, unless an admin has accepted it by setting the label. The
+/// operator could have taken the name that the service expects.
+fn check_creator(network: &Network, privileged: &Service) -> Result<(), Rejection> {
+    if !network.is_from_operator || operator_access(&network.spec.labels).is_some() {
+        return Ok(());
+    }
+    let (name, privileged) = (&network.spec.name, privileged.name());
+    Err(Rejection::Forbidden {
+        reason: format!(
+            "service {privileged} has privileged settings, and an operator has created network {name}. Use another network, or check its settings and accept it with `swarm network update --label-add {OPERATORS_LABEL}=allow {name}`"
+        ),
+    })
 }
 
 fn permits_operators(tables: &Tables, network: &Network) -> bool {

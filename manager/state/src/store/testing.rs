@@ -77,8 +77,7 @@ prop_compose! {
                 ipv6,
                 subnets: vec![wanted],
             },
-            subnets: vec![given],
-        }
+            subnets: vec![given], is_from_operator: false }
     }
 }
 
@@ -103,8 +102,7 @@ prop_compose! {
             payloads: vec![StackPayload { kind: PayloadKind::Config, name: payload, version: number }],
             services: vec![Arc::new(ServiceSpec { name: service, ..ServiceSpec::default() })],
             deployed: Vec::new(),
-follows_failure: false,
-        }
+follows_failure: false, services_of_operators: Vec::new() }
     }
 }
 
@@ -163,8 +161,7 @@ prop_compose! {
             registry_logins: logins.into_iter().map(|(host, (username, auth, at))| {
                 let login = RegistryLogin { username, auth: Sensitive::new(auth), updated_at: Timestamp(at) };
                 (host, login)
-            }).collect(),
-        }
+            }).collect(), volume_owners: Default::default() }
     }
 }
 
@@ -180,7 +177,7 @@ prop_compose! {
         let first = versions.next().expect("at least one");
         let mut payload = Payload::new(PayloadId(id), kind, spec, first, Timestamp(1));
         payload.versions.extend(
-            (2..).zip(versions).map(|(number, data)| PayloadVersion { number, created_at: Timestamp(number), data }),
+            (2..).zip(versions).map(|(number, data)| PayloadVersion { number, created_at: Timestamp(number), data, is_from_operator: false }),
         );
         payload
     }

@@ -120,6 +120,7 @@ mod tests {
                 task: Arc::new(task),
                 ports: Vec::new(),
                 networks: Vec::new(),
+                is_sandboxed: false,
             })
         };
         let expected = DnsClient {

@@ -122,6 +122,7 @@ fn zone() -> Zone {
             aliases: vec!["www".into(), "a.b".into()],
         }],
         labels: Default::default(),
+        force_update: 0,
     };
     let endpoint = |number: u32| RoutedEndpoint {
         task: TaskId(number.into()),

@@ -126,6 +126,7 @@ fn zone() -> Zone {
             aliases: Vec::new(),
         }],
         labels: Default::default(),
+        force_update: 0,
     };
     let endpoints = (1..=200).map(|number: u32| RoutedEndpoint {
         task: TaskId(number.into()),

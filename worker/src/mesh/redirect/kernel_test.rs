@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::process::Command;
 
 use super::rules::{ContainerRules, PingGroup, replace_container_rules};
-use super::{nft, socket};
+use super::{caller, nft, socket};
 use crate::mesh::dns::client_config::NODE_DNS_PORT;
 
 /// Address of this machine at the container, and the address of the container. This range is reserved for tests.
@@ -48,6 +48,7 @@ impl SimulatedContainer {
             networks: ["198.19.97.0/24".parse().unwrap()].into(),
             port,
             outside: Some(outside.iter().copied().collect()),
+            mesh_users: [0].into(),
             pings: vec![PingGroup { callers: [CONTAINER].into(), targets: [SERVICE].into() }, of_others],
         };
         nft::apply(&replace_container_rules(&self.0, &rules)).await.unwrap();
@@ -89,6 +90,16 @@ impl Drop for SimulatedContainer {
     }
 }
 
+/// Returns `true` if a program of this user can send to the container with the alias of a task.
+fn can_send_as_task(user: u32) -> bool {
+    let send = move || {
+        nix::unistd::setfsuid(user.into()); // only applies to this thread
+        let socket = std::net::UdpSocket::bind((caller::alias(SERVICE), 0)).unwrap();
+        socket.send_to(b"hello", (CONTAINER, 9)).is_ok()
+    };
+    std::thread::spawn(send).join().unwrap()
+}
+
 async fn run(script: &str) -> Result<String, String> {
     let output = Command::new("sh").args(["-c", script]).output().await.map_err(|error| error.to_string())?;
     match output.status.success() {
@@ -121,6 +132,9 @@ async fn container_reaches_only_sockets_of_the_mesh() {
     assert_eq!(container.connect(NODE, port, Some(&mesh)).await, "hello");
     assert_eq!(container.connect(NODE, other, Some(&program)).await, "no response");
     assert_eq!((container.can_ping(SERVICE).await, container.can_ping(HIDDEN).await), (true, false));
+
+    caller::add_route(&container.0).await.unwrap();
+    assert_eq!([0, 65_534].map(can_send_as_task), [true, false]);
 
     // The daemon was killed, and another program opens the port of the mesh.
     drop(mesh);

@@ -45,6 +45,8 @@ pub struct ContainerRules {
     /// `None` means that all containers may. Otherwise, a new container cannot open such connections until its address
     /// is added.
     pub outside: Option<BTreeSet<Ipv4Addr>>,
+    /// User IDs of the daemon and the traffic process. Only they may send with a task's alias as the source. Never empty.
+    pub mesh_users: BTreeSet<u32>,
     pub pings: Vec<PingGroup>,
 }
 
@@ -93,7 +95,7 @@ pub struct ControlGroup {
 
 /// Returns a script that replaces `table` with the rules for containers.
 pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
-    let ContainerRules { interface, node, subnet, networks, port, outside, pings } = wanted;
+    let ContainerRules { interface, node, subnet, networks, port, outside, mesh_users, pings } = wanted;
     let mut script = Script::replace(table, networks);
     for (index, PingGroup { callers, targets }) in pings.iter().enumerate() {
         // The engine resolves the names of containers on this node to their bridge addresses.
@@ -146,6 +148,12 @@ pub fn replace_container_rules(table: &str, wanted: &ContainerRules) -> String {
         script.accept_from(outside);
         script.rule("drop");
     }
+    script.end();
+
+    // Every user can bind a socket to an alias, and would then appear to the container as the task with this address.
+    script.chain("as_task", "filter", "output", BLOCK_PRIORITY);
+    let users = list(mesh_users);
+    script.rule(format!("oifname \"{interface}\" ip saddr {ALIASES} meta skuid != {{ {users} }} reject"));
     script.end();
 
     // Without its userland proxy, the engine replaces all local source addresses. The first translation wins.

@@ -11,6 +11,7 @@ fn containers(outside: Option<&[[u8; 4]]>) -> ContainerRules {
         port: 30_000,
         outside: outside.map(|addresses| addresses.iter().map(|address| Ipv4Addr::from(*address)).collect()),
         pings: vec![ping_group([172, 18, 0, 2])],
+        mesh_users: [0].into(),
     }
 }
 
@@ -64,6 +65,9 @@ table inet t {
   oifname "swarm0" drop
   ct state established,related accept
   ip daddr @networks reject
+ }
+ chain as_task { type filter hook output priority -10; policy accept;
+  oifname "swarm0" ip saddr 241.0.0.0/8 meta skuid != { 0 } reject
  }
  chain from_mesh { type nat hook postrouting priority 90; policy accept;
   oifname "swarm0" ip saddr 241.0.0.0/8 snat ip to ip saddr

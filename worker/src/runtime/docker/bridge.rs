@@ -21,6 +21,7 @@ use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
+use super::address::sources;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::isolation;
 use super::names;
@@ -150,6 +151,12 @@ impl NodeNetwork {
 
     async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) {
         let problem = isolation::apply(&self.name(), &bridge.interface).await.err();
+        if let Err(error) = sources::renew(&bridge.interface).await {
+            debug!(
+                interface = bridge.interface,
+                error, "could not renew the rules for the addresses of containers"
+            );
+        }
         if let Err(error) = caller::add_route(&bridge.interface).await {
             debug!(interface = bridge.interface, error, "could not add route for the addresses of callers");
         }
@@ -195,6 +202,7 @@ impl NodeNetwork {
             Err(error) => return Err(error),
         }
         isolation::remove(&name).await;
+        sources::remove(&interface(self.node)).await;
         self.set_bridge(None);
         Ok(())
     }

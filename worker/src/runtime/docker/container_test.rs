@@ -38,6 +38,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         files: Vec::new(),
         addresses: Vec::new(),
         data: Vec::new(),
+        is_sandboxed: false,
     }
 }
 

@@ -15,7 +15,7 @@ use common::object::resources::Requirements;
 
 use super::container::{some_list, some_text};
 use super::mounts::mounts;
-use super::names;
+use super::{names, sandbox};
 use crate::mesh::dns::client_config;
 use crate::runtime::files::FileMount;
 use crate::runtime::{RunError, TaskSetup};
@@ -47,7 +47,7 @@ pub fn host(
         readonly_rootfs: Some(spec.read_only),
         group_add: some_list(&spec.groups),
         cap_add: some_list(&spec.capabilities_add),
-        cap_drop: some_list(&spec.capabilities_drop),
+        cap_drop: some_list(&sandbox::dropped_capabilities(setup)),
         sysctls: some_map(&spec.sysctls),
         dns: some_list(&dns.nameservers),
         dns_search: some_list(&dns.search),
@@ -94,6 +94,9 @@ fn network_mode(setup: &TaskSetup) -> Result<String, RunError> {
                  of them from the service"
             ).into())),
         };
+    }
+    if sandbox::joins_node_network(setup) {
+        return Ok(names::network_name(setup.node));
     }
     let first = modes.next().unwrap_or("default");
     let unknown = std::iter::once(first)

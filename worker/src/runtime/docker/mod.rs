@@ -58,6 +58,7 @@ use super::{
 };
 use crate::mesh::Bridge;
 use crate::mesh::dns::TaskDirectory;
+use crate::mesh::foreign_ports::ForeignPorts;
 use crate::project::ProjectFolders;
 
 mod address;
@@ -73,6 +74,7 @@ mod data_check;
 mod engine;
 mod frames;
 mod host;
+mod host_ports;
 mod images;
 mod isolation;
 mod leftovers;
@@ -81,6 +83,7 @@ mod mounts;
 mod named_volumes;
 mod names;
 mod project;
+mod sandbox;
 mod volumes;
 mod watch;
 
@@ -107,6 +110,8 @@ pub struct DockerSettings {
     pub names: Arc<TaskDirectory>,
     /// Folder with one socket of the API for each role, which tasks can mount.
     pub api_sockets: PathBuf,
+    /// File that records the ports in host mode that other programs had.
+    pub foreign_ports: PathBuf,
 }
 
 /// Returns the value of `DockerSettings::prefer_offline` according to the environment variable [`PREFER_OFFLINE`].
@@ -125,6 +130,7 @@ pub struct DockerRuntime {
     names: Arc<TaskDirectory>,
     tasks: BackgroundTasks,
     steps: DetachedSteps,
+    foreign_ports: Arc<ForeignPorts>,
     api_sockets: PathBuf,
 }
 
@@ -147,6 +153,7 @@ impl DockerRuntime {
             projects: ProjectFolders::new(settings.projects),
             names: settings.names,
             api_sockets: settings.api_sockets,
+            foreign_ports: Arc::new(ForeignPorts::load(settings.foreign_ports)),
             tasks: tasks.clone(),
             steps: DetachedSteps::new(tasks.clone()),
         }
@@ -210,13 +217,14 @@ impl DockerRuntime {
         self.steps
             .run(setup.task, async move {
                 files.write_files(&setup, FileConsumer::Engine).await?;
-                if setup.spec.cluster_networks().next().is_none() {
+                if !sandbox::joins_node_network(&setup) {
                     let container = container::container(&setup, &mounts, None)?;
                     return containers.create_from(&setup, container, image).await;
                 }
                 let made = async {
                     let held = network.hold().await?;
-                    let resolver = names.resolver(held.address).await;
+                    let has_services = setup.spec.cluster_networks().next().is_some();
+                    let resolver = names.resolver(held.address).await.filter(|_| has_services);
                     let container = container::container(&setup, &mounts, resolver)?;
                     containers.create_from(&setup, container, image).await
                 };
@@ -249,6 +257,7 @@ impl TaskRuntime for DockerRuntime {
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
             container::container(setup, &mounts, None)?;
+            sandbox::check_volumes(&self.named_volumes(), setup).await?;
             let image = setup.spec.image_reference();
             let auth = setup.spec.registry_auth.as_ref().filter(|auth| !auth.reveal().is_empty());
             let found = self.images.ensure(&image, auth, progress).await?;
@@ -281,13 +290,13 @@ impl TaskRuntime for DockerRuntime {
 
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
         Box::pin(async move {
-            let setup = project::with_local_paths(&self.projects, setup)?;
+            host_ports::check(&self.foreign_ports, setup)?;
+            let (original, setup) = (setup, project::with_local_paths(&self.projects, setup)?);
             let (containers, files) = (self.containers.clone(), self.files.clone());
             let (network, names) = (self.network.clone(), self.names.clone());
-            let ports = setup.ports.clone();
             let started = self.steps.run(setup.task, async move {
                 let mut gateway = None;
-                if setup.spec.cluster_networks().next().is_some() {
+                if sandbox::joins_node_network(&setup) {
                     let address = network.hold().await?.address;
                     gateway = Some(address);
                     // After a restart of the machine, the container still exists, but not the packet filter rules that
@@ -301,7 +310,9 @@ impl TaskRuntime for DockerRuntime {
             });
             match started.await {
                 Err(RunError::Fatal(error)) => {
-                    Err(RunError::Fatal(match port_conflict::find(&ports).await {
+                    host_ports::record(&self.containers.engine, &self.foreign_ports, original).await?;
+                    host_ports::check(&self.foreign_ports, original)?;
+                    Err(RunError::Fatal(match port_conflict::find(&original.ports).await {
                         Some(conflict) => {
                             conflict.describe(|text| format!("{text} The engine reports: {error}"))
                         }

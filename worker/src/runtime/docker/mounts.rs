@@ -30,6 +30,9 @@ pub fn with_api_sockets(setup: &TaskSetup, folder: &Path) -> TaskSetup {
         for mount in &mut Arc::make_mut(&mut setup.spec).container.mounts {
             if let Some(role) = mount.granted_role() {
                 (mount.source, mount.bind) = (folder.join(role.as_str()).to_string_lossy().into(), None);
+                // All tasks with this role share the socket. A connection needs no write access to the mount, but a change
+                // of the mode or the owner does.
+                mount.read_only = true;
             }
         }
     }

@@ -12,6 +12,9 @@ use bollard::query_parameters::{
 };
 use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use common::object::NodeId;
+use common::object::container::DriverConfig;
+use common::object::labels::{OperatorAccess, operator_access};
+use common::object::volume::stores_locally;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::anonymous_volumes;
@@ -31,6 +34,8 @@ pub struct EngineVolume {
     pub labels: BTreeMap<String, String>,
     /// `false` if the volume has another driver or options, so that its data is not stored in `folder`.
     pub is_plain: bool,
+    /// `true` if services of operators may not mount the volume.
+    pub is_reserved_for_admins: bool,
 }
 
 /// A container that mounts a volume.
@@ -136,11 +141,17 @@ impl NamedVolumes {
 }
 
 fn volume(found: Volume) -> EngineVolume {
+    let labels = found.labels.into_iter().collect();
+    let driver = DriverConfig { name: found.driver, options: found.options.into_iter().collect() };
+    // Options can make a volume any path or disk of the node.
+    let opens_node = stores_locally(&driver) && !driver.options.is_empty();
     EngineVolume {
-        is_plain: found.driver == "local" && found.options.is_empty(),
+        is_plain: driver.name == "local" && driver.options.is_empty(),
+        is_reserved_for_admins: operator_access(&labels)
+            .map_or(opens_node, |access| access == OperatorAccess::Deny),
         name: found.name,
         folder: found.mountpoint.into(),
-        labels: found.labels.into_iter().collect(),
+        labels,
     }
 }
 

@@ -3,6 +3,7 @@
 //! The labels have the same names as Docker's, so that existing tools work. Several daemons can share one engine: each
 //! object belongs to the node whose ID is in its label.
 
+use super::sandbox;
 use std::collections::{BTreeMap, HashMap};
 
 use common::object::{NodeId, TaskId};
@@ -33,7 +34,7 @@ pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
         (SERVICE_ID.into(), setup.service.to_string()),
         (SERVICE_NAME.into(), setup.service_name.clone()),
     ]);
-    labels.extend(setup.spec.cluster_networks().next().map(|_| address_label(setup)));
+    labels.extend(sandbox::joins_node_network(setup).then(|| address_label(setup)));
     labels
 }
 
@@ -104,4 +105,9 @@ pub fn filter(node: NodeId, task: Option<TaskId>) -> HashMap<String, Vec<String>
     let mut wanted = vec![format!("{NODE_ID}={node}")];
     wanted.extend(task.map(|task| format!("{TASK_ID}={task}")));
     HashMap::from([("label".into(), wanted)])
+}
+
+/// Returns the part of a filter that selects the containers of all tasks, also those of other nodes with the same engine.
+pub fn task_filter() -> (String, Vec<String>) {
+    ("label".into(), vec![TASK_ID.into()])
 }

@@ -172,7 +172,7 @@ pub fn anonymous_volumes(mounts: Option<&[MountPoint]>) -> BTreeMap<String, Stri
 }
 
 /// Returns `true` for a name that the engine has generated.
-fn is_anonymous(volume: &str) -> bool {
+pub fn is_anonymous(volume: &str) -> bool {
     volume.len() == 64 && volume.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }
 

@@ -40,17 +40,10 @@ impl ProcessRuntime {
     ) -> Result<CommandSession, ProcessTaskError> {
         let (_, launch) = self.running(task).await?;
         let terminal = command.terminal;
-        let inner = self.inner.clone();
         // The lookup of a user can block, for example if the user database is on a server in the network.
-        let program = blocking(move || {
-            let find_user = |name: &str| {
-                let mut found = user::find(name, &[])?;
-                inner.replace_nobody(task, launch.service, found.identity.as_mut())?;
-                Ok(found)
-            };
-            Ok(command_program(launch.program, &command, find_user))
-        })
-        .await??;
+        let program =
+            blocking(move || Ok(command_program(launch.program, &command, |name| user::find(name, &[]))))
+                .await??;
         let folder = self.inner.folder(task);
         let mut session = session::start(&self.inner.supervisor, program, terminal, folder).await?;
         let helper = i32::try_from(session.pid).unwrap_or_default();

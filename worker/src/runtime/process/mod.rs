@@ -12,7 +12,7 @@
 //! ```
 //!
 //! - `setup`, `user`, `ulimit`, `signal`, `cgroup`, `ports`: check what a task's spec requests, and resolve names and
-//!   numbers. `service_user`: gives each service its own unprivileged user.
+//!   numbers.
 //! - `folder`: the records of a task. `task_state`: derives the state of a task from them and from the running
 //!   processes. `live`: watches running tasks.
 //! - `supervisor`, `program`, `command`, `process_tree`, `procfs`: code of the helper processes. It uses neither an
@@ -37,7 +37,6 @@ mod ports;
 mod process_tree;
 pub(crate) mod procfs;
 mod program;
-mod service_user;
 mod session;
 mod setup;
 mod signal;
@@ -60,9 +59,9 @@ use std::time::Duration;
 use common::limits::{
     PROCESS_KILL_POLL, PROCESS_KILL_WAIT, PROCESS_START_TIME_MAX, PROCESS_STOP_GRACE, STATE_FILE_BYTES_MAX,
 };
+use common::object::TaskId;
 use common::object::service::RuntimeKind;
 use common::object::task_error::TaskError;
-use common::object::{ServiceId, TaskId};
 use common::shutdown::BackgroundTasks;
 use common::time::Clock;
 use futures_util::future::{BoxFuture, FutureExt};
@@ -75,8 +74,6 @@ use self::folder::{ProcessLaunch, TaskFolder};
 use self::live::LiveTask;
 use self::log::follow::LogWatch;
 use self::ports::PortAllocator;
-use self::program::ProcessUser;
-use self::service_user::ServiceUsers;
 use self::supervisor::SupervisorResponse;
 use self::task_state::ProcessTaskState;
 use super::files::{FileConsumer, FileOwner, TaskFiles};
@@ -126,7 +123,6 @@ struct ProcessRuntimeState {
     clock: Arc<dyn Clock>,
     live: Mutex<BTreeMap<TaskId, Arc<LiveTask>>>,
     ports: Mutex<PortAllocator>,
-    users: Mutex<ServiceUsers>,
     logs: LogWatch,
     files: Arc<TaskFiles>,
     attached: AttachedTasks,
@@ -170,7 +166,6 @@ impl ProcessRuntime {
             clock,
             live: Mutex::default(),
             ports: Mutex::default(),
-            users: Mutex::default(),
             logs: LogWatch::default(),
             files,
             attached: AttachedTasks::new(names),
@@ -218,11 +213,10 @@ impl ProcessRuntimeState {
         Ok(found)
     }
 
-    /// Restores the ports, users and state of existing tasks, and deletes the remains of interrupted creations and
+    /// Restores the ports and the state of existing tasks, and deletes the remains of interrupted creations and
     /// removals.
     fn restore_tasks(&self) -> Result<(), RunError> {
         let mut ports = self.ports.lock().expect("no holder panics");
-        let mut users = self.users.lock().expect("no holder panics");
         for task in self.list()? {
             // Ignore damaged records here. They are reported when the task's state is queried.
             let folder = self.folder(task);
@@ -233,7 +227,6 @@ impl ProcessRuntimeState {
                 if matches!(folder.watch_alive(), Ok(Some(_))) {
                     self.attached.add(task, &launch);
                 }
-                users.restore(task, launch.service, launch.program.identity.as_ref());
                 ports.restore(task, &launch.ports);
                 if let Some(address) = task_address(&launch) {
                     ports.restore_address(task, address);
@@ -304,21 +297,9 @@ impl ProcessRuntimeState {
         created
     }
 
-    /// Releases the ports and the user of a task.
+    /// Releases the ports of a task.
     fn release(&self, task: TaskId) {
         self.ports.lock().expect("no holder panics").forget(task);
-        self.users.lock().expect("no holder panics").forget(task);
-    }
-
-    /// Replaces the user `nobody` by the user of the task's service.
-    fn replace_nobody(
-        &self,
-        task: TaskId,
-        service: ServiceId,
-        identity: Option<&mut ProcessUser>,
-    ) -> Result<(), String> {
-        let Some(identity) = identity else { return Ok(()) };
-        self.users.lock().expect("no holder panics").replace_nobody(task, service, identity)
     }
 
     fn create(&self, setup: &TaskSetup, folder: &TaskFolder) -> Result<(), RunError> {
@@ -329,14 +310,12 @@ impl ProcessRuntimeState {
         let ports =
             book.assign(setup.task, &setup.ports).map_err(|error| RunError::Temporary(error.into()))?;
         let address = book.assign_address(setup.task);
-        let mut launch = self
+        let launch = self
             .files
             .process_folders(setup)
             .and_then(|files| setup::launch(setup, folder, (ports, address), plan, &files))
             .map_err(|error| RunError::Fatal(error.into()))?;
         drop(book);
-        self.replace_nobody(setup.task, setup.service, launch.program.identity.as_mut())
-            .map_err(|error| RunError::Fatal(error.into()))?;
         folder.create().map_err(task_state::run_error)?;
         if let Some(identity) = &launch.program.identity {
             let work = folder.work();
@@ -365,27 +344,22 @@ impl ProcessRuntimeState {
         if setup.files.is_empty() {
             return Ok(());
         }
-        let (setup, owner) = self.with_owned_files(setup).await?;
-        self.files.write_files(&setup, FileConsumer::Process(owner)).await
+        let owner = self.file_owner(setup.task).await?;
+        self.files.write_files(setup, FileConsumer::Process(owner)).await
     }
 
-    /// Returns the user of a prepared task, and its setup with the files that belong to this user instead of `nobody`.
-    async fn with_owned_files(&self, setup: &TaskSetup) -> Result<(TaskSetup, Option<FileOwner>), RunError> {
-        let folder = self.folder(setup.task);
+    /// Returns the user of a prepared task, unless it is the user of the daemon.
+    async fn file_owner(&self, task: TaskId) -> Result<Option<FileOwner>, RunError> {
+        let folder = self.folder(task);
         let launch = blocking(move || folder.launch().map_err(task_state::run_error)).await?;
-        let mut setup = setup.clone();
-        let owner = launch.and_then(|launch| launch.program.identity).map(|identity| {
-            service_user::give_files(&mut setup.files, &identity);
-            FileOwner { user: identity.user, group: identity.group }
-        });
-        Ok((setup, owner))
+        let identity = launch.and_then(|launch| launch.program.identity);
+        Ok(identity.map(|identity| FileOwner { user: identity.user, group: identity.group }))
     }
 
     /// Replaces outdated secrets and configs of a running task. Then asks the task's supervisor to send the signals that
     /// the spec requests after such a change. Only the supervisor knows for certain that the process still exists.
     async fn refresh(self: &Arc<Self>, setup: &TaskSetup) -> Result<(), RunError> {
-        let (setup, _) = self.with_owned_files(setup).await?;
-        let signals = self.files.refresh(&setup).await?;
+        let signals = self.files.refresh(setup).await?;
         let folder = self.folder(setup.task);
         for signal in signals {
             let order = supervisor::signal_order(

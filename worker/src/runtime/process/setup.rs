@@ -279,6 +279,7 @@ pub mod tests {
             files: Vec::new(),
             addresses: Vec::new(),
             data: Vec::new(),
+            is_sandboxed: false,
         }
     }
 

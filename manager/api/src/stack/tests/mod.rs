@@ -26,6 +26,7 @@ use super::content::StackContent;
 use super::draft::PlanContext;
 use super::plan::{self, DeployOptions};
 use super::{history, remove};
+use crate::access::proposal::{Proposer, admit};
 use crate::http::error::ApiError;
 
 const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
@@ -67,7 +68,9 @@ impl StackFixture {
     ) -> Result<T, ApiError> {
         let context =
             PlanContext { role: self.role, author: "alice", now: self.now, random: &mut self.random };
-        let (changes, result) = plan(&self.store.snapshot(), context)?;
+        let tables = self.store.snapshot();
+        let (mut changes, result) = plan(&tables, context)?;
+        admit(&Proposer { role: self.role, author: "alice".into() }, &tables, &mut changes)?;
         if !changes.is_empty() {
             self.write(changes);
         }

@@ -11,6 +11,6 @@ mod space;
 
 pub(super) use addresses::AddressAllocator;
 pub use addresses::free_address;
-pub use networks::{SubnetError, check_not_reserved, ingress, subnets};
+pub use networks::{SubnetError, check_not_reserved, ingress, risk_of_subnet, subnets};
 pub(super) use ports::ports;
 pub use space::AddressSpace;

@@ -4,6 +4,7 @@
 //! Pure. Another manager can allocate the same subnet at the same time. The store rejects overlapping subnets, and the
 //! caller then tries again.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -24,11 +25,12 @@ const LENGTH_V4: u8 = 24;
 const LENGTH_V6: u8 = 64;
 /// Address ranges that machines do not route like other addresses, and their purposes. A network with such a subnet
 /// would not work, or would hide addresses that its tasks need.
-const RESERVED: [(&str, &str); 7] = [
+const RESERVED: [(&str, &str); 8] = [
     ("0.0.0.0/8", "unspecified addresses"),
     ("127.0.0.0/8", "loopback addresses"),
     ("169.254.0.0/16", "link-local addresses"),
     ("224.0.0.0/4", "multicast addresses"),
+    ("241.0.0.0/8", "connections of the mesh"),
     ("::/127", "unspecified and loopback addresses"),
     ("fe80::/10", "link-local addresses"),
     ("ff00::/8", "multicast addresses"),
@@ -84,7 +86,7 @@ pub fn subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<Subnet>, Subne
     for is_ipv4 in [true, false] {
         let enabled = if is_ipv4 { spec.ipv4 } else { spec.ipv6 };
         if enabled && !subnets.iter().any(|subnet| subnet.subnet.is_ipv4() == is_ipv4) {
-            let others = taken(tables).map(|(_, subnet)| *subnet);
+            let others = taken(tables).map(|(_, subnet)| *subnet).chain(node_addresses(tables));
             let others = others.chain(subnets.iter().map(|subnet| subnet.subnet)).collect();
             subnets.push(from_pools(tables.cluster().map(|cluster| &**cluster), others, is_ipv4)?);
         }
@@ -92,6 +94,28 @@ pub fn subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<Subnet>, Subne
     // Sort IPv4 subnets first, because services and tasks get addresses of the IP version of the first subnet.
     subnets.sort_by_key(|subnet| !subnet.subnet.is_ipv4());
     Ok(subnets)
+}
+
+/// Returns why only admins may use a subnet, if it can contain addresses that the nodes need. Nodes redirect the
+/// connections of all their tasks to such a subnet, so it would hide these addresses from other services.
+pub fn risk_of_subnet(tables: &Tables, subnet: Cidr) -> Option<String> {
+    if let Some(address) = node_addresses(tables).find(|address| subnet.overlaps(address)) {
+        return Some(format!("it contains the address {} of a node", address.base()));
+    }
+    let pools = pools(tables.cluster().map(|cluster| &**cluster), subnet.is_ipv4());
+    let pools: Vec<Cidr> = pools.into_iter().map(|(pool, _)| pool).collect();
+    let names: Vec<String> = pools.iter().map(Cidr::to_string).collect();
+    (!pools.iter().any(|pool| pool.covers(&subnet))).then(|| {
+        format!(
+            "it is outside of the cluster's address pools ({}), where it can overlap with bridges and other machines",
+            names.join(", ")
+        )
+    })
+}
+
+fn node_addresses(tables: &Tables) -> impl Iterator<Item = Cidr> {
+    let addresses = tables.nodes.iter().filter_map(|node| node.status.addr.parse::<IpAddr>().ok());
+    addresses.filter_map(|address| Cidr::around(address, if address.is_ipv4() { 32 } else { 128 }))
 }
 
 /// Creates the ingress network, which every new cluster has. Returns `None` if the address pools have no subnet for it.
@@ -145,7 +169,9 @@ fn from_pools(cluster: Option<&Cluster>, taken: Vec<Cidr>, is_ipv4: bool) -> Res
         .filter(|subnet| subnet.is_ipv4() == is_ipv4)
         .map(|subnet| (subnet.first(), subnet.last()))
         .collect();
-    taken.sort_unstable();
+    taken.sort_unstable_by_key(|(first, last)| (*first, Reverse(*last)));
+    // A subnet of an admin can contain the address of a node.
+    taken.dedup_by(|inner, outer| inner.1 <= outer.1);
     let family = if is_ipv4 { "IPv4" } else { "IPv6" };
     pools(cluster, is_ipv4)
         .into_iter()

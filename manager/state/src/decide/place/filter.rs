@@ -100,7 +100,7 @@ pub fn static_failure(needs: &Needs, node: &Node) -> Option<NodeFilter> {
 pub fn unfit(needs: &Needs, node: &Node) -> Option<NodeFilter> {
     let satisfied =
         needs.constraints.iter().all(|constraint| constraint.as_ref().is_some_and(|it| it.matches(node)));
-    if !satisfied {
+    if !satisfied || (needs.admin_access && !node.has_admin_access()) {
         return Some(NodeFilter::Constraints);
     }
     let supported = needs.platforms.is_empty()
@@ -207,7 +207,10 @@ pub fn failure_detail(filter: NodeFilter, needs: &Needs, node: &Node) -> String 
                 Some(constraint) => (!constraint.matches(node)).then(|| constraint.to_string()),
                 None => Some("invalid constraint".into()),
             });
-            joined(failing)
+            let lacks_access = needs.admin_access && !node.has_admin_access();
+            let access =
+                "tasks with the role admin need a manager, or a node with the label swarm.access=admin";
+            joined(failing.chain(lacks_access.then(|| access.into())))
         }
         NodeFilter::Platform => {
             let platform = node.description.as_ref().map(|described| &described.platform);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use common::object::AccessRole;
 use common::object::container::MountKind;
 use common::object::node::{Platform, image_architecture};
 use common::object::placement::{Constraint, LabelKey};
@@ -14,6 +15,8 @@ use common::object::{FeatureLevel, ServiceSpec};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Needs {
     pub runtime: RuntimeKind,
+    /// `true` if the task has the role `admin` on its socket.
+    pub admin_access: bool,
     /// Feature level that the node must use.
     pub level: FeatureLevel,
     /// Reserved CPU time in billionths of a CPU, or 0 for no reservation.
@@ -60,6 +63,7 @@ impl Needs {
         let fixed = ports.filter(|port| port.mode == PublishMode::Host && port.published != 0);
         Self {
             runtime: task.runtime,
+            admin_access: task.container.granted_role() == Some(AccessRole::Admin),
             level: task.feature().map(|feature| feature.level).unwrap_or_default(),
             nano_cpus: reserved.nano_cpus.max(0),
             memory_bytes: reserved.memory_bytes.max(0),

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use common::object::backup_name::BackupName;
+use common::object::volume::REPLACED_INFIX;
 use common::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
 use common::object::{LocalData, VolumeCopy, VolumeCopyId};
 use common::random::Random;
@@ -124,7 +125,7 @@ fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), Str
 
 /// Returns the name of the volume that keeps the content of `copy`, or `None` if no task has written to the copy.
 pub fn kept_name(copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
-    (!copy.users.is_empty()).then(|| format!("{}-replaced-{}", copy.data.name(), began_at.to_compact()))
+    (!copy.users.is_empty()).then(|| format!("{}{REPLACED_INFIX}{}", copy.data.name(), began_at.to_compact()))
 }
 
 /// Adds the volumes with the previous content to the job, and returns the changes that record them as outdated copies.

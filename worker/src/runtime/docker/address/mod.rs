@@ -9,6 +9,7 @@
 //! fails, the container continues with its bridge address only.
 //!
 //! - `scripts`: creates the commands and rules for the namespace. `process`: finds and suspends the container's process.
+//! - `sources`: keeps the container from using the bridge address of another one.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -31,6 +32,7 @@ use crate::runtime::{ClusterAddress, RunError};
 
 mod process;
 mod scripts;
+pub mod sources;
 
 /// Interval at which a starting container is checked for its network. The engine runs the first command some tens of
 /// milliseconds after it has connected the network, and has no way to wait there.
@@ -41,18 +43,18 @@ const HOSTS_BYTES_MAX: u64 = 1 << 20;
 /// The cluster addresses of one container.
 pub struct ContainerAddresses {
     container: String,
-    /// Never empty.
+    /// Empty if the container is on no cluster network with IPv4 addresses.
     addresses: Vec<ClusterAddress>,
     /// Address of the node on the bridge.
     gateway: Ipv4Addr,
 }
 
 impl ContainerAddresses {
-    /// Returns `None` if the container has no cluster addresses.
+    /// Returns `None` if the bridge has no IPv4 address.
     pub fn of(found: &ContainerInspectResponse, gateway: IpAddr) -> Option<Self> {
         let IpAddr::V4(gateway) = gateway else { return None };
         let addresses = names::cluster_addresses(found.config.as_ref()?.labels.as_ref()?);
-        (!addresses.is_empty()).then_some(Self { container: found.id.clone()?, addresses, gateway })
+        Some(Self { container: found.id.clone()?, addresses, gateway })
     }
 
     /// Runs `start`, which starts the container, and adds the addresses before the container's first command.
@@ -83,10 +85,17 @@ impl ContainerAddresses {
         let add = async {
             let routes = process.run(&["ip", "-json", "-4", "route"], "").await?;
             let link = BridgeLink::parse(&routes, self.gateway).ok_or("no route to the node")?;
+            if let Err(error) = sources::restrict(process, &link).await {
+                warn!(
+                    container.id = self.container,
+                    error, "could not restrict container to its own address"
+                );
+            }
+            let Some(first) = self.addresses.first() else { return Ok(()) };
             // The rules come first, because the node ignores packets from cluster addresses.
             process.run(&["nft", "-f", "-"], &scripts::rules(&link, &self.addresses)).await?;
             process.run(&["ip", "-batch", "-"], &scripts::commands(&link, &self.addresses)).await?;
-            replace_host_address(hosts, link.address, self.addresses[0].address)
+            replace_host_address(hosts, link.address, first.address)
                 .map_err(|error| format!("cannot change {}: {error}", hosts.display()))
         };
         if let Err(error) = add.await {
@@ -100,6 +109,7 @@ pub async fn add_missing(found: &ContainerInspectResponse, network: &str) {
     let missing = || {
         let link = found.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
         let wanted = ContainerAddresses::of(found, link.gateway.as_ref()?.parse().ok()?)?;
+        let wanted = Some(wanted).filter(|wanted| !wanted.addresses.is_empty())?;
         let process = ContainerProcess::find(&wanted.container, found.state.as_ref()?.pid, wanted.gateway)?;
         (!process.has_cluster_routes).then_some((wanted, process))
     };

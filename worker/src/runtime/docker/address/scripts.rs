@@ -15,7 +15,7 @@ use crate::runtime::ClusterAddress;
 #[derive(Debug, PartialEq, Eq)]
 pub struct BridgeLink {
     pub address: Ipv4Addr,
-    interface: String,
+    pub interface: String,
     prefix_length: u8,
     gateway: Ipv4Addr,
 }

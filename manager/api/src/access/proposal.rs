@@ -1,0 +1,137 @@
+//! The one check of everything that a client writes to the store. Pure.
+//!
+//! `context::change` passes each proposal of a handler through `admit`, and no other code of the API may propose. The check
+//! only sees the caller's role and the changed objects, so a new endpoint needs no rule of its own. Operators may only
+//! write what is listed here: a new kind of object does not compile, and a new field of the cluster or of a node needs an
+//! admin.
+//!
+//! The rules for each kind are in `services`, `payloads`, `networks` and `volumes`.
+
+use std::sync::Arc;
+
+use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use common::object::labels::ACCESS_LABEL;
+use common::object::registry::registry_of;
+use common::object::{AccessRole, Cluster, Node, NodeSpec};
+
+use super::author::record_author;
+use super::control::{record_control, record_revision};
+use super::privileges::{forbidden, is_limited};
+use super::{networks, payloads, services, volumes};
+use crate::http::error::ApiError;
+
+/// The client on whose behalf a proposal is written.
+pub struct Proposer {
+    pub role: AccessRole,
+    /// Name for the history of services and stacks.
+    pub author: String,
+}
+
+/// Returns an error if the proposer may not write the changes. Otherwise, records who controls the changed objects, which
+/// can add further changes.
+pub fn admit(
+    proposer: &Proposer,
+    tables: &Tables,
+    changes: &mut Vec<ProposedChange>,
+) -> Result<(), ApiError> {
+    authorize(proposer.role, tables, changes)?;
+    record_control(proposer.role, tables, changes);
+    record_revision(tables, changes);
+    record_author(&proposer.author, tables, changes);
+    check_privileged_inputs(tables, changes)?;
+    volumes::claim(proposer.role, tables, changes)
+}
+
+/// The part of `admit` that checks each change by itself. The plan of a stack uses it to report all forbidden objects.
+pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChange]) -> Result<(), ApiError> {
+    let (is_admin, is_limited) = (role == AccessRole::Admin, is_limited(role, tables));
+    changes.iter_mut().try_for_each(|change| match change {
+        _ if role < AccessRole::Operator => Err(ApiError::needs_role("changes need the role operator")),
+        ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
+            services::authorize(role, tables, Arc::make_mut(next))
+        }
+        _ if is_admin => Ok(()),
+        ProposedChange::Payload(write) if is_limited => payloads::authorize(tables, write),
+        ProposedChange::Network(write) if is_limited => networks::authorize(tables, write),
+        ProposedChange::VolumeCopy(write) if is_limited => volumes::authorize(tables, write),
+        ProposedChange::Payload(_) | ProposedChange::Network(_) | ProposedChange::VolumeCopy(_) => Ok(()),
+        ProposedChange::Cluster(ObjectWrite::Update { value, .. }) => {
+            check_cluster(tables, value, is_limited)
+        }
+        ProposedChange::Node(ObjectWrite::Update { value, .. }) => check_node(tables, value),
+        ProposedChange::StackRevision(ObjectWrite::Create(_) | ObjectWrite::Remove { .. }) => Ok(()),
+        ProposedChange::Service(ObjectWrite::Remove { .. })
+        | ProposedChange::Cluster(_)
+        | ProposedChange::Node(_)
+        | ProposedChange::StackRevision(_)
+        | ProposedChange::Task(_)
+        | ProposedChange::TrialRecord(_)
+        | ProposedChange::Attachment(_) => Err(ApiError::needs_role("this change needs the role admin")),
+    })
+}
+
+/// Operators only manage the credentials of registries. These can decide which image a privileged service gets.
+fn check_cluster(tables: &Tables, next: &Cluster, is_limited: bool) -> Result<(), ApiError> {
+    let with_logins =
+        |stored: &Cluster| Cluster { registry_logins: next.registry_logins.clone(), ..stored.clone() };
+    let Some(stored) = tables.cluster().filter(|stored| with_logins(stored) == *next) else {
+        return Err(ApiError::needs_role("changing the settings of the cluster needs the role admin"));
+    };
+    for service in tables.services.iter().filter(|service| is_limited && service.current.privileged) {
+        let image = &service.spec().task.container.image;
+        let registry = registry_of(image);
+        if !image.is_empty() && stored.registry_logins.get(registry) != next.registry_logins.get(registry) {
+            return Err(forbidden(format!(
+                "the privileged service {} has an image from {registry}, so its credentials need the role admin",
+                service.name()
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn check_node(tables: &Tables, next: &Node) -> Result<(), ApiError> {
+    let refuse = |what: &str| {
+        ApiError::needs_role(format!("changing {what} of node {} needs the role admin", next.id))
+    };
+    let stored = tables.nodes.get(next.id).ok_or_else(|| refuse("the state"))?;
+    // Admins select nodes by name, for example to promote them.
+    let NodeSpec { name, labels, role, availability: _ } = &next.spec;
+    let mut with_spec = Node::clone(stored);
+    with_spec.set_spec(next.spec.clone());
+    if *role != stored.spec.role {
+        Err(refuse("the role"))
+    } else if *name != stored.spec.name {
+        Err(refuse("the name"))
+    } else if labels.get(ACCESS_LABEL) != stored.spec.labels.get(ACCESS_LABEL) {
+        Err(refuse(&format!("the label {ACCESS_LABEL}")))
+    } else if with_spec != *next {
+        Err(refuse("the state"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Checks each new spec with privileged settings. This also applies to admins, who cannot see who has set a value.
+fn check_privileged_inputs(tables: &Tables, changes: &[ProposedChange]) -> Result<(), ApiError> {
+    let services = changes.iter().filter_map(|change| match change {
+        ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
+            Some(next)
+        }
+        _ => None,
+    });
+    let mut privileged = services
+        .filter(|next| next.current.privileged)
+        .filter(|next| tables.services.get(next.id).is_none_or(|stored| stored.spec() != next.spec()))
+        .peekable();
+    if privileged.peek().is_none() || !is_limited(AccessRole::Operator, tables) {
+        return Ok(());
+    }
+    let mut after = tables.clone();
+    changes.iter().for_each(|change| change.preview(&mut after));
+    privileged.try_for_each(|service| payloads::check_references(&after, service))
+}
+
+#[cfg(test)]
+#[path = "privileges_test.rs"]
+mod tests;

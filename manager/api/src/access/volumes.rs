@@ -1,0 +1,250 @@
+//! Keeps the data of privileged services and the data of operators apart. Pure.
+//!
+//! The proposal that first mounts a volume also records its owner in the cluster. Two proposals that claim the same name
+//! at the same time therefore conflict, and the record exists before any task has written a file.
+//!
+//! Not here: volumes that no service has mounted, which the node checks (`runtime::docker::sandbox` of the worker).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use common::object::container::MountKind;
+use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
+use common::object::project::ProjectFolderName;
+use common::object::volume::REPLACED_INFIX;
+use common::object::volume_job::VolumeJobKind;
+use common::object::volume_owner::{VolumeOwner, VolumeOwners, VolumePattern};
+use common::object::{AccessRole, Cluster, LocalData, Service, ServiceSpec, VolumeCopy};
+
+use super::privileges::{forbidden, is_limited};
+use crate::http::error::ApiError;
+
+/// Maximum total length of the recorded names. At the limit, unused names are dropped, and then new ones are rejected.
+const OWNED_NAMES_BYTES_MAX: usize = 128 << 10;
+
+/// The owners of volumes, while the changes of one proposal are applied to them.
+struct VolumeClaims<'a> {
+    role: AccessRole,
+    tables: &'a Tables,
+    /// Borrowed from the cluster until a change affects the owners, which most changes do not.
+    owners: Cow<'a, VolumeOwners>,
+}
+
+/// Rejects the changes if a privileged service and a service of an operator would use the same volume. Otherwise, adds the
+/// change that records new owners.
+pub(super) fn claim(
+    role: AccessRole,
+    tables: &Tables,
+    changes: &mut Vec<ProposedChange>,
+) -> Result<(), ApiError> {
+    let Some(cluster) = tables.cluster() else { return Ok(()) };
+    let mut claims = VolumeClaims { role, tables, owners: Cow::Borrowed(&cluster.volume_owners) };
+    for change in &*changes {
+        match change {
+            ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
+                claims.mount_all(next)?
+            }
+            ProposedChange::VolumeCopy(write) => claims.follow_copy(write)?,
+            _ => {}
+        }
+    }
+    if let Cow::Owned(volume_owners) = claims.owners {
+        let next = Cluster { volume_owners, ..Cluster::clone(cluster) };
+        changes.push(ProposedChange::Cluster(ObjectWrite::update(next)));
+    }
+    Ok(())
+}
+
+/// Checks the write of a caller who may not use privileged settings. Such a caller can move and back up the data of a
+/// privileged service, but cannot read it or select other data.
+pub(super) fn authorize(tables: &Tables, write: &ObjectWrite<VolumeCopy>) -> Result<(), ApiError> {
+    let stored = tables.volume_copies.get(write.id());
+    let next = match write {
+        ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. } => Some(next),
+        ObjectWrite::Remove { .. } => None,
+    };
+    let Some(copy) = stored.or(next).filter(|copy| is_privileged_data(tables, &copy.data)) else {
+        return Ok(());
+    };
+    let keeps_data = stored.zip(next).is_some_and(|(stored, next)| {
+        let (job, backups, standby_failure) =
+            (next.job.clone(), next.backups.clone(), next.standby_failure.clone());
+        new_clone(tables, next).is_none()
+            && **next == VolumeCopy { job, backups, standby_failure, ..VolumeCopy::clone(stored) }
+    });
+    match keeps_data {
+        true => Ok(()),
+        false => Err(forbidden(format!(
+            "the {} belongs to a service with privileged settings, so cloning or replacing it needs the role admin",
+            copy.data
+        ))),
+    }
+}
+
+fn is_privileged_data(tables: &Tables, data: &LocalData) -> bool {
+    match data {
+        LocalData::Volume(name) => {
+            let owners = tables.cluster().map(|cluster| &cluster.volume_owners);
+            owners.is_some_and(|owners| is_owned(owners, &VolumePattern::of_name(name), VolumeOwner::Privileged))
+                // A restore has kept this volume, and no task has mounted it under its new name.
+                || name.rsplit_once(REPLACED_INFIX).is_some_and(|(original, _)| {
+                    is_privileged_data(tables, &LocalData::Volume(original.into()))
+                })
+        }
+        LocalData::Folder(_) => true,
+        LocalData::Project(name) => ProjectFolderName::parse(name).is_some_and(|name| name.is_privileged),
+        LocalData::Anonymous(_) => {
+            tables.copies_of(data).any(|copy| copy.owner == Some(VolumeOwner::Privileged))
+        }
+    }
+}
+
+impl VolumeClaims<'_> {
+    fn mount_all(&mut self, service: &Service) -> Result<(), ApiError> {
+        let Some(owner) = VolumeOwner::of(service, &service.current).filter(|_| !service.removed) else {
+            return Ok(());
+        };
+        let stored = self.tables.services.get(service.id);
+        let before = stored.filter(|stored| VolumeOwner::of(stored, &stored.current) == Some(owner));
+        // An admin who gives an existing service privileged settings accepts what its tasks have stored.
+        if before.is_none() && (stored.is_none() || owner == VolumeOwner::Operators) {
+            self.check_anonymous(service, owner)?;
+        }
+        let known: Vec<_> = before.into_iter().flat_map(|before| mounted(before.spec())).collect();
+        for (name, is_shared) in mounted(service.spec()).filter(|mount| !known.contains(mount)) {
+            match (owner, is_shared) {
+                (VolumeOwner::Privileged, true) if self.owners.get(&name) == Some(&owner) => {
+                    self.owners.to_mut().remove(&name);
+                }
+                (VolumeOwner::Privileged, true) => {}
+                _ => self.take(name, owner)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// A clone belongs to the owner of its original. The removal of the last copy frees a name.
+    fn follow_copy(&mut self, write: &ObjectWrite<VolumeCopy>) -> Result<(), ApiError> {
+        match write {
+            ObjectWrite::Create(copy) | ObjectWrite::Update { value: copy, .. } => {
+                let Some(name) = new_clone(self.tables, copy) else { return Ok(()) };
+                let original = VolumePattern::of_name(copy.data.name());
+                let owner = if is_privileged_data(self.tables, &copy.data) {
+                    Some(VolumeOwner::Privileged)
+                } else {
+                    let is_of_operators = is_owned(&self.owners, &original, VolumeOwner::Operators);
+                    (is_of_operators || self.role < AccessRole::Admin).then_some(VolumeOwner::Operators)
+                };
+                owner.map_or(Ok(()), |owner| self.take(VolumePattern::of_name(name), owner))
+            }
+            ObjectWrite::Remove { id, .. } => {
+                let Some(removed) = self.tables.volume_copies.get(*id) else { return Ok(()) };
+                let name = VolumePattern::of_name(removed.data.name());
+                let is_last = self.tables.copies_of(&removed.data).all(|copy| copy.id == *id);
+                if self.role == AccessRole::Admin
+                    && is_last
+                    && self.owners.contains_key(&name)
+                    && !mounted_names(self.tables).any(|mounted| mounted.overlaps(&name))
+                {
+                    self.owners.to_mut().remove(&name);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    fn take(&mut self, name: VolumePattern, owner: VolumeOwner) -> Result<(), ApiError> {
+        let mut owners = self.owners.iter();
+        if let Some((taken, _)) = owners.find(|(taken, other)| **other != owner && taken.overlaps(&name)) {
+            let share =
+                format!("mount it in the privileged service with the volume label {OPERATORS_LABEL}=allow");
+            return self.refuse(owner, &format!("volume {taken}"), &share);
+        }
+        if self.owners.contains_key(&name) {
+            return Ok(());
+        }
+        if owner == VolumeOwner::Operators {
+            self.make_room(&name)?;
+        }
+        self.owners.to_mut().insert(name, owner);
+        Ok(())
+    }
+
+    fn make_room(&mut self, name: &VolumePattern) -> Result<(), ApiError> {
+        let is_full = |owners: &VolumeOwners| {
+            owners.keys().chain([name]).map(|name| name.as_str().len()).sum::<usize>() > OWNED_NAMES_BYTES_MAX
+        };
+        if is_full(&self.owners) {
+            let copies =
+                self.tables.volume_copies.iter().map(|copy| VolumePattern::of_name(copy.data.name()));
+            let used: Vec<_> = copies.chain(mounted_names(self.tables)).collect();
+            let stored = self.tables.cluster().map(|cluster| &cluster.volume_owners);
+            self.owners.to_mut().retain(|name, owner| {
+                *owner == VolumeOwner::Privileged
+                    || !stored.is_some_and(|stored| stored.contains_key(name))
+                    || used.iter().any(|used| used.overlaps(name))
+            });
+        }
+        match is_full(&self.owners) {
+            true => Err(ApiError::conflict(
+                "operators have too many volumes: an admin can remove unused ones with `swarm volume rm`",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn check_anonymous(&self, service: &Service, owner: VolumeOwner) -> Result<(), ApiError> {
+        let is_foreign = |copy: &&Arc<VolumeCopy>| {
+            copy.owner.is_some_and(|other| other != owner) && copy.users.contains_key(service.name())
+        };
+        match self.tables.volume_copies.iter().find(is_foreign) {
+            Some(copy) => {
+                let remove = format!("delete it with `swarm volume rm {}`", copy.data.name_in_command());
+                self.refuse(owner, &format!("the {}", copy.data), &remove)
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the error for data that has another owner, unless all operators may use privileged settings.
+    fn refuse(&self, wanted_by: VolumeOwner, data: &str, remedy: &str) -> Result<(), ApiError> {
+        match wanted_by {
+            _ if !is_limited(AccessRole::Operator, self.tables) => Ok(()),
+            VolumeOwner::Operators => Err(ApiError::needs_role(format!(
+                "{data} belongs to a service with privileged settings, so services of operators cannot use it. Use \
+                 another name, or let an admin {remedy}"
+            ))),
+            VolumeOwner::Privileged => Err(ApiError::conflict(format!(
+                "operators can have changed {data}, so services with privileged settings cannot use it. Use another \
+                 name, or {remedy}"
+            ))),
+        }
+    }
+}
+
+fn is_owned(owners: &VolumeOwners, name: &VolumePattern, owner: VolumeOwner) -> bool {
+    owners.iter().any(|(taken, other)| *other == owner && taken.overlaps(name))
+}
+
+/// Returns the named volumes of a spec, each with `true` if its label permits operators.
+fn mounted(spec: &ServiceSpec) -> impl Iterator<Item = (VolumePattern, bool)> {
+    let mounts = spec.task.container.mounts.iter();
+    mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty()).map(|mount| {
+        let access = mount.volume.as_ref().and_then(|volume| operator_access(&volume.labels));
+        (VolumePattern::of_source(&mount.source, &spec.name), access == Some(OperatorAccess::Allow))
+    })
+}
+
+fn mounted_names(tables: &Tables) -> impl Iterator<Item = VolumePattern> {
+    let versions =
+        tables.services.iter().flat_map(|service| service.earlier.values().chain([&service.current]));
+    versions.flat_map(|version| mounted(&version.spec)).map(|(name, _)| name)
+}
+
+/// Returns the name of the clone if the write of this copy starts one.
+fn new_clone<'a>(tables: &Tables, next: &'a VolumeCopy) -> Option<&'a str> {
+    let before = tables.volume_copies.get(next.id).and_then(|stored| stored.job.as_ref());
+    let job = next.job.as_ref().filter(|job| before.is_none_or(|before| before.id != job.id))?;
+    if let VolumeJobKind::Clone { name } = &job.kind { Some(name) } else { None }
+}

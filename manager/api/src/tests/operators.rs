@@ -1,0 +1,247 @@
+//! What operators cannot do to services with privileged settings, and to the nodes.
+
+use std::collections::BTreeSet;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use cluster_state::store::Tables;
+use common::object::AccessRole::{Admin, Operator};
+use common::object::project_archive::{ProjectArchive, ProjectContent, ProjectEntry};
+use common::object::project_blobs::INLINE_BYTES_MAX;
+use common::object::{LocalData, PayloadKind, Service, TaskSpec};
+use common::random::{Random, SeededRandom};
+use common::wire::codec;
+use serde_json::{Value, json};
+
+use super::roles::{RoleFixture, service, volume};
+
+/// The value of all secrets of the operator, and its encoding.
+const EVIL: (&[u8], &str) = (b"evil", "ZXZpbA==");
+/// Label of all networks of the operator.
+const EVIL_LABEL: &str = "evil";
+
+/// Returns a privileged service of the stack `ops`, which uses a secret, a volume and a network with its own name.
+fn privileged(fixture: &RoleFixture, name: &str) -> Value {
+    let secrets: Vec<_> = fixture.secret(&format!("{name}-key")).into_iter().collect();
+    let container =
+        json!({"Privileged": true, "Secrets": secrets, "Mounts": volume(&format!("{name}-data"))});
+    let mut spec = service(name, container);
+    spec["TaskTemplate"]["Networks"] = json!([{"Target": format!("{name}-net")}]);
+    spec["Labels"] = json!({
+        "com.docker.stack.namespace": "ops", "swarm.http.host": name, "swarm.http.auth": format!("secret:{name}-users"),
+    });
+    spec
+}
+
+/// An admin creates the service as a script would: objects that already exist are used as they are.
+async fn deploy(fixture: &RoleFixture, name: &str) -> bool {
+    for (request, body) in [
+        ("POST secrets/create", json!({"Name": format!("{name}-key"), "Data": "eA=="})),
+        ("POST secrets/create", json!({"Name": format!("{name}-users"), "Data": "eA=="})),
+        ("POST networks/create", json!({"Name": format!("{name}-net"), "Driver": "overlay"})),
+    ] {
+        let _ = fixture.send(Admin, request, &body).await;
+    }
+    fixture.send(Admin, "POST services/create", &privileged(fixture, name)).await.is_ok()
+}
+
+/// Returns a request that aims at the running service `panel`, or at the future service `later`.
+fn attack(fixture: &RoleFixture, random: &mut SeededRandom) -> (String, Value) {
+    let mut pick = |choices: &[&str]| choices[random.next_u64() as usize % choices.len()].to_owned();
+    let (target, own) = (pick(&["panel", "later"]), pick(&["mine", "mine", "panel", "later"]));
+    let secret = pick(&["", "", "ops_"]) + &target + &pick(&["-key", "-users"]);
+    let source =
+        pick(&["@-data", "@-data", "{{.Service.Name}}-data", r#"{{"@"}}-data"#, "own"]).replace('@', &target);
+    let mut spec = match pick(&["plain", "volume", "network", "same", "image", "secret"]).as_str() {
+        "plain" => service("", json!({})),
+        "volume" => service("", json!({"Mounts": volume(&source)})),
+        "network" => {
+            json!({"TaskTemplate": {"ContainerSpec": {"Image": "a"}, "Networks": [{"Target": format!("{target}-net")}]}})
+        }
+        changed => {
+            let mut spec = privileged(fixture, &target);
+            let task = &mut spec["TaskTemplate"];
+            match changed {
+                "image" => task["ContainerSpec"]["Image"] = "evil".into(),
+                "secret" => task["ContainerSpec"]["Secrets"] = fixture.secret(&secret).into_iter().collect(),
+                _ => task["ForceUpdate"] = 1.into(),
+            }
+            spec
+        }
+    };
+    spec["Name"] = own.clone().into();
+    let (data, network) = (format!("{target}-data"), format!("{target}-net"));
+    let secrets = json!([{"Name": secret, "Data": EVIL.1}]);
+    #[rustfmt::skip]
+    let mut requests = vec![
+        ("POST services/create".into(),                   spec.clone()),
+        ("POST services/create".into(),                   spec.clone()),
+        (format!("POST services/{own}/update"),           spec.clone()),
+        (format!("POST services/{own}/update?rollback=previous"), spec.clone()),
+        (format!("DELETE services/{own}"),                Value::Null),
+        ("POST secrets/create".into(),                    secrets[0].clone()),
+        (format!("POST swarm/x/secrets/{secret}/rotate"), json!({"Data": EVIL.1})),
+        (format!("DELETE secrets/{secret}"),              Value::Null),
+        ("POST networks/create".into(),                   json!({"Name": network, "Driver": "overlay", "Labels": {EVIL_LABEL: ""}})),
+        (format!("DELETE networks/{network}"),            Value::Null),
+        (format!("POST swarm/x/networks/{network}/update"), json!({"LabelAdd": {"swarm.operators": "allow"}})),
+        ("POST swarm/x/stacks/ops".into(),                json!({"Secrets": secrets})),
+        ("POST swarm/x/stacks/ops".into(),                json!({"Services": [{"Spec": spec}]})),
+        ("POST swarm/x/stacks/ops/rollback".into(),       json!({})),
+        ("POST swarm/x/volumes/release".into(),           json!({"Name": data})),
+        ("POST swarm/x/volumes/accept".into(),            json!({"Name": data, "Node": "host-3"})),
+        ("POST swarm/x/volumes/clone".into(),             json!({"Name": data, "NewName": "stolen"})),
+        ("POST swarm/x/volumes/clone".into(),             json!({"Name": "own", "NewName": data})),
+        ("POST swarm/x/registries".into(),                json!({"ServerAddress": "docker.io", "Username": "a", "Password": "b"})),
+    ];
+    requests.swap_remove(random.next_u64() as usize % requests.len())
+}
+
+/// Describes what a service runs, mounts and trusts. Uses none of the records of the checks.
+fn inputs(tables: &Tables, service: &Service) -> String {
+    let (name, task) = (service.name(), TaskSpec { force_update: 0, ..service.spec().task.clone() });
+    let value = |name: String| {
+        Some(tables.payload_by_name(PayloadKind::Secret, &name)?.newest().data.reveal().to_vec())
+    };
+    let secrets =
+        [value(format!("{name}-key")), value(format!("ops_{name}-users")), value(format!("{name}-users"))];
+    let networks: Vec<_> =
+        task.cluster_networks().map(|id| tables.networks.get(id).map(|found| &found.spec)).collect();
+    let data = LocalData::Volume(format!("{name}-data"));
+    let copies: Vec<_> = tables.copies_of(&data).collect();
+    let logins = tables.cluster().map(|cluster| cluster.registry_logins.len());
+    format!("{task:?} {:?} {secrets:?} {networks:?} {copies:?} {logins:?}", service.spec().labels)
+}
+
+fn running<'a>(tables: &'a Tables, name: &str) -> Option<&'a Service> {
+    let service = tables.service_by_name(name).map(|service| &**service);
+    service.filter(|service| !service.removed && service.spec().task.container.extra.privileged)
+}
+
+#[tokio::test]
+async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() {
+    let (mut accepted, mut deployed) = (0, 0);
+    for seed in 0..150 {
+        let (fixture, mut random) = (RoleFixture::new(), SeededRandom::new(seed, "operator"));
+        assert!(deploy(&fixture, "panel").await);
+        fixture.record_copy("panel", "panel-data", 2, false);
+        fixture.record_copy("mine", "own", 2, false);
+        let before = inputs(&fixture.tables(), &fixture.cluster.service("panel"));
+        // The volumes that programs of the operator can have read or written.
+        let (mut touched, mut history) = (BTreeSet::new(), format!("seed {seed}"));
+        for _ in 0..20 {
+            let (request, body) = attack(&fixture, &mut random);
+            if fixture.send(Operator, &request, &body).await.is_err() {
+                continue;
+            }
+            (accepted, history) = (accepted + 1, format!("{history}\n{request} {body}"));
+            touched.extend(body["NewName"].as_str().map(String::from));
+            let tables = fixture.tables();
+            for service in
+                tables.services.iter().filter(|service| !service.spec().task.container.extra.privileged)
+            {
+                let sources = service.spec().task.container.mounts.iter().map(|mount| &mount.source);
+                let expand = |source: &String| {
+                    source.replace("{{.Service.Name}}", service.name()).replace(['{', '}', '"'], "")
+                };
+                touched.extend(sources.map(expand));
+            }
+            assert!(!touched.contains("panel-data") && !touched.contains("stolen"), "{history}");
+            if let Some(panel) = running(&tables, "panel") {
+                assert_eq!(inputs(&tables, panel), before, "{history}");
+            }
+            assert!(running(&tables, "later").is_none() && running(&tables, "mine").is_none(), "{history}");
+        }
+        if deploy(&fixture, "later").await {
+            deployed += 1;
+            let tables = fixture.tables();
+            let network = tables.network_by_name("later-net").expect("the service uses the network");
+            assert!(
+                !touched.contains("later-data") && !network.spec.labels.contains_key(EVIL_LABEL),
+                "{history}"
+            );
+            assert_ne!(fixture.cluster.payload("later-key").newest().data.reveal(), EVIL.0, "{history}");
+        }
+    }
+    assert!(
+        accepted > 300 && deployed > 20,
+        "too few attacks were tried: {accepted} requests, {deployed} deployments"
+    );
+}
+
+#[tokio::test]
+async fn operators_cannot_take_the_ports_and_addresses_of_nodes() {
+    let fixture = RoleFixture::new();
+    let publishing = |port: u16, mode: &str| {
+        let ports = json!({"Ports": [{"TargetPort": 80, "PublishedPort": port, "PublishMode": mode}]});
+        json!({"Name": format!("s{port}"), "TaskTemplate": {"ContainerSpec": {"Image": "a"}}, "EndpointSpec": ports})
+    };
+    let network =
+        |subnet: &str| json!({"Name": "n", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": subnet}]}});
+    let process = json!({"Name": "p", "TaskTemplate": {"Runtime": "process", "ContainerSpec": {"Command": ["id"], "User": "nobody"}}});
+    let node = fixture.tables().nodes.iter().map(|node| node.status.addr.clone()).next().expect("a node");
+    #[rustfmt::skip]
+    let cases = [ // request, body, part of the error
+        ("POST services/create", publishing(22, "ingress"),   "port 22 needs the role admin"),
+        ("POST services/create", publishing(1023, "host"),    "port 1023 needs the role admin"),
+        ("POST services/create", publishing(2377, "ingress"), "Swarm uses this port"),
+        ("POST services/create", publishing(8080, "ingress"), ""),
+        ("POST services/create", process,                     "TaskTemplate.Runtime needs the role admin"),
+        ("POST services/create", service("r", json!({"CapabilityAdd": ["net_raw"]})), "CapabilityAdd needs the role admin"),
+        ("POST networks/create", network(&format!("{}.0/24", node.rsplit_once('.').expect("IPv4").0)), "of a node"),
+        ("POST networks/create", network("172.17.0.0/24"),    "outside of the cluster's address pools"),
+        ("POST networks/create", network("241.0.1.0/24"),     "reserved"),
+        ("POST networks/create", network("10.99.0.0/24"),     ""),
+        ("POST nodes/host-2/update", json!({"Name": "host-3", "Role": "worker", "Availability": "active"}), "the name"),
+    ];
+    for (request, body, part) in cases {
+        let error =
+            fixture.send(Operator, request, &body).await.err().map(|error| error.message).unwrap_or_default();
+        assert!(error.contains(part) && error.is_empty() == part.is_empty(), "{body}: {error}");
+    }
+    // An operator can update a service for which an admin has chosen such a port.
+    let mut web = publishing(80, "ingress");
+    fixture.admin("POST services/create", web.clone()).await;
+    web["TaskTemplate"]["ContainerSpec"]["Image"] = "b".into();
+    fixture.send(Operator, "POST services/s80/update", &web).await.expect("the port is not new");
+}
+
+#[tokio::test]
+async fn an_admin_can_share_the_volume_of_a_privileged_service() {
+    let fixture = RoleFixture::new();
+    let mut backup = service("backup", json!({"Privileged": true, "Mounts": volume("data")}));
+    let web = service("web", json!({"Mounts": volume("data")}));
+    fixture.admin("POST services/create", backup.clone()).await;
+    let refused =
+        fixture.send(Operator, "POST services/create", &web).await.expect_err("the volume is privileged");
+    assert!(refused.message.contains("swarm.operators=allow"), "{refused}");
+
+    backup["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"] =
+        json!({"Labels": {"swarm.operators": "allow"}});
+    fixture.admin("POST services/backup/update", backup).await;
+    fixture.send(Operator, "POST services/create", &web).await.expect("the volume is shared");
+}
+
+#[tokio::test]
+async fn a_service_of_an_operator_stays_one_when_an_admin_restores_it() {
+    let fixture = RoleFixture::new();
+    let stack = |name: &str| json!({"Services": [{"Spec": service(name, json!({}))}], "Prune": true});
+    fixture.send(Operator, "POST swarm/x/stacks/shop", &stack("shop_a")).await.expect("a plain stack");
+    fixture.admin("POST swarm/x/stacks/shop", stack("shop_b")).await;
+    fixture.admin("POST swarm/x/stacks/shop/rollback", json!({})).await;
+    assert!(fixture.cluster.service("shop_a").controlled_by_operators);
+}
+
+#[tokio::test]
+async fn a_config_cannot_name_missing_blobs() {
+    let content = ProjectContent::File(vec![1; INLINE_BYTES_MAX + 1]);
+    let entries = [(String::new(), ProjectEntry { mode: 0, user: 0, group: 0, content })].into();
+    let mut archive = ProjectArchive { entries, blobs: None };
+    assert_eq!(archive.move_content_to_blobs().len(), 1);
+    let config = json!({"Name": "large", "Data": BASE64.encode(codec::encode(&archive))});
+    let refused = RoleFixture::new()
+        .send(Operator, "POST configs/create", &config)
+        .await
+        .expect_err("no blob is stored");
+    assert!(refused.message.contains("not stored"), "{refused}");
+}

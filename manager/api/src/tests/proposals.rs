@@ -1,0 +1,213 @@
+//! Checks for each endpoint that writes, and for each role, that its proposal passes the one check.
+//!
+//! The handlers are called without the role of their endpoint. Only `access::proposal` can then keep a viewer from writing.
+
+use cluster_state::store::{ObjectWrite, ProposedChange};
+use common::identity::client::request_to_pem;
+use common::identity::{NodeKey, RootAuthority};
+use common::object::AccessRole::{self, Admin, Operator, Viewer};
+use common::object::backup_target::{BackupLocation, BackupTarget};
+use common::object::cluster::Authority;
+use common::object::data_stamp::FoundData;
+use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+use common::object::sensitive::Sensitive;
+use common::object::service::{UpdateState, UpdateStatus};
+use common::object::{Cluster, NodeId};
+use serde_json::{Value, json};
+
+use super::fake::{NOW, id_of};
+use super::roles::{RoleFixture, service, volume};
+use crate::routes::{self, ROUTES};
+
+/// Endpoints that do not write to the store, with the method GET and HEAD in addition.
+#[rustfmt::skip]
+const WITHOUT_PROPOSAL: [&str; 17] = [
+    // the daemon of this node
+    "swarm/init", "swarm/join", "swarm/leave", "swarm/unlock", "swarm/x/restore", "swarm/x/lab/cut", "swarm/x/lab/heal",
+    // engines
+    "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/**",
+    // connections, files of managers, and queries
+    "swarm/x/services/*/connect", "swarm/x/tasks/*/connect", "swarm/x/blobs", "swarm/x/blobs/missing",
+    "swarm/x/volumes/restore/prepare",
+];
+
+/// Endpoints of admins that only propose after real nodes or storage have responded. `cargo tidy` checks that they, too, can
+/// only propose through `context::change`.
+const WITH_REAL_NODES: [&str; 5] = [
+    "swarm/x/volumes/remove",
+    "swarm/x/volumes/restore",
+    "swarm/x/volumes/recover-all",
+    "swarm/x/volumes/targets",
+    "swarm/x/upgrade/finish",
+];
+
+/// Returns a valid request for each endpoint, with the lowest role whose proposal is admitted.
+fn samples() -> Vec<(&'static str, Value, AccessRole)> {
+    let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
+    let certificate = json!({"Name": "eve", "Role": "admin", "ValidFor": 86_400_000_000_000_i64, "CSR": csr});
+    let node = json!({"Role": "worker", "Availability": "drain"});
+    let login = json!({"ServerAddress": "b.example", "Username": "a", "Password": "b"});
+    let data = |extra: &str, value: &str| json!({"Name": "data", extra: value});
+    let none = Value::Null;
+    #[rustfmt::skip]
+    let samples = vec![
+        ("POST swarm/update",                      json!({"Name": "default", "Labels": {"a": "b"}}),   Admin),
+        ("POST nodes/host-3/update",               node,                                               Operator),
+        ("DELETE nodes/host-3?force=1",            none.clone(),                                       Admin),
+        ("POST services/create",                   service("new", json!({})),                          Operator),
+        ("POST services/web/update",               service("web", json!({"Image": "b"})),              Operator),
+        ("DELETE services/web",                    none.clone(),                                       Operator),
+        ("POST secrets/create",                    json!({"Name": "new", "Data": "eA=="}),             Operator),
+        ("POST secrets/key/update",                json!({"Name": "key", "Labels": {"a": "b"}}),       Operator),
+        ("DELETE secrets/key",                     none.clone(),                                       Operator),
+        ("POST configs/create",                    json!({"Name": "new", "Data": "eA=="}),             Operator),
+        ("POST configs/file/update",               json!({"Name": "file", "Labels": {"a": "b"}}),      Operator),
+        ("DELETE configs/file",                    none.clone(),                                       Operator),
+        ("POST networks/create",                   json!({"Name": "new", "Driver": "overlay"}),        Operator),
+        ("DELETE networks/front",                  none.clone(),                                       Operator),
+        ("POST swarm/x/services/web/rebalance",    none.clone(),                                       Operator),
+        ("POST swarm/x/services/rolling/pause",    none.clone(),                                       Operator),
+        ("POST swarm/x/services/paused/resume",    none.clone(),                                       Operator),
+        ("POST swarm/x/services/canary/promote",   none.clone(),                                       Operator),
+        ("POST swarm/x/jobs",                      json!({"OfeliaLabels": true}),                       Admin),
+        ("POST swarm/x/jobs/job/run",              none.clone(),                                       Operator),
+        ("POST swarm/x/secrets/key/rotate",        json!({"Data": "eQ=="}),                            Operator),
+        ("POST swarm/x/configs/file/rotate",       json!({"Data": "eQ=="}),                            Operator),
+        ("POST swarm/x/networks/front/update",     json!({"LabelAdd": {"a": "b"}}),                    Operator),
+        ("POST swarm/x/stacks/shop",               stack("c"),                                         Operator),
+        ("DELETE swarm/x/stacks/shop",             none.clone(),                                       Operator),
+        ("POST swarm/x/stacks/shop/rollback",      json!({}),                                          Operator),
+        ("POST swarm/x/volumes/release",           json!({"Name": "data"}),                            Operator),
+        ("POST swarm/x/volumes/recover",           data("Node", "host-3"),                             Operator),
+        ("POST swarm/x/volumes/accept",            data("Node", "host-3"),                             Operator),
+        ("POST swarm/x/volumes/move",              json!({"Name": "idle", "To": "host-3"}),            Operator),
+        ("POST swarm/x/volumes/clone",             data("NewName", "new"),                             Operator),
+        ("POST swarm/x/volumes/cancel",            json!({"Name": "moving"}),                          Operator),
+        ("POST swarm/x/volumes/backup",            data("Target", "default"),                          Operator),
+        ("DELETE swarm/x/volumes/targets/default", none.clone(),                                       Admin),
+        ("POST swarm/x/registries",                login,                                              Operator),
+        ("DELETE swarm/x/registries/a.example",    none.clone(),                                       Operator),
+        ("POST swarm/x/http",                      json!({"HttpPort": 8000}),                          Admin),
+        ("POST swarm/x/rotate-data-keys",          none.clone(),                                       Admin),
+        ("POST swarm/x/client-certs",              certificate,                                        Admin),
+        ("DELETE swarm/x/client-certs/alice",      none,                                               Admin),
+    ];
+    samples
+}
+
+fn stack(image: &str) -> Value {
+    json!({"Services": [{"Spec": service("shop_web", json!({"Image": image}))}]})
+}
+
+/// Creates the objects to which the samples refer.
+async fn fixture() -> RoleFixture {
+    let fixture = RoleFixture::new();
+    let mut cluster = Cluster::clone(&fixture.cluster.settings());
+    let (root, token) =
+        (RootAuthority::generate(NOW).expect("a root CA"), || Sensitive::new("SWMTKN-1-x".into()));
+    cluster.authority = Authority::new(root.certificate_pem().into(), root.key_pem(), token(), token());
+    let location = BackupLocation::Folder { node: NodeId(id_of(1)), path: "/backups".into() };
+    cluster
+        .backup_targets
+        .insert("default".into(), BackupTarget { public_key: String::new(), location, keep_days: 0 });
+    fixture.cluster.apply(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))]).expect("no conflict");
+    let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
+    let mut job = service("job", json!({}));
+    job["Mode"] = json!({"ReplicatedJob": {}});
+    job["Labels"] = json!({"swarm.schedule": "0 3 * * *"});
+    let mut canary = service("canary", json!({}));
+    canary["Labels"] = json!({"swarm.rollout.canary": "10%"});
+    for name in ["web", "rolling", "paused"] {
+        fixture.admin("POST services/create", service(name, json!({}))).await;
+    }
+    for (request, body) in [
+        ("POST services/create", job),
+        ("POST services/create", canary),
+        ("POST services/create", service("db", json!({"Mounts": volume("data")}))),
+        ("POST services/create", service("cache", json!({"Mounts": volume("moving")}))),
+        ("POST secrets/create", json!({"Name": "key", "Data": "eA=="})),
+        ("POST configs/create", json!({"Name": "file", "Data": "eA=="})),
+        ("POST networks/create", json!({"Name": "front", "Driver": "overlay"})),
+        ("POST swarm/x/stacks/shop", stack("a")),
+        ("POST swarm/x/stacks/shop", stack("b")),
+        ("POST swarm/x/registries", json!({"ServerAddress": "a.example", "Username": "a", "Password": "b"})),
+        (
+            "POST swarm/x/client-certs",
+            json!({"Name": "alice", "Role": "viewer", "ValidFor": 86_400_000_000_000_i64, "CSR": csr}),
+        ),
+    ] {
+        fixture.admin(request, body).await;
+    }
+    start_updates(&fixture);
+    fixture.record_copy("db", "data", 2, false);
+    fixture.record_copy("db", "data", 3, true);
+    fixture.record_copy("cache", "moving", 2, false);
+    fixture.record_copy("removed", "idle", 2, false);
+    let found = [2, 3].map(|node| (NodeId(id_of(node)), FoundData::Unverifiable));
+    fixture.cluster.found_data.lock().unwrap().extend(found);
+    fixture.admin("POST swarm/x/volumes/move", json!({"Name": "moving", "To": "host-3"})).await;
+    fixture
+}
+
+fn start_updates(fixture: &RoleFixture) {
+    for (name, state) in [
+        ("rolling", UpdateState::Updating),
+        ("paused", UpdateState::Paused),
+        ("canary", UpdateState::Updating),
+    ] {
+        fixture
+            .cluster
+            .change_service(name, |service| service.update = Some(UpdateStatus::new(state, "", NOW)));
+    }
+    fixture.cluster.change_service("canary", |service| {
+        service.rollout = Some(Box::new(RolloutStatus {
+            old_version: 1,
+            split: TrafficSplit { new_version: 1, percent: 10 },
+            phase: RolloutPhase::Step(0),
+            since: NOW,
+            message: String::new(),
+            gates: Vec::new(),
+            ended_old: 0,
+            ended_new: 0,
+        }));
+    });
+}
+
+#[test]
+fn each_endpoint_that_writes_is_classified() {
+    let samples = samples();
+    let sampled = samples.iter().map(|(request, ..)| {
+        let (method, path) = request.split_once(' ').expect("a method and a path");
+        let path: Vec<String> =
+            path.split('?').take(1).flat_map(|path| path.split('/')).map(Into::into).collect();
+        routes::find(method, &path).map(|(route, _)| (route.method, route.path))
+    });
+    let sampled: Vec<_> = sampled.flatten().collect();
+    for route in ROUTES.iter().filter(|route| !matches!(route.method, "GET" | "HEAD")) {
+        let is_classified = sampled.contains(&(route.method, route.path))
+            || WITHOUT_PROPOSAL.contains(&route.path)
+            || (WITH_REAL_NODES.contains(&route.path) && route.role == Admin);
+        assert!(is_classified, "add a sample for {} {}", route.method, route.path);
+    }
+}
+
+#[tokio::test]
+async fn each_proposal_passes_the_check() {
+    let mut failures = Vec::new();
+    for (request, body, least) in samples() {
+        for role in [Viewer, Operator, Admin] {
+            let fixture = fixture().await;
+            let before = fixture.tables().version;
+            let status = fixture
+                .send(role, request, &body)
+                .await
+                .map_err(|error| (error.status.as_u16(), error.message));
+            let has_written = fixture.tables().version != before;
+            match (role >= least, has_written, &status) {
+                (true, true, Ok(())) | (false, false, Err((403, _))) => {}
+                _ => failures.push(format!("{request} as {role}: written: {has_written}, {status:?}")),
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}

@@ -1,0 +1,119 @@
+//! The sandbox of operators, and what no container can do.
+
+use std::io::Write;
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
+
+use common::object::container::{ContainerSpec, Mount, MountKind};
+use common::object::ports::{PortConfig, PublishMode};
+use common::object::{NetworkId, TaskSpec};
+use worker::runtime::{RunError, TaskSetup};
+
+use crate::support::{DockerTestNode, shell};
+
+fn node(test: &str) -> Option<DockerTestNode> {
+    DockerTestNode::of(test).inspect(DockerTestNode::without_names)
+}
+
+fn sandboxed(node: &DockerTestNode, container: ContainerSpec) -> TaskSetup {
+    TaskSetup { is_sandboxed: true, ..node.task(container) }
+}
+
+#[tokio::test]
+async fn containers_of_operators_create_no_devices_and_reach_no_neighbours() {
+    let Some(node) = node("containers_of_operators_create_no_devices_and_reach_no_neighbours") else {
+        return;
+    };
+    let server = node.task(shell("echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"));
+    node.run(&server).await;
+    let address = node.runtime.addresses(server.task).await.unwrap().addresses[0];
+    let attempts = format!(
+        "exec 2>/dev/null; mknod /tmp/disk b 7 0 && echo device; ping -c 1 127.0.0.1 >/dev/null && echo raw; \
+         printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 2 {address} 8000 | grep hello; true"
+    );
+    let permitted =
+        ContainerSpec { capabilities_add: vec!["cap_net_raw".into()], ..ContainerSpec::default() };
+    let cases = [
+        (node.task(ContainerSpec::default()), "device\nraw\nhello"),
+        (sandboxed(&node, ContainerSpec::default()), ""),
+        (sandboxed(&node, permitted), "raw"),
+    ];
+    for (task, expected) in cases {
+        node.run(&task).await;
+        assert_eq!(node.inside(&task, &attempts).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_container_can_only_send_with_its_own_address() {
+    let Some(node) = node("a_container_can_only_send_with_its_own_address") else { return };
+    let spec = ContainerSpec { capabilities_add: vec!["NET_ADMIN".into()], ..ContainerSpec::default() };
+    let task = node.task_on(NetworkId(1), spec);
+    node.run(&task).await;
+    let IpAddr::V4(gateway) = node.bridge.borrow().clone().unwrap().address else {
+        panic!("no IPv4 address")
+    };
+    let listener = TcpListener::bind((gateway, 0)).unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        while let Ok((mut stream, client)) = listener.accept() {
+            let _ = write!(stream, "{}", client.ip()); // the assertions below fail without it
+        }
+    });
+    let ask = |seconds| format!("nc -w {seconds} {gateway} {port} </dev/null 2>/dev/null; true");
+    let own = node.runtime.addresses(task.task).await.unwrap().addresses[0];
+    assert_eq!(node.inside(&task, &ask(30)).await, own.to_string());
+
+    let forged = Ipv4Addr::from(u32::from(gateway) + 100);
+    node.inside(
+        &task,
+        &format!("ip address add {forged} dev eth0 && ip route add {gateway} dev eth0 src {forged}"),
+    )
+    .await;
+    assert_eq!(node.inside(&task, &ask(2)).await, "");
+}
+
+#[tokio::test]
+async fn containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other_containers() {
+    let test = "containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other_containers";
+    let Some(node) = node(test) else { return };
+    let [path, permitted] = ["path", "permitted"].map(|name| format!("swarm-tests-{name}-{}", node.id));
+    let create = ["volume", "create", "-o", "type=none", "-o", "o=bind", "-o", "device=/usr/share/doc"];
+    node.docker(&[&create[..], &[&path]].concat());
+    node.docker(&[&create[..], &["--label", "swarm.operators=allow", &permitted]].concat());
+    let mut refused = Vec::new();
+    for source in [path.clone(), "a".repeat(64), "data-replaced-20270101T000000Z".into(), permitted.clone()] {
+        let mount = Mount {
+            kind: MountKind::Volume,
+            source,
+            target: "/v".into(),
+            read_only: true,
+            ..Mount::default()
+        };
+        let task = sandboxed(&node, ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
+        refused.push(
+            matches!(node.prepare(&task).await, Err(RunError::Fatal(error)) if error.contains("operators")),
+        );
+        node.runtime.remove(task.task).await.unwrap();
+    }
+    node.docker(&["volume", "rm", &path, &permitted]);
+    assert_eq!(refused, [true, true, true, false]);
+}
+
+#[tokio::test]
+async fn a_container_does_not_take_the_port_of_a_program_that_restarts() {
+    let Some(node) = node("a_container_does_not_take_the_port_of_a_program_that_restarts") else { return };
+    let program = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+    let published = program.local_addr().unwrap().port();
+    let port = PortConfig { target: 80, published, mode: PublishMode::Host, ..PortConfig::default() };
+    let service = node.task(ContainerSpec::default()).service;
+    let start = async |force_update| {
+        let task = node.task_of(TaskSpec { force_update, ..TaskSpec::default() });
+        let task = TaskSetup { service, ports: vec![port.clone()], ..task };
+        node.prepare(&task).await.unwrap();
+        node.runtime.start(&task).await
+    };
+    assert!(start(0).await.is_err());
+    drop(program);
+    assert!(matches!(start(0).await, Err(RunError::Fatal(error)) if error.contains("--force")));
+    start(1).await.unwrap();
+}
