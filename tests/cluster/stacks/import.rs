@@ -124,6 +124,13 @@ async fn compose_project_is_imported_with_its_data_or_runs_again() {
     swarm(&format!("{ballast} {IMAGE} sleep 100000"), 0).await;
     cluster.wait_for_running("ballast", 2, SOON).await.unwrap();
 
+    // The newest container with the labels of the project is a task, which names other files.
+    let labels = ["project=shop", "oneoff=False", "service=db", "project.config_files=FOLDER/failing.yaml"];
+    let labels = labels.map(|label| format!("--container-label com.docker.compose.{label}")).join(" ");
+    let lure = "service create -d --name lure --network none --constraint node.role==manager";
+    swarm(&format!("{lure} {labels} {IMAGE} sleep 100000"), 0).await;
+    cluster.wait_for_running("lure", 1, SOON).await.unwrap();
+
     let failing = "stack import -f FOLDER/shop.yaml -f FOLDER/failing.yaml shop";
     let refused = swarm(failing, 1).await;
     assert!(refused.contains("web: the container has another command"), "{refused}");

@@ -4,13 +4,14 @@
 //! containers started. A stack with other settings could start with empty data. Messages contain no values of variables,
 //! because these can be secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use common::engine_api::container::ContainerSpec;
 use common::engine_api::service::ServiceSpec;
 use common::engine_api::volume::VolumeCopySummary;
 
+use super::privileges;
 use super::project::{ProjectContainer, ProjectMount};
 use crate::stack::{ConvertedStack, LoadedStack};
 
@@ -58,6 +59,11 @@ impl ImportedService {
         Some(self.container()?.stop_grace_period? / 1_000_000_000)
     }
 
+    /// Returns the settings that give the tasks access to their node.
+    pub fn privileges(&self) -> BTreeSet<String> {
+        privileges::of_service(&self.spec, self.binds.iter().map(|(_, source)| source.as_str()))
+    }
+
     fn replicas(&self) -> Option<u64> {
         self.spec.mode.replicated.as_ref().map(|mode| mode.replicas.unwrap_or(1))
     }
@@ -85,6 +91,8 @@ impl ImportedService {
         if !spec.args.is_empty() && Some(&spec.args) != container.config.cmd.as_ref() {
             found.push("the container has another command".into());
         }
+        let gained = &self.privileges() - &privileges::of_container(container);
+        found.extend(gained.iter().map(|setting| format!("only the Compose files have `{setting}`")));
         let ports = || self.spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
         let bindings =
             container.host_config["PortBindings"].as_object().into_iter().flat_map(|ports| ports.values());
@@ -151,6 +159,11 @@ impl ImportComparison<'_> {
         }
         for (key, service) in self.services {
             let own = || self.containers.iter().filter(|container| container.service() == key);
+            if own().next().is_none() && !service.privileges().is_empty() {
+                found.push(format!(
+                    "{key}: the service has access to the node, and no container to compare this with"
+                ));
+            }
             let running = own().filter(|container| container.is_running()).count() as u64;
             match service.replicas() {
                 Some(replicas) if replicas != running => {

@@ -13,6 +13,7 @@ services:
     image: db
     command: serve
     environment: [PASSWORD=secret]
+    cap_add: [SYS_NICE]
     ports: ['5432:5432']
     volumes: ['data:/data/', '/srv/logs:/logs']
 volumes: {data: }
@@ -25,7 +26,7 @@ fn differences(pointer: &str, value: Value, copies: &[VolumeCopySummary]) -> Str
         "Image": "sha256:1",
         "State": {"Running": true},
         "Config": {"Env": ["PASSWORD_HINT=x", "PASSWORD=secret"], "Cmd": ["serve"], "Labels": {SERVICE_LABEL: "db"}},
-        "HostConfig": {"PortBindings": {"5432": [{"HostPort": "5432"}]}},
+        "HostConfig": {"CapAdd": ["CAP_SYS_NICE"], "PortBindings": {"5432": [{"HostPort": "5432"}]}},
         "Mounts": [
             {"Type": "volume", "Name": "shop_data", "Destination": "/data", "RW": true},
             {"Type": "bind", "Source": "/srv/logs", "Destination": "/logs", "RW": true},
@@ -58,10 +59,13 @@ fn other_data_and_settings_are_reported() {
         ("/Config/Cmd",      json!(null),          "db: the container has another command"),
         ("/HostConfig/PortBindings/5432/0/HostPort", json!("1"), "db: only the container publishes the port 1"),
         ("/Mounts/0/Name",   json!("old"),         "db: the data in /data would be missing. To keep it, mount a volume with `name: old` there"),
-        ("/Mounts/1/Source", json!("/mnt"),        "db: the data in /logs would be missing. To keep it, mount /mnt there"),
+        ("/Mounts/1/Source", json!("/mnt"),        "db: only the Compose files have `volumes: /srv/logs`\n\
+                                                    db: the data in /logs would be missing. To keep it, mount /mnt there"),
+        ("/HostConfig/CapAdd", json!(null),        "db: only the Compose files have `cap_add: SYS_NICE`"),
         ("/Mounts/2",        unnamed,              "db: the data in /cache would be missing. To keep it, mount a volume with `name: 0f3c` there"),
         ("/Config/Labels",   json!({SERVICE_LABEL: "x"}),
          "db: the number of replicas is 1, but 0 containers are running\n\
+          db: the service has access to the node, and no container to compare this with\n\
           x: the service is not in the Compose files, or its profile is not active"),
     ];
     for (pointer, value, expected) in cases {

@@ -10,6 +10,7 @@
 mod compare;
 #[cfg(test)]
 mod compare_test;
+mod privileges;
 mod project;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -164,6 +165,12 @@ impl<'a> StackImport<'a> {
     async fn check(&self, force: bool) -> anyhow::Result<()> {
         let copies: Vec<_> = self.client.get("/swarm/x/volumes").await?;
         let Self { project, services, node, .. } = self;
+        for (key, service) in services {
+            let settings: Vec<String> = service.privileges().into_iter().collect();
+            if !settings.is_empty() {
+                note(&format!("Service {key} has access to the node: {}", settings.join(", ")));
+            }
+        }
         let comparison =
             ImportComparison { containers: &project.containers, services, copies: &copies, node };
         let differences = comparison.differences();

@@ -18,11 +18,14 @@ use crate::parse::filter::{FilterOption, with_filters};
 
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
-/// `True` for containers of `docker compose run`. Unlike the other labels, containers never inherit it from an image.
+/// Label of the containers of tasks. Operators choose their other labels, so they never count as containers of a project.
+const TASK_LABEL: &str = "com.docker.swarm.task.id";
+/// `True` for containers of `docker compose run`. Unlike the labels above, it is not in the images that Compose builds.
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 const FILES_LABEL: &str = "com.docker.compose.project.config_files";
 const ENV_FILES_LABEL: &str = "com.docker.compose.project.environment_file";
+const PATH_LABELS: [&str; 3] = [FOLDER_LABEL, FILES_LABEL, ENV_FILES_LABEL];
 
 /// How long the Docker Engine can take to stop a container, including the grace period.
 const STOP_TIME_MAX: Duration = Duration::from_secs(60 * 60);
@@ -79,6 +82,17 @@ impl ProjectContainer {
         self.state["Running"] == true
     }
 
+    /// The author of an image must not select the files that an admin deploys.
+    fn forget_inherited_paths(&mut self, image_labels: &Value) {
+        if PATH_LABELS.iter().any(|name| image_labels[name] == self.label(name)) {
+            self.forget_paths();
+        }
+    }
+
+    fn forget_paths(&mut self) {
+        self.config.labels.retain(|name, _| !PATH_LABELS.contains(&name.as_str()));
+    }
+
     fn label(&self, name: &str) -> &str {
         self.config.labels.get(name).map_or("", String::as_str)
     }
@@ -100,7 +114,16 @@ impl ComposeProject {
         let mut containers = Vec::new();
         for listed in client.get::<Vec<Value>>(&path).await? {
             let id = listed["Id"].as_str().unwrap_or_default();
-            let container: ProjectContainer = client.get(&format!("/containers/{}/json", escape(id))).await?;
+            let mut container: ProjectContainer =
+                client.get(&format!("/containers/{}/json", escape(id))).await?;
+            if container.config.labels.contains_key(TASK_LABEL) {
+                continue;
+            }
+            match client.get::<Value>(&format!("/images/{}/json", escape(&container.image))).await {
+                Ok(image) => container.forget_inherited_paths(&image["Config"]["Labels"]),
+                Err(error) if error.exit() == ExitReason::NotFound => container.forget_paths(),
+                Err(error) => return Err(error.into()),
+            }
             if container.label(ONE_OFF_LABEL) != "True" {
                 containers.push(container);
             } else if container.is_running() {
@@ -118,7 +141,9 @@ impl ComposeProject {
 
     /// Selects the files with which the newest container was started, unless the user has selected files.
     pub fn add_files(&self, flags: &mut FileFlags) {
-        let Some(newest) = self.containers.first() else { return };
+        let mut with_files =
+            self.containers.iter().filter(|container| !container.label(FILES_LABEL).is_empty());
+        let Some(newest) = with_files.next() else { return };
         for (files, label) in [(&mut flags.files, FILES_LABEL), (&mut flags.env_files, ENV_FILES_LABEL)] {
             if files.is_empty() {
                 *files = labelled_files(
@@ -211,6 +236,22 @@ fn labelled_files(folder: &str, compose_files: &str, files: &str) -> Vec<PathBuf
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn labels_of_an_image_select_no_files() {
+        let container = |folder: &str, image_labels: Value| {
+            let labels = json!({FOLDER_LABEL: folder, FILES_LABEL: "compose.yaml"});
+            let mut container: ProjectContainer =
+                serde_json::from_value(json!({"Config": {"Labels": labels}})).unwrap();
+            container.forget_inherited_paths(&image_labels);
+            container
+        };
+        let containers =
+            vec![container("/evil", json!({FOLDER_LABEL: "/evil"})), container("/srv/shop", Value::Null)];
+        let mut flags = FileFlags::default();
+        ComposeProject { name: "shop".into(), containers }.add_files(&mut flags);
+        assert_eq!(flags.files, [PathBuf::from("/srv/shop/compose.yaml")]);
+    }
 
     #[test]
     fn files_in_labels_become_absolute() {
