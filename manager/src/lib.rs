@@ -24,7 +24,7 @@ pub mod control;
 mod copies;
 pub mod dispatch;
 pub mod forward;
-mod https;
+pub mod https;
 pub mod images;
 pub mod manager;
 pub mod metrics;

@@ -29,12 +29,12 @@ use common::wire::load::{LoadReport, LoadSample};
 use common::wire::logs::{LogLine, LogMessage, LogRequest, LogStream};
 use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, MeshUpdate};
 use common::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
-use common::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport};
+use common::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use common_fuzz::take_byte;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const READERS: [fn(&[u8]); 22] = [
+const READERS: [fn(&[u8]); 23] = [
     read::<NodeJoinRequest>,
     read::<NodeJoinResponse>,
     read::<RenewRequest>,
@@ -57,6 +57,7 @@ const READERS: [fn(&[u8]); 22] = [
     read::<BlobRequest>,
     read::<BlobResponse>,
     read_project_archive,
+    read::<VolumeTransferStart>,
 ];
 
 pub fn run(mut data: &[u8]) {

@@ -1,4 +1,5 @@
-//! Fuzz targets of `manager`: messages from other managers, files on its disk and requests from API clients.
+//! Fuzz targets of `manager`: messages from other managers, files on its disk, requests from API clients and responses
+//! of ACME servers.
 #![no_main]
 
 mod api;
@@ -6,7 +7,7 @@ mod store;
 
 use common_fuzz::{FuzzTarget, take_byte};
 
-const TARGETS: [FuzzTarget; 8] = [
+const TARGETS: [FuzzTarget; 9] = [
     FuzzTarget { name: "raft-message", run: raft_message, seeds: manager::raft::fuzz::message_seeds },
     FuzzTarget {
         name: "snapshot-file",
@@ -19,6 +20,7 @@ const TARGETS: [FuzzTarget; 8] = [
     FuzzTarget { name: "api", run: api::run, seeds: api::seeds },
     FuzzTarget { name: "service-spec", run: manager::api::fuzz::service_spec, seeds: api::spec_seeds },
     FuzzTarget { name: "http-labels", run: manager::http::fuzz, seeds: manager::http::fuzz_seeds },
+    FuzzTarget { name: "acme-response", run: manager::https::fuzz, seeds: manager::https::fuzz_seeds },
 ];
 
 libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| common_fuzz::run(data));

@@ -12,6 +12,7 @@ use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use serde_json::{Value, json};
 
+use super::responses::{document, has_status, header_text, location, rejection, text};
 use crate::api::HttpClient;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -67,13 +68,8 @@ impl AcmeSession {
         let mut pause = POLL_PAUSE_MIN;
         loop {
             let object = document(&self.post(url, None).await?);
-            if object["status"] == wanted {
+            if has_status(&object, wanted)? {
                 return Ok(object);
-            }
-            if object["status"] != "pending" && object["status"] != "processing" {
-                let mut parts = object["challenges"].as_array().into_iter().flatten().chain([&object]);
-                let failed = parts.find(|part| part["error"].is_object()).unwrap_or(&object);
-                return Err(detail(&failed["error"]).into());
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(POLL_PAUSE_MAX);
@@ -105,31 +101,4 @@ impl AcmeSession {
         }
         Ok(response)
     }
-}
-
-fn rejection(response: &Response<Bytes>) -> OrderFailure {
-    let seconds = header_text(response, "retry-after").and_then(|seconds| seconds.parse().ok());
-    let reason = format!("status {}: {}", response.status().as_u16(), detail(&document(response)));
-    OrderFailure { reason, retry_after: Duration::from_secs(seconds.unwrap_or(0)) }
-}
-
-/// Returns `null` if the response is not JSON.
-pub fn document(response: &Response<Bytes>) -> Value {
-    serde_json::from_slice(response.body()).unwrap_or_default()
-}
-
-pub fn text(value: &Value) -> Result<String, OrderFailure> {
-    Ok(value.as_str().ok_or("the response of the server is not valid ACME")?.to_owned())
-}
-
-pub fn location(response: &Response<Bytes>) -> Result<String, OrderFailure> {
-    Ok(header_text(response, "location").ok_or("the server has sent no location")?)
-}
-
-fn header_text(response: &Response<Bytes>, name: &str) -> Option<String> {
-    response.headers().get(name)?.to_str().ok().map(Into::into)
-}
-
-fn detail(problem: &Value) -> &str {
-    problem["detail"].as_str().unwrap_or("the server has given no reason")
 }

@@ -1,11 +1,12 @@
 //! Orders and renews the certificates of domains, and records their owners, for as long as this manager is the leader.
 //!
-//! `order` carries out one order, and `acme` sends its requests. A new leader repeats an interrupted order.
+//! `order` carries out one order, `acme` sends its requests, and `responses` reads the results. A new leader repeats an interrupted order.
 //!
 //! Not here: the decisions (`http::orders` of the state), and the responses to challenges (`worker::traffic::http`).
 
 mod acme;
 mod order;
+mod responses;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use common::shutdown::BackgroundTasks;
 use tokio::task::JoinHandle;
 
 use self::order::CertificateOrder;
+pub use self::responses::{fuzz, fuzz_seeds};
 use crate::api::{ClusterControl, ControlError};
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, RaftLeaderTerm, Rejection};
 

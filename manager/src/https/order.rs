@@ -7,18 +7,19 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::http::orders::{self, CERTIFICATE_BYTES_MAX, OrderFailure};
+use cluster_state::http::orders::{self, OrderFailure};
 use common::identity::NodeKey;
-use common::identity::domain::{DomainCertificate, acme_digest, signing_request};
+use common::identity::domain::{acme_digest, signing_request};
 use common::object::http::{
     AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate, ManagedCertificate,
 };
 use common::object::sensitive::Sensitive;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::acme::{AcmeSession, document, location, text};
+use super::acme::AcmeSession;
+use super::responses::{certificate, document, location, offered_challenge, text};
 use crate::api::ClusterControl;
 use crate::store::RaftLeaderTerm;
 
@@ -27,7 +28,6 @@ const ORDER_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 const DNS_PROGRAM_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// Time in which nodes open their ports for the first route, before the server connects.
 const LISTEN_PAUSE: Duration = Duration::from_millis(500);
-const TOKEN_BYTES_MAX: usize = 256;
 
 pub struct CertificateOrder {
     pub control: Arc<dyn ClusterControl>,
@@ -73,11 +73,7 @@ impl CertificateOrder {
         let order = session.wait_for(&url, "valid").await?;
         let chain = session.post(&text(&order["certificate"])?, None).await?.into_body();
         let pem = Sensitive::new([key.to_pem().reveal(), &*String::from_utf8_lossy(&chain)].join("\n"));
-        let certificate = DomainCertificate::from_pem(pem.reveal())
-            .map_err(|reason| format!("the response of the server is no certificate: {reason}"))?;
-        if !certificate.is_for(&self.domain) || pem.reveal().len() > CERTIFICATE_BYTES_MAX {
-            return Err("the certificate is too large, or for another domain".into());
-        }
+        let certificate = certificate(pem.reveal(), &self.domain)?;
         // The time counts from now, so that a wrong clock cannot make the leader renew continuously.
         let renew_at = self.control.now().plus(certificate.not_after.since(certificate.not_before) / 3 * 2);
         let directory = self.account.directory.clone();
@@ -90,15 +86,7 @@ impl CertificateOrder {
         if authorization["status"] == "valid" {
             return Ok(());
         }
-        let (kind, offers) = (self.kind.to_string(), authorization["challenges"].as_array());
-        let offer = offers.and_then(|offers| offers.iter().find(|offer| offer["type"] == kind.as_str()));
-        let offer: &Value = offer.ok_or_else(|| format!("the server does not offer the challenge {kind}"))?;
-        let (token, trigger) = (text(&offer["token"])?, text(&offer["url"])?);
-        if token.len() > TOKEN_BYTES_MAX
-            || !token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
-        {
-            return Err("the server has sent an invalid token".into());
-        }
+        let (token, trigger) = offered_challenge(&authorization, self.kind)?;
         let challenge = DomainChallenge { key_authorization: session.key.key_authorization(&token), token };
         let record = acme_digest(&challenge.key_authorization);
         let result = async {

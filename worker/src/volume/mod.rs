@@ -25,6 +25,7 @@ pub(crate) mod empty;
 mod exchange;
 mod extract;
 mod folder;
+pub mod fuzz;
 pub(crate) mod handle;
 mod inspect;
 pub(crate) mod pack;
