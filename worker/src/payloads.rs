@@ -22,6 +22,9 @@ use common::wire::assignment::{AssignedPayload, AssignedSpec, PayloadKey};
 
 use crate::runtime::TaskFile;
 
+/// Maximum total size of the expanded secrets and configs of one task. The daemon keeps them in its memory.
+const TASK_EXPANDED_BYTES_MAX: usize = 8 << 20;
+
 type HeldPayloads = BTreeMap<PayloadKey, Arc<AssignedPayload>>;
 /// Why the managers do not send some payloads, as text for users.
 type WithheldPayloads = BTreeMap<PayloadKey, String>;
@@ -112,6 +115,7 @@ impl TaskPayloads {
         let known: Vec<(PayloadKind, &str, &SensitiveBytes)> =
             found.iter().map(|(kind, target, _, payload)| (*kind, *target, &payload.data)).collect();
         let known = PayloadTemplateValues { values, env: &spec.env, files: &known };
+        let mut expanded_bytes = 0;
         let file = |(kind, target, reference, payload): &(_, &str, &FileReference, &Arc<AssignedPayload>)| {
             let refused =
                 |reason: String| PayloadProblem::Refused(format!("{kind} {}: {reason}", reference.name));
@@ -125,6 +129,12 @@ impl TaskPayloads {
             } else {
                 payload.data.clone()
             };
+            expanded_bytes += if payload.templated { data.length() } else { 0 };
+            if expanded_bytes > TASK_EXPANDED_BYTES_MAX {
+                return Err(refused(format!(
+                    "the expanded templates of the task have more than {TASK_EXPANDED_BYTES_MAX} bytes"
+                )));
+            }
             Ok(TaskFile {
                 kind: *kind,
                 name: reference.name.clone(),
@@ -295,6 +305,14 @@ pub mod tests {
             panic!("the template refers to a file that the task does not have")
         };
         assert!(reason.starts_with("secret p1: expanding it failed: ") && !reason.contains("t9"), "{reason}");
+    }
+
+    #[test]
+    fn expanded_templates_of_a_task_have_a_total_limit() {
+        let held = held(vec![AssignedPayload { templated: true, ..payload(1, 1, &"x".repeat(500_000)) }]);
+        let spec = spec(vec![reference(1, 1, None); 20]);
+        let problem = files(&held.for_task(TaskId(1), &spec), &spec).unwrap_err();
+        assert!(matches!(problem, PayloadProblem::Refused(reason) if reason.contains("expanded templates")));
     }
 
     #[test]

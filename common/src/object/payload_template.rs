@@ -35,11 +35,11 @@ pub fn expand_payload(
     let lookup: &PayloadLookup<'_> = &lookup;
     // The buffer is allocated with its full capacity. If it had to grow, a copy of the secret would stay in memory.
     let mut filled = Zeroizing::new(String::with_capacity(PAYLOAD_FILLED_BYTES_MAX));
-    expand(text, &TemplateScope::of_payload(&known.values, lookup), PAYLOAD_FILLED_BYTES_MAX, &mut filled)
-        .map_err(|reason| match kind {
-            PayloadKind::Secret => reason.without_content.to_string(),
-            PayloadKind::Config => reason.with_content,
-        })?;
+    let scope = TemplateScope::new(&known.values, Some(lookup), PAYLOAD_FILLED_BYTES_MAX);
+    expand(text, &scope, PAYLOAD_FILLED_BYTES_MAX, &mut filled).map_err(|reason| match kind {
+        PayloadKind::Secret => reason.without_content.to_string(),
+        PayloadKind::Config => reason.with_content,
+    })?;
     Ok(SensitiveBytes::new(filled.as_bytes().to_vec()))
 }
 

@@ -8,6 +8,7 @@
 //!
 //! Secrets and configs can also be templates: see `payload_template`.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use super::container::ContainerSpec;
@@ -17,6 +18,8 @@ use crate::limits::TEMPLATE_DEPTH_MAX;
 
 /// Maximum total size of all expanded templates in the spec of one task.
 const SPEC_TEMPLATES_BYTES_MAX: usize = 4 << 20;
+/// All intermediate values together can have this multiple of the maximum size of the result.
+const INTERMEDIATE_FACTOR_MAX: usize = 4;
 
 /// Why a template in the spec of a task cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,10 +82,11 @@ pub fn expand_templates(
     values: &TemplateValues<'_>,
 ) -> Result<(), SpecTemplateError> {
     let mut left = SPEC_TEMPLATES_BYTES_MAX;
+    let scope = TemplateScope::new(values, None, left);
     let mut fill = |what: &'static str, text: &mut String| {
         if text.contains("{{") {
             let mut filled = String::new();
-            expand(text, &TemplateScope::plain(values), left, &mut filled)
+            expand(text, &scope, left, &mut filled)
                 .map_err(|reason| SpecTemplateError { what, reason: reason.in_template(text) })?;
             *text = filled;
             left = left.saturating_sub(text.len());
@@ -105,7 +109,7 @@ pub fn expand_templates(
 /// Returns the hostname of a task, or `None` if the result would be longer than `bytes_max` or the template is invalid.
 pub fn expand_hostname(template: &str, values: &TemplateValues<'_>, bytes_max: usize) -> Option<String> {
     let mut hostname = String::new();
-    expand(template, &TemplateScope::plain(values), bytes_max, &mut hostname).ok()?;
+    expand(template, &TemplateScope::new(values, None, bytes_max), bytes_max, &mut hostname).ok()?;
     Some(hostname)
 }
 
@@ -139,20 +143,28 @@ impl From<&'static str> for ExpandError {
 pub(super) type PayloadLookup<'a> = dyn Fn(&str, &str) -> Result<String, ExpandError> + 'a;
 
 /// Values and functions that are available to a template.
-#[derive(Clone, Copy)]
 pub(super) struct TemplateScope<'a> {
     values: &'a TemplateValues<'a>,
     /// Implements the functions `secret`, `config` and `env`. `None` if they are not available.
     lookup: Option<&'a PayloadLookup<'a>>,
+    /// Limits the memory and the time for function calls, whose results can be much larger than the template.
+    intermediate_bytes_left: Cell<usize>,
 }
 
 impl<'a> TemplateScope<'a> {
-    fn plain(values: &'a TemplateValues<'a>) -> Self {
-        Self { values, lookup: None }
+    /// `bytes_max` is the maximum size of the results of all templates in this scope.
+    pub fn new(
+        values: &'a TemplateValues<'a>,
+        lookup: Option<&'a PayloadLookup<'a>>,
+        bytes_max: usize,
+    ) -> Self {
+        Self { values, lookup, intermediate_bytes_left: Cell::new(bytes_max * INTERMEDIATE_FACTOR_MAX) }
     }
 
-    pub fn of_payload(values: &'a TemplateValues<'a>, lookup: &'a PayloadLookup<'a>) -> Self {
-        Self { values, lookup: Some(lookup) }
+    fn reserve(&self, bytes: usize) -> Result<(), ExpandError> {
+        let left = self.intermediate_bytes_left.get().checked_sub(bytes);
+        self.intermediate_bytes_left.set(left.ok_or("the arguments of functions have too many bytes")?);
+        Ok(())
     }
 }
 
@@ -358,22 +370,29 @@ fn call(word: &str, arguments: Vec<TemplateTerm>, scope: &TemplateScope<'_>) -> 
     match (word, scope.lookup) {
         ("index", _) => index(arguments, scope.values),
         ("join", _) => {
-            let values: Result<Vec<String>, ExpandError> =
-                arguments.into_iter().map(|term| term.value(scope)).collect();
-            let values = zeroize::Zeroizing::new(values?);
+            let mut values = zeroize::Zeroizing::new(Vec::new());
+            for term in arguments {
+                values.push(argument(term, scope)?);
+            }
             let (between, parts) =
                 values.split_first().ok_or("join needs a separator as its first argument")?;
+            scope.reserve(between.len().saturating_mul(parts.len()))?;
             Ok(parts.join(between))
         }
         ("secret" | "config" | "env", Some(lookup)) => {
             let mut arguments = arguments.into_iter();
             match (arguments.next(), arguments.next()) {
-                (Some(name), None) => lookup(word, &name.value(scope)?),
+                (Some(name), None) => lookup(word, &argument(name, scope)?),
                 _ => Err("secret, config and env need exactly one argument".into()),
             }
         }
         _ => Err(not_defined(word)),
     }
+}
+
+fn argument(term: TemplateTerm, scope: &TemplateScope<'_>) -> Result<String, ExpandError> {
+    let value = term.value(scope)?;
+    scope.reserve(value.len()).map(|()| value)
 }
 
 fn not_defined(word: &str) -> ExpandError {
@@ -441,7 +460,7 @@ mod tests {
 
     fn expanded(text: &str, values: &TemplateValues<'_>) -> Result<String, String> {
         let mut out = String::new();
-        let filled = expand(text, &TemplateScope::plain(values), 1_000, &mut out);
+        let filled = expand(text, &TemplateScope::new(values, None, 1_000), 1_000, &mut out);
         filled.map(|()| out).map_err(|reason| reason.with_content)
     }
 
@@ -549,6 +568,15 @@ mod tests {
             expand_templates(&mut spec, &TemplateValues { service_labels: Some(&labels), ..*values })
         });
         assert!(filled.unwrap_err().to_string().contains("has more than"));
+    }
+
+    #[test]
+    fn functions_cannot_exhaust_the_memory() {
+        let join = |between: &str| format!("join {between}{}", " `a`".repeat(10_000));
+        let mut spec = TaskSpec::default();
+        let long = format!("`{}`", "x".repeat(10_000));
+        spec.container.env = vec![format!("{{{{{}}}}}", join(&format!("({})", join(&long))))];
+        assert!(check_templates(&spec).unwrap_err().to_string().contains("too many bytes"));
     }
 
     proptest! {

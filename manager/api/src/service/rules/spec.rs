@@ -27,6 +27,9 @@ use crate::http::error::ApiError;
 /// Maximum number of replicas of a service, and of completions of a job. Does not apply to global services.
 const SERVICE_TASKS_MAX: u64 = 1_000_000;
 
+/// Maximum number of placement preferences. The scheduler needs one level of recursion for each of them.
+const PREFERENCES_MAX: usize = 16;
+
 const NANO_CPUS_MIN: i64 = 1_000_000;
 const MEMORY_BYTES_MIN: i64 = 4 << 20;
 
@@ -97,6 +100,11 @@ fn check_task(task: &TaskSpec) -> Result<(), ApiError> {
     }
     for constraint in &task.placement.constraints {
         Constraint::parse(constraint).map_err(|error| ApiError::invalid(error.to_string()))?;
+    }
+    if task.placement.spread_over.len() > PREFERENCES_MAX {
+        return Err(ApiError::invalid(format!(
+            "too many placement preferences: at most {PREFERENCES_MAX} are allowed"
+        )));
     }
     // Reject an environment variable without a name. The engine also rejects it, but repeats its value, which can be a
     // password, in the error of each task.

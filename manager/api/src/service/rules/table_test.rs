@@ -164,6 +164,13 @@ fn settings_without_the_expected_effect_cause_warnings() {
     assert!(warned.len() == 1 && warned[0].contains("spread=rack has no effect"), "{warned:?}");
 }
 
+#[test]
+fn the_number_of_placement_preferences_is_limited() {
+    let preferences = vec![json!({"Spread": {"SpreadDescriptor": "node.labels.a"}}); 17];
+    let spec = create_of(with("/TaskTemplate/Placement", json!({"Preferences": preferences})));
+    assert!(spec.expect_err("too many preferences").to_string().contains("at most 16"));
+}
+
 fn put(store: &ClusterStore, index: u64, change: ProposedChange) {
     let proposal = cluster_state::store::Proposal { id: index, at: NOW, changes: vec![change] };
     store.apply(index, proposal).expect("the proposal is valid");
