@@ -22,6 +22,10 @@ pub enum HelperRequest {
     /// Deletes the content of the folder.
     Empty,
     Survey,
+    /// The helper responds with any number of `Archived`, and then with `Done` or `Failed`.
+    Archive {
+        name: String,
+    },
     Compare {
         #[serde(with = "serde_bytes")]
         archive: Vec<u8>,
@@ -53,6 +57,8 @@ pub enum HelperResponse {
     /// The pass makes progress, although nothing may have changed.
     Step,
     Record(VolumeRecord),
+    /// The next part of a tar archive.
+    Archived(#[serde(with = "serde_bytes")] Vec<u8>),
 }
 
 pub struct HelperChannel {

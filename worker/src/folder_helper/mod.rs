@@ -1,5 +1,5 @@
-//! The helper process that walks through the folders whose content a task controls: it measures, packs, compares and
-//! deletes them.
+//! The helper process that walks through the folders whose content a task controls: it measures, packs, archives,
+//! compares and deletes them.
 //!
 //! Such a folder can be nested arbitrarily deep, or have more entries than fit into memory. The daemon therefore never
 //! walks through it. Each helper is confined to one folder, and its crash only fails the operation that has started it.
@@ -58,6 +58,24 @@ pub(crate) fn survey(folder: &Path) -> io::Result<FolderSurvey> {
     match FolderHelper::start(folder)?.request(&HelperRequest::Survey)? {
         HelperResponse::Survey(found) => Ok(found),
         _ => Err(unexpected()),
+    }
+}
+
+/// Passes the entries of a tar archive to `write`, in which the folder has this name.
+pub(crate) fn archive(
+    folder: &Path,
+    name: &str,
+    write: &mut dyn FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut helper = FolderHelper::start(folder)?;
+    let mut response = helper.request(&HelperRequest::Archive { name: name.into() })?;
+    loop {
+        match response {
+            HelperResponse::Archived(part) => write(&part)?,
+            HelperResponse::Done => return Ok(()),
+            _ => return Err(unexpected()),
+        }
+        response = helper.receive()?;
     }
 }
 

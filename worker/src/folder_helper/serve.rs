@@ -1,6 +1,6 @@
 //! The side of the helper: confines the process to its folder, and serves requests until the daemon closes the socket.
 
-use std::io;
+use std::io::{self, BufWriter, Write};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
@@ -11,6 +11,7 @@ use common::wire::volumes::VolumeRecord;
 use super::channel::{HelperChannel, HelperRequest, HelperResponse};
 use crate::confine::{Confinement, confine};
 use crate::project::compare::changed_files;
+use crate::volume::archive::write_in_this_process;
 use crate::volume::base::BaseReader;
 use crate::volume::empty::empty_folder;
 use crate::volume::handle::{FileHandle, invalid};
@@ -19,6 +20,8 @@ use crate::volume::survey::survey_in_this_process;
 
 /// Number of entries and blocks for which a pass reports one step.
 const STEPS_PER_MESSAGE: u64 = 16;
+/// Size of the parts in which an archive is sent.
+const ARCHIVE_PART_BYTES: usize = 256 << 10;
 
 /// Runs the helper process.
 pub fn main() -> ExitCode {
@@ -70,6 +73,12 @@ impl ServingHelper {
             HelperRequest::Survey => {
                 return Ok(HelperResponse::Survey(survey_in_this_process(&folder.entry_self()?)?));
             }
+            HelperRequest::Archive { name } => {
+                let mut output =
+                    BufWriter::with_capacity(ARCHIVE_PART_BYTES, ArchiveOutput(&mut self.channel));
+                write_in_this_process(&mut output, &name, folder)?;
+                output.flush()?;
+            }
             HelperRequest::Compare { archive, mount_points, mut verified } => {
                 let archive = ProjectArchive::decode(&archive).map_err(|reason| invalid(&reason))?;
                 let changed = changed_files(&archive, folder, &mount_points, &mut verified);
@@ -107,5 +116,17 @@ impl RecordSink for ServingHelper {
             self.channel.flush()?;
         }
         Ok(())
+    }
+}
+
+struct ArchiveOutput<'a>(&'a mut HelperChannel);
+
+impl Write for ArchiveOutput<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.send(&HelperResponse::Archived(bytes.into())).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
     }
 }

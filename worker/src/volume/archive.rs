@@ -16,13 +16,12 @@ use rustix::io::Errno;
 use super::attributes;
 use super::handle::{FileHandle, check_depth};
 use super::unpack::check_space;
+use crate::folder_helper;
 
 /// Smaller holes are stored as zeros, which every tar program can read. A restore converts zeros to holes again.
 const HOLE_BYTES_MIN: u64 = 32 << 20;
 /// Maximum number of parts of a file. Further holes are stored as zeros.
 const PARTS_MAX: usize = 10_000;
-/// Amount of a file after which the progress is reported.
-const STEP_BYTES: u64 = 1 << 20;
 
 /// A file that leaves a reserve of its disk free.
 pub struct BoundedFile {
@@ -54,13 +53,12 @@ impl Write for BoundedFile {
 
 struct ArchiveWalk<'a> {
     output: &'a mut dyn Write,
-    step: &'a dyn Fn(u64) -> io::Result<()>,
     /// The first path of each file with several names, by its device and inode.
     linked: HashMap<(u64, u64), Vec<u8>>,
 }
 
 /// Writes each folder under the name of its volume. Files may change meanwhile, but are then not consistent. `step` gets
-/// the number of further bytes that were read, and its error ends the archive.
+/// the number of further bytes of the archive, and its error ends the archive.
 pub fn write(
     output: &mut dyn Write,
     names: &[String],
@@ -68,22 +66,26 @@ pub fn write(
     step: &dyn Fn(u64) -> io::Result<()>,
 ) -> io::Result<()> {
     for (name, folder) in names.iter().zip(folders) {
-        let mut walk = ArchiveWalk { output, step, linked: HashMap::new() };
-        walk.entry(name.as_bytes(), &FileHandle::open(folder)?, 0)?;
+        folder_helper::archive(folder, name, &mut |part| {
+            step(part.len() as u64)?;
+            output.write_all(part)
+        })?;
     }
     write_end(output)
 }
 
+/// Writes the entries of one folder. The daemon must use `write` instead.
+pub fn write_in_this_process(output: &mut dyn Write, name: &str, folder: &FileHandle) -> io::Result<()> {
+    ArchiveWalk { output, linked: HashMap::new() }.entry(name.as_bytes(), folder, 0)
+}
+
 impl ArchiveWalk<'_> {
     fn entry(&mut self, path: &[u8], handle: &FileHandle, depth: usize) -> io::Result<()> {
-        (self.step)(0)?;
         let found = handle.metadata()?;
         let Some(kind) = self.kind(path, handle, &found)? else { return Ok(()) };
         let entry = TarEntry { path: path.into(), kind, attributes: attributes::read(handle, &found)? };
         write_entry(self.output, &entry, |output| match &entry.kind {
-            TarEntryKind::File { parts, .. } => {
-                write_parts(output, File::open(handle.path())?, parts, self.step)
-            }
+            TarEntryKind::File { parts, .. } => write_parts(output, File::open(handle.path())?, parts),
             _ => Ok(()),
         })?;
         if found.is_dir() {
@@ -148,20 +150,12 @@ fn parts(file: &File, size: u64) -> io::Result<Vec<Range<u64>>> {
     Ok(parts)
 }
 
-fn write_parts(
-    output: &mut dyn Write,
-    mut file: File,
-    parts: &[Range<u64>],
-    step: &dyn Fn(u64) -> io::Result<()>,
-) -> io::Result<()> {
+fn write_parts(output: &mut dyn Write, mut file: File, parts: &[Range<u64>]) -> io::Result<()> {
     for part in parts {
         file.seek(io::SeekFrom::Start(part.start))?;
-        for offset in part.clone().step_by(STEP_BYTES as usize) {
-            let length = STEP_BYTES.min(part.end - offset);
-            let copied = io::copy(&mut (&file).take(length), output)?;
-            write_zeros(output, length - copied)?; // the file has shrunk since its header was written
-            step(length)?;
-        }
+        let length = part.end - part.start;
+        let copied = io::copy(&mut (&file).take(length), output)?;
+        write_zeros(output, length - copied)?; // the file has shrunk since its header was written
     }
     Ok(())
 }

@@ -14,7 +14,7 @@
 //!
 //! Not here: which volumes are copied, and when tasks stop (`manager/state/src/decide/volume_jobs`).
 
-mod archive;
+pub(crate) mod archive;
 #[cfg(test)]
 mod archive_test;
 mod attributes;
