@@ -1,4 +1,4 @@
-//! The content of a volume cannot harm the daemon.
+//! The content of a volume cannot harm the daemon, and a copy does not open a volume to operators.
 
 use std::fs::{self, File};
 use std::os::fd::AsRawFd;
@@ -27,6 +27,26 @@ async fn deeply_nested_folders_only_fail_their_job() {
     test.add_folder_target(node).await;
     test.swarm("volume backup data", true).await;
     assert!(!incoming.join("d").exists());
+}
+
+#[tokio::test]
+async fn the_clone_of_a_reserved_volume_is_reserved() {
+    let Some(test) = VolumeCluster::start("the_clone_of_a_reserved_volume_is_reserved", 1).await else {
+        return;
+    };
+    for engine in &test.engines {
+        for volume in [&["--label", "swarm.operators=deny", "data"][..], &["open"]] {
+            engine.docker().run_successfully(&[&["volume", "create"], volume].concat()).await.unwrap();
+        }
+    }
+    let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
+    test.cluster.client(0).create_service(&service).await.unwrap();
+    test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
+    assert!(test.swarm("volume clone data open", false).await.contains("reserved for admins"));
+    test.swarm("volume clone data other", true).await;
+    let engine = &test.engines[test.node_of_task().await - test.managers];
+    let found = engine.docker().run_successfully(&["volume", "inspect", "other"]).await.unwrap();
+    assert!(format!("{found:?}").contains("deny"), "{found:?}");
 }
 
 /// Creates 19,000 nested folders. Their path is longer than the kernel accepts.

@@ -7,6 +7,7 @@ use std::io;
 use std::time::Duration;
 
 use common::object::data_stamp::{DataStamp, StampChange};
+use common::object::labels::{OperatorAccess, operator_access};
 use common::transport::TransportStream;
 use common::wire::codec;
 use common::wire::frame::{MessageError, read_frame, write_message};
@@ -107,6 +108,7 @@ impl VolumeExchange {
                 let found = self.engine.find(name).await?;
                 let (is_new, labels) =
                     (found.is_none(), start.labels.get(index).cloned().unwrap_or_default());
+                let is_reserved = operator_access(&labels) == Some(OperatorAccess::Deny);
                 let volume = match found {
                     Some(volume) => volume,
                     None => self.engine.create(name, labels).await?,
@@ -118,6 +120,16 @@ impl VolumeExchange {
                     incoming: start.stamps.get(index).copied().flatten(),
                     is_new,
                 });
+                // Operators could otherwise read a reserved volume through its copy, or fill a reserved volume.
+                let (folder, history) = (folder_of(&volume)?, *history);
+                let is_related =
+                    async || OrderResult::Ok(is_new || blocking(move || folder.is_sealed(history)).await?);
+                if volume.is_reserved_for_admins != is_reserved || (is_reserved && !is_related().await?) {
+                    return Err(refused(format!(
+                        "the source or the volume {name} on the target is reserved for admins, and the target is not an \
+                         unchanged copy of the source. Remove the volume on the target, or use another name"
+                    )));
+                }
             }
             for volume in &*volumes {
                 self.check_replaceable(volume).await?;

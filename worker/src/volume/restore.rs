@@ -137,7 +137,11 @@ impl VolumeExchange {
                         "the volume {name} already exists. Start the restore again"
                     )));
                 }
-                Some(name) => Some(folder_of(&self.engine.create(name, Default::default()).await?)?),
+                Some(name) => {
+                    let original = self.engine.find(&volume.name).await?;
+                    let labels = original.and_then(|original| original.reservation()).into_iter().collect();
+                    Some(folder_of(&self.engine.create(name, labels).await?)?)
+                }
                 None => None,
             });
         }

@@ -129,10 +129,10 @@ impl VolumeExchange {
             if is_move {
                 self.check_anonymous(name).await?;
             }
+            start.labels.push(volume.labels.clone().into_iter().chain(volume.reservation()).collect());
             let found = blocking(move || survey(&volume.folder)).await?;
             start.total_bytes += found.disk_bytes;
             start.base_records_max = start.base_records_max.max(base::records_max(&found));
-            start.labels.push(volume.labels);
         }
         progress.total_bytes.store(start.total_bytes, Relaxed);
         let mut stream = timeout(MESSAGE_WAIT, self.open_transfer(transfer)).await??;

@@ -13,11 +13,11 @@ use bollard::query_parameters::{
 use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use common::object::NodeId;
 use common::object::container::DriverConfig;
-use common::object::labels::{OperatorAccess, operator_access};
+use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
 use common::object::volume::stores_locally;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::volumes::anonymous_volumes;
+use super::volumes::{anonymous_volumes, is_anonymous};
 use super::{names, watch};
 use crate::project::ProjectFolders;
 
@@ -36,6 +36,13 @@ pub struct EngineVolume {
     pub is_plain: bool,
     /// `true` if services of operators may not mount the volume.
     pub is_reserved_for_admins: bool,
+}
+
+impl EngineVolume {
+    /// Returns the label that each copy of a reserved volume needs, so that it is also reserved under another name.
+    pub fn reservation(&self) -> Option<(String, String)> {
+        self.is_reserved_for_admins.then(|| (OPERATORS_LABEL.into(), "deny".into()))
+    }
 }
 
 /// A container that mounts a volume.
@@ -148,7 +155,7 @@ fn volume(found: Volume) -> EngineVolume {
     EngineVolume {
         is_plain: driver.name == "local" && driver.options.is_empty(),
         is_reserved_for_admins: operator_access(&labels)
-            .map_or(opens_node, |access| access == OperatorAccess::Deny),
+            .map_or(opens_node || is_anonymous(&found.name), |access| access == OperatorAccess::Deny),
         name: found.name,
         folder: found.mountpoint.into(),
         labels,
