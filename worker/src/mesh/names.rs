@@ -61,6 +61,8 @@ pub struct DnsClient {
     pub stack: Option<String>,
     /// DNS servers for names outside of the cluster, as set in the service. If empty, the host's DNS servers are used.
     pub resolvers: Vec<IpAddr>,
+    /// `true` if all networks of the task are internal, so that its queries must stay in the cluster.
+    pub is_internal: bool,
 }
 
 /// The type of records that a DNS query requests.

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use common::object::container::{ContainerSpec, Mount, MountKind};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::{NetworkId, TaskSpec};
+use worker::runtime::docker::is_container_address;
 use worker::runtime::{RunError, TaskSetup};
 
 use crate::support::{DockerTestNode, shell};
@@ -41,6 +42,17 @@ async fn containers_of_operators_create_no_devices_and_reach_no_neighbours() {
         node.run(&task).await;
         assert_eq!(node.inside(&task, &attempts).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_task_cannot_select_another_container_as_its_dns_server() {
+    let Some(node) = node("a_task_cannot_select_another_container_as_its_dns_server") else { return };
+    for task in [node.task(ContainerSpec::default()), node.task_on(NetworkId(1), ContainerSpec::default())] {
+        node.run(&task).await;
+        assert!(is_container_address(node.runtime.addresses(task.task).await.unwrap().addresses[0]));
+    }
+    let gateway = node.bridge.borrow().clone().unwrap().address;
+    assert!(!is_container_address(gateway) && !is_container_address([192, 0, 2, 1].into()));
 }
 
 #[tokio::test]

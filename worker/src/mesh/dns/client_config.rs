@@ -54,6 +54,7 @@ pub fn dns_client(spec: &AssignedSpec) -> DnsClient {
         service: Some(spec.service),
         stack: spec.service_labels.get(STACK_LABEL).filter(|stack| !stack.is_empty()).cloned(),
         resolvers: dns.flat_map(|dns| &dns.nameservers).filter_map(|address| address.parse().ok()).collect(),
+        is_internal: !spec.networks.is_empty() && spec.networks.iter().all(|network| network.internal),
     }
 }
 
@@ -128,6 +129,7 @@ mod tests {
             service: Some(ServiceId(1)),
             stack: Some("shop".into()),
             resolvers: vec!["1.1.1.1".parse().unwrap()],
+            is_internal: false,
         };
         assert_eq!(of("shop"), expected);
         assert_eq!(of("").stack, None);

@@ -26,6 +26,7 @@ use super::message::DnsQuery;
 use super::resolv;
 use super::serve;
 use crate::mesh::names::{DnsClient, Zone};
+use crate::runtime::docker::is_container_address;
 
 /// Maximum number of DNS queries that are forwarded to other resolvers at the same time. Further queries fail
 /// immediately.
@@ -113,6 +114,9 @@ impl Forwarder {
             let target = self.zone.read().expect("no holder panics").target_at(asker, resolver.ip());
             let answer = match target.and(self.mesh.as_ref()) {
                 Some(mesh) => mesh(ForwardedQuery { client, resolver, protocol, message }).await?,
+                None if !may_leave_mesh(asker, resolver.ip()) => {
+                    return Err(io::ErrorKind::PermissionDenied.into());
+                }
                 None if is_udp => udp(resolver, &message).await?,
                 None => exchange_on_stream(&mut TcpStream::connect(resolver).await?, &message).await?,
             };
@@ -178,6 +182,12 @@ impl HostResolvers {
             Err(error) => debug!(path = %path.display(), %error, "cannot read the list of DNS servers"),
         }
     }
+}
+
+/// Returns `true` if the node may send a task's query to a server outside of the task's networks. The kernel's rules for
+/// the task do not apply to this query, so it could reach other containers, or leave an internal network.
+fn may_leave_mesh(asker: &DnsClient, resolver: IpAddr) -> bool {
+    !asker.is_internal && (asker.resolvers.is_empty() || !is_container_address(resolver))
 }
 
 /// Sends a query over UDP and returns the first response with the same ID. Other datagrams can be forged and are

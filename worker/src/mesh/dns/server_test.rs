@@ -31,6 +31,7 @@ const SILENCE: Duration = Duration::from_millis(300);
 const NETWORK: NetworkId = NetworkId(1);
 /// Address of a task on the network `net`.
 const TASK: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 1));
+const INTERNAL_TASK: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 77));
 /// Address of a task that is on no network.
 const TASK_WITHOUT_NETWORK: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 2));
 /// Address that belongs to no task.
@@ -62,6 +63,7 @@ impl DnsFixture {
                 find: Arc::new(|from| match from {
                     TASK => Some(DnsClient { networks: vec![NETWORK], ..DnsClient::default() }),
                     TASK_WITHOUT_NETWORK => Some(DnsClient::default()),
+                    INTERNAL_TASK => Some(DnsClient { is_internal: true, ..DnsClient::default() }),
                     _ => None,
                 }),
                 // No further clients become known.
@@ -377,6 +379,7 @@ async fn other_names_are_asked_at_the_hosts_resolvers() {
     for name in ["web.", "nope.", "web.net."] {
         scene.ask(TASK, name, RecordType::A).await;
     }
+    assert_eq!(code(&scene.ask(INTERNAL_TASK, "example.com.", RecordType::A).await), ResponseCode::ServFail);
     drop(questions.recv().await);
     assert!(questions.try_recv().is_err());
     tasks.stop().await;

@@ -39,7 +39,7 @@ use tokio::time::timeout;
 
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
-pub use self::bridge::is_interface_of_node;
+pub use self::bridge::{is_container_address, is_interface_of_node};
 use self::containers::TaskContainers;
 pub use self::engine::EngineCallError;
 use self::engine::EngineClient;
