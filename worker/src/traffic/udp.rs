@@ -129,6 +129,8 @@ async fn serve_client(
         }
     };
     tokio::select! {
+        biased;
+        () = inlet.wait_until_caller_has_left(inner, way, client.ip().to_canonical()) => Ok(()),
         result = up => result,
         result = down => result,
         result = task => result,
