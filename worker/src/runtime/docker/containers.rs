@@ -53,7 +53,11 @@ impl TaskContainers {
             }
             self.known.forget(task);
         }
-        for listed in watch::list_filtered(&self.engine, filter).await? {
+        // The container of a task can have any further label, also that of an attachment.
+        let listed = watch::list_filtered(&self.engine, filter).await?.into_iter();
+        for listed in listed
+            .filter(|listed| names::watching_task(listed.labels.as_ref(), self.known.node) == Some(task))
+        {
             let id = listed.id.unwrap_or_default();
             if let Some(found) = self.inspect(&id).await? {
                 self.known.remember(task, &id);

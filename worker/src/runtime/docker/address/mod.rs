@@ -104,12 +104,12 @@ impl ContainerAddresses {
     }
 }
 
-/// Adds the cluster addresses to a running container in the engine's network `network`, unless it has them.
+/// Adds the cluster addresses to a running container in the engine's network `network`, unless it has them. Also
+/// restricts the container to its own address, which fails during the start if its control group has an unusual parent.
 pub async fn add_missing(found: &ContainerInspectResponse, network: &str) {
     let missing = || {
         let link = found.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
         let wanted = ContainerAddresses::of(found, link.gateway.as_ref()?.parse().ok()?)?;
-        let wanted = Some(wanted).filter(|wanted| !wanted.addresses.is_empty())?;
         let process = ContainerProcess::find(&wanted.container, found.state.as_ref()?.pid, wanted.gateway)?;
         (!process.has_cluster_routes).then_some((wanted, process))
     };
