@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use common::engine_api::image::{EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform};
 use common::limits::ENGINE_DOCUMENT_TIME_MAX;
-use common::object::TaskSpec;
 use common::object::image::ImageContent;
 use common::object::service::RuntimeKind;
+use common::object::{AccessRole, TaskSpec};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
@@ -20,6 +20,7 @@ use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::image_content::image_content;
 use crate::engine::remote::image_path;
+use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
 /// When a client requests the digest of an image that was built on a manager, this manager first asks the registry, and
@@ -42,6 +43,16 @@ const CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 /// Handles `GET /distribution/{image}/json`, which returns the digest of an image. If no registry has the image,
 /// returns its ID in this manager's Docker Engine instead.
 pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let is_admin = call.role() == AccessRole::Admin;
+    let response = describe_image(context, call).await?;
+    // A registry can redirect the engine to any address of this node, and the engine's error contains the response.
+    match is_admin || response.status().is_success() {
+        true => Ok(response),
+        false => Err(ApiError::new(response.status(), "the registry has not described the image")),
+    }
+}
+
+async fn describe_image(context: &ApiContext, call: ApiCall) -> ApiResult {
     let [_, image @ .., _] = call.target.segments.as_slice() else {
         return forward_to_engine(context, call).await;
     };
