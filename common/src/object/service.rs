@@ -61,6 +61,9 @@ pub struct Service {
     /// `true` if an operator has created the service, or has changed what it runs. Stays `true` after changes by admins,
     /// because the program can still be the operator's.
     pub controlled_by_operators: bool,
+    /// Number of the newest spec from the time before operators controlled the service, or 0 if there was no such time.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub last_spec_of_admins: u64,
     pub removed: bool,
     /// `true` if a client of Docker's API has created the service with several replicas. As in Docker, replicas on the same
     /// node then use the same volume.
@@ -94,6 +97,7 @@ impl Service {
             rebalance_requests: 0,
             rebalance_completed: 0,
             controlled_by_operators: false,
+            last_spec_of_admins: 0,
             removed: false,
             replicas_may_share_data: false,
             scaling: None,
@@ -117,6 +121,21 @@ impl Service {
 
     pub fn version_at(&self, number: u64) -> Option<&ServiceSpecVersion> {
         if number == self.current.number { Some(&self.current) } else { self.earlier.get(&number) }
+    }
+
+    /// Returns all stored specs. Tasks can still run with an earlier one, and a rollback can return to it.
+    pub fn versions(&self) -> impl Iterator<Item = &ServiceSpecVersion> {
+        self.earlier.values().chain([&self.current])
+    }
+
+    /// Returns `true` if any stored spec has privileged settings.
+    pub fn is_privileged(&self) -> bool {
+        self.versions().any(|version| version.privileged)
+    }
+
+    /// Returns `true` if tasks with this spec can run outside of the sandbox, so that no input of operators may reach them.
+    pub fn is_spec_of_admins(&self, number: u64) -> bool {
+        !self.controlled_by_operators || number <= self.last_spec_of_admins
     }
 
     /// Replaces the current spec. The new spec gets the next number, and the old one is stored in `earlier`.
@@ -163,7 +182,7 @@ impl Service {
         target.map(|version| version.number)
     }
 
-    fn newest_number(&self) -> u64 {
+    pub fn newest_number(&self) -> u64 {
         self.earlier.keys().next_back().copied().unwrap_or_default().max(self.current.number)
     }
 }

@@ -1,63 +1,65 @@
-//! Records which services operators control, so that the store can keep these services away from privileged ones. Pure.
+//! Records which services operators control, and keeps each service on one side: it never has both a privileged spec and
+//! a change by an operator. Pure.
 //!
-//! Not here: the rule itself (`network_sharing` of the store).
+//! Not here: which services may use the same network (`network_sharing` of the store).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::{AccessRole, PayloadId, Service, StackRevision};
+use common::object::{AccessRole, Service, StackRevision};
 
-use super::payloads::is_rotated;
+use super::privileges::{forbidden, is_limited};
 use super::services::runs_the_same;
+use crate::http::error::ApiError;
 
-/// Marks each service that an operator creates, or whose program or data an operator changes. Tasks with a `refresh`
-/// setting receive new data of a secret or config without an update of their service. In this case, adds a change that
-/// marks the service.
-pub fn record_control(role: AccessRole, tables: &Tables, changes: &mut Vec<ProposedChange>) {
-    if role >= AccessRole::Admin {
-        return;
-    }
-    let mut rotated = BTreeSet::new();
-    for change in &mut *changes {
-        match change {
-            ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
-                let current = tables.services.get(next.id);
-                if !current.is_some_and(|current| runs_the_same(current.spec(), next.spec())) {
-                    Arc::make_mut(next).controlled_by_operators = true;
-                }
-            }
-            ProposedChange::Payload(ObjectWrite::Update { value, .. }) if is_rotated(tables, value) => {
-                rotated.insert(value.id);
-            }
-            ProposedChange::Service(ObjectWrite::Remove { .. })
-            | ProposedChange::Payload(_)
-            | ProposedChange::Cluster(_)
-            | ProposedChange::Node(_)
-            | ProposedChange::Task(_)
-            | ProposedChange::Network(_)
-            | ProposedChange::StackRevision(_)
-            | ProposedChange::VolumeCopy(_)
-            | ProposedChange::TrialRecord(_)
-            | ProposedChange::Attachment(_) => {}
+/// Marks each service that an operator creates, or whose program or data an operator changes.
+pub fn record_control(role: AccessRole, tables: &Tables, changes: &mut [ProposedChange]) {
+    for next in written_services(changes) {
+        let stored = tables.services.get(next.id);
+        if role < AccessRole::Admin && !stored.is_some_and(|stored| runs_the_same(stored.spec(), next.spec()))
+        {
+            Arc::make_mut(next).controlled_by_operators = true;
+        }
+        if let Some(stored) =
+            stored.filter(|stored| next.controlled_by_operators && !stored.controlled_by_operators)
+        {
+            Arc::make_mut(next).last_spec_of_admins = stored.newest_number();
         }
     }
-    let services = tables.services.iter().filter(|service| !service.controlled_by_operators);
-    for service in services.filter(|service| follows_newest(service, &rotated)) {
-        let written = changes.iter_mut().find_map(|change| match change {
-            ProposedChange::Service(ObjectWrite::Update { value, .. }) if value.id == service.id => {
-                Some(value)
-            }
-            _ => None,
-        });
-        match written {
-            Some(next) => Arc::make_mut(next).controlled_by_operators = true,
-            None => {
-                let marked = Service { controlled_by_operators: true, ..Service::clone(service) };
-                changes.push(ProposedChange::Service(ObjectWrite::update(marked)));
-            }
+}
+
+pub(super) fn written_services(changes: &mut [ProposedChange]) -> impl Iterator<Item = &mut Arc<Service>> {
+    changes.iter_mut().filter_map(|change| match change {
+        ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
+            Some(next)
         }
-    }
+        _ => None,
+    })
+}
+
+/// Rejects a change after which a service would be on both sides. Its old and new tasks would share their ports, networks
+/// and anonymous volumes, an update would keep the image of the other side, and a rollback could return to its spec.
+pub fn check_sides(role: AccessRole, tables: &Tables, changes: &[ProposedChange]) -> Result<(), ApiError> {
+    let is_on_both_sides = |service: &Service| service.controlled_by_operators && service.is_privileged();
+    let mut services = changes.iter().filter_map(|change| match change {
+        ProposedChange::Service(write) => write.value().filter(|next| is_on_both_sides(next)),
+        _ => None,
+    });
+    // Such services remain after an admin has turned off `privileged_operators`.
+    let next =
+        services.find(|next| !tables.services.get(next.id).is_some_and(|stored| is_on_both_sides(stored)));
+    let Some(name) = next.filter(|_| is_limited(AccessRole::Operator, tables)).map(|next| next.name()) else {
+        return Ok(());
+    };
+    Err(match role {
+        AccessRole::Admin => ApiError::conflict(format!(
+            "service {name} cannot have privileged settings, because an operator has created or changed it. Remove it \
+             with `swarm service rm {name}`, and create it again"
+        )),
+        AccessRole::Operator | AccessRole::Viewer => forbidden(format!(
+            "service {name} has or had privileged settings, so every change except scaling and restarting needs the role admin"
+        )),
+    })
 }
 
 /// Records in a new revision of a stack which of its services belong to operators after the changes.
@@ -78,23 +80,11 @@ pub fn record_revision(tables: &Tables, changes: &mut [ProposedChange]) {
 
 /// Marks the services that get the spec of an operator from a revision, also if an admin has requested the rollback.
 pub fn record_restored(revision: &StackRevision, changes: &mut [ProposedChange]) {
-    for change in changes {
-        if let ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) =
-            change
-            && revision.services_of_operators.iter().any(|name| name == next.name())
-        {
+    for next in written_services(changes) {
+        if revision.services_of_operators.iter().any(|name| name == next.name()) {
             Arc::make_mut(next).controlled_by_operators = true;
         }
     }
-}
-
-/// Returns `true` if tasks of the service receive the newest version of one of these secrets and configs while they run.
-fn follows_newest(service: &Service, payloads: &BTreeSet<PayloadId>) -> bool {
-    let versions = service.earlier.values().chain([&service.current]);
-    let mut references = versions.flat_map(|version| version.spec.task.container.references());
-    references.any(|(_, reference)| {
-        reference.refresh.is_some() && reference.payload().is_some_and(|payload| payloads.contains(&payload))
-    })
 }
 
 #[cfg(test)]

@@ -132,7 +132,7 @@ fn operators_decide_how_much_of_an_admins_service_runs_but_not_what() {
         (Operator, false, &privileged, privileged.clone(),                                           ""),
         (Operator, false, &privileged, changed(|spec| spec.mode = ServiceMode::Replicated { replicas: 9 }), ""),
         (Operator, false, &privileged, changed(|spec| spec.task.force_update += 1),                  ""),
-        (Operator, false, &privileged, changed(|spec| spec.update = Some(Default::default())),       ""),
+        (Operator, false, &privileged, changed(|spec| spec.update = Some(Default::default())),       "service web uses ContainerSpec.Mounts, so "),
         (Operator, false, &privileged, changed(|spec| spec.task.container.mounts.clear()),           ""),
         (Operator, false, &privileged, changed(|spec| spec.task.container.image = "evil:1".into()),  "service web uses ContainerSpec.Mounts, so "),
         (Operator, false, &privileged, changed(|spec| spec.task.container.args = vec!["sh".into()]), "service web uses ContainerSpec.Mounts, so "),

@@ -5,7 +5,8 @@
 //! write what is listed here: a new kind of object does not compile, and a new field of the cluster or of a node needs an
 //! admin.
 //!
-//! The rules for each kind are in `services`, `payloads`, `networks` and `volumes`.
+//! The rules for each kind are in `services`, `payloads`, `networks` and `volumes`. `control` records which services
+//! belong to operators.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use common::object::registry::registry_of;
 use common::object::{AccessRole, Cluster, Node, NodeSpec};
 
 use super::author::record_author;
-use super::control::{record_control, record_revision};
+use super::control::{check_sides, record_control, record_revision};
 use super::privileges::{forbidden, is_limited};
 use super::{networks, payloads, services, volumes};
 use crate::http::error::ApiError;
@@ -35,10 +36,11 @@ pub fn admit(
     changes: &mut Vec<ProposedChange>,
 ) -> Result<(), ApiError> {
     authorize(proposer.role, tables, changes)?;
+    payloads::follow_references(tables, changes)?;
     record_control(proposer.role, tables, changes);
+    check_sides(proposer.role, tables, changes)?;
     record_revision(tables, changes);
     record_author(&proposer.author, tables, changes);
-    check_privileged_inputs(tables, changes)?;
     volumes::claim(proposer.role, tables, changes)
 }
 
@@ -77,10 +79,12 @@ fn check_cluster(tables: &Tables, next: &Cluster, is_limited: bool) -> Result<()
     let Some(stored) = tables.cluster().filter(|stored| with_logins(stored) == *next) else {
         return Err(ApiError::needs_role("changing the settings of the cluster needs the role admin"));
     };
-    for service in tables.services.iter().filter(|service| is_limited && service.current.privileged) {
-        let image = &service.spec().task.container.image;
-        let registry = registry_of(image);
-        if !image.is_empty() && stored.registry_logins.get(registry) != next.registry_logins.get(registry) {
+    for service in tables.services.iter().filter(|service| is_limited && service.is_privileged()) {
+        let images = service.versions().map(|version| &version.spec.task.container.image);
+        let mut registries = images.filter(|image| !image.is_empty()).map(|image| registry_of(image));
+        if let Some(registry) = registries
+            .find(|registry| stored.registry_logins.get(*registry) != next.registry_logins.get(*registry))
+        {
             return Err(forbidden(format!(
                 "the privileged service {} has an image from {registry}, so its credentials need the role admin",
                 service.name()
@@ -110,26 +114,6 @@ fn check_node(tables: &Tables, next: &Node) -> Result<(), ApiError> {
     } else {
         Ok(())
     }
-}
-
-/// Checks each new spec with privileged settings. This also applies to admins, who cannot see who has set a value.
-fn check_privileged_inputs(tables: &Tables, changes: &[ProposedChange]) -> Result<(), ApiError> {
-    let services = changes.iter().filter_map(|change| match change {
-        ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
-            Some(next)
-        }
-        _ => None,
-    });
-    let mut privileged = services
-        .filter(|next| next.current.privileged)
-        .filter(|next| tables.services.get(next.id).is_none_or(|stored| stored.spec() != next.spec()))
-        .peekable();
-    if privileged.peek().is_none() || !is_limited(AccessRole::Operator, tables) {
-        return Ok(());
-    }
-    let mut after = tables.clone();
-    changes.iter().for_each(|change| change.preview(&mut after));
-    privileged.try_for_each(|service| payloads::check_references(&after, service))
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! Decides which specs a caller may give to a service. Pure.
 //!
-//! If an admin has given a service a privileged setting, an operator may still remove, scale and restart the service, and
-//! change its update options. Other changes could replace the privileged program, or change its input or its behaviour.
+//! If an admin has given a service a privileged setting, an operator may still remove, scale and restart the service.
+//! Other changes could replace the privileged program, or change its input or its behaviour.
+
+use std::time::Duration;
 
 use cluster_state::store::Tables;
 use common::object::ports::PortConfig;
@@ -16,6 +18,8 @@ use crate::http::error::ApiError;
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// The usual ports of the nodes' DNS server, of Docker's API with and without TLS, of the cluster, and of the metrics.
 const SWARM_PORTS: [u16; 5] = [1053, 2375, 2376, 2377, 9323];
+/// A task can use its socket until it has stopped. A longer grace period would keep a grant that an admin has ended.
+const GRANT_GRACE_MAX: Duration = Duration::from_secs(60);
 
 /// Checks the current spec of a service that a caller with this role writes.
 ///
@@ -42,24 +46,30 @@ pub(super) fn authorize(role: AccessRole, tables: &Tables, next: &mut Service) -
 }
 
 /// Returns `true` if both specs run the same program with the same settings. Ignores the number of tasks, the update
-/// and rollback options, `--force` and the registry credentials.
+/// and rollback options, and `--force`. Registry credentials count, because they can decide which image a registry returns.
 pub(super) fn runs_the_same(current: &ServiceSpec, next: &ServiceSpec) -> bool {
     let program = |spec: &ServiceSpec| ServiceSpec {
         mode: ServiceMode::default(),
         update: None,
         rollback: None,
-        task: TaskSpec { force_update: 0, registry_auth: None, ..spec.task.clone() },
+        task: TaskSpec { force_update: 0, ..spec.task.clone() },
         ..spec.clone()
     };
     program(current) == program(next)
 }
 
-/// Rejects a new program whose tasks would have a higher role on their socket than the caller.
+/// Rejects a new program whose tasks would have a higher role on their socket than the caller, or would keep their role
+/// for a long time after their removal.
 fn check_grant(role: AccessRole, current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
-    match next.task.container.granted_role() {
-        Some(granted) if granted > role && !current.is_some_and(|current| runs_the_same(current, next)) => {
+    let container = &next.task.container;
+    match container.granted_role().filter(|_| !current.is_some_and(|current| runs_the_same(current, next))) {
+        Some(granted) if granted > role => Err(ApiError::needs_role(format!(
+            "granting the role {granted} to tasks needs the role {granted}. Use --grant {role}, or ask an admin"
+        ))),
+        Some(_) if role < AccessRole::Admin && container.stop_grace_period > Some(GRANT_GRACE_MAX) => {
             Err(ApiError::needs_role(format!(
-                "granting the role {granted} to tasks needs the role {granted}. Use --grant {role}, or ask an admin"
+                "tasks with a granted role can only have a stop grace period of more than {} seconds with the role admin",
+                GRANT_GRACE_MAX.as_secs()
             )))
         }
         Some(_) | None => Ok(()),
@@ -79,9 +89,10 @@ fn check_spec(tables: &Tables, current: Option<&ServiceSpec>, next: &ServiceSpec
 fn check_privileges(current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
     let Some(PrivilegedSetting { field, reason }) = privileged_setting(&next.task) else { return Ok(()) };
     match current {
-        // Credentials can decide which image a registry returns.
+        // With other update options, a later update by an admin could be rolled back at any time.
         Some(current)
-            if runs_the_same(current, next) && current.task.registry_auth == next.task.registry_auth =>
+            if runs_the_same(current, next)
+                && (&current.update, &current.rollback) == (&next.update, &next.rollback) =>
         {
             Ok(())
         }

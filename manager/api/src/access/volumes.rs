@@ -12,7 +12,7 @@ use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::object::container::MountKind;
 use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
 use common::object::project::ProjectFolderName;
-use common::object::volume::REPLACED_INFIX;
+use common::object::volume::{REPLACED_INFIX, is_volume_name};
 use common::object::volume_job::VolumeJobKind;
 use common::object::volume_owner::{VolumeOwner, VolumeOwners, VolumePattern};
 use common::object::{AccessRole, Cluster, LocalData, Service, ServiceSpec, VolumeCopy};
@@ -88,7 +88,7 @@ fn is_privileged_data(tables: &Tables, data: &LocalData) -> bool {
             let owners = tables.cluster().map(|cluster| &cluster.volume_owners);
             owners.is_some_and(|owners| is_owned(owners, &VolumePattern::of_name(name), VolumeOwner::Privileged))
                 // A restore has kept this volume, and no task has mounted it under its new name.
-                || name.rsplit_once(REPLACED_INFIX).is_some_and(|(original, _)| {
+                || name.rsplit_once(REPLACED_INFIX).filter(|_| is_volume_name(name)).is_some_and(|(original, _)| {
                     is_privileged_data(tables, &LocalData::Volume(original.into()))
                 })
         }
@@ -107,12 +107,15 @@ impl VolumeClaims<'_> {
         };
         let stored = self.tables.services.get(service.id);
         let before = stored.filter(|stored| VolumeOwner::of(stored, &stored.current) == Some(owner));
-        // An admin who gives an existing service privileged settings accepts what its tasks have stored.
-        if before.is_none() && (stored.is_none() || owner == VolumeOwner::Operators) {
+        if before.is_none() {
             self.check_anonymous(service, owner)?;
         }
         let known: Vec<_> = before.into_iter().flat_map(|before| mounted(before.spec())).collect();
-        for (name, is_shared) in mounted(service.spec()).filter(|mount| !known.contains(mount)) {
+        // Tasks with an earlier spec can still run, and receive the configs of an operator.
+        let includes_earlier = before.is_none() && owner == VolumeOwner::Operators;
+        let earlier = service.earlier.values().filter(|_| includes_earlier);
+        let mounts = earlier.chain([&service.current]).flat_map(|version| mounted(&version.spec));
+        for (name, is_shared) in mounts.filter(|mount| !known.contains(mount)) {
             match (owner, is_shared) {
                 (VolumeOwner::Privileged, true) if self.owners.get(&name) == Some(&owner) => {
                     self.owners.to_mut().remove(&name);
@@ -237,8 +240,7 @@ fn mounted(spec: &ServiceSpec) -> impl Iterator<Item = (VolumePattern, bool)> {
 }
 
 fn mounted_names(tables: &Tables) -> impl Iterator<Item = VolumePattern> {
-    let versions =
-        tables.services.iter().flat_map(|service| service.earlier.values().chain([&service.current]));
+    let versions = tables.services.iter().flat_map(|service| service.versions());
     versions.flat_map(|version| mounted(&version.spec)).map(|(name, _)| name)
 }
 

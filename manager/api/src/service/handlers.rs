@@ -93,17 +93,21 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         if nameless {
             spec.name = free_name(tables);
         }
-        spec.task.registry_auth = match &auth {
-            None if !auth_from.is_empty() => {
-                let service = lookup::service(tables, &auth_from)?;
-                stored_registry_auth(&service, RegistryAuthSource::Current, &spec.task.container.image)?
+        let original = (!auth_from.is_empty()).then(|| lookup::service(tables, &auth_from)).transpose()?;
+        spec.task.registry_auth = match (&auth, &original) {
+            (None, Some(original)) => {
+                stored_registry_auth(original, RegistryAuthSource::Current, &spec.task.container.image)?
             }
-            auth => auth.clone(),
+            (auth, _) => auth.clone(),
         };
         let created = rules::create(tables, id, spec.clone(), control.now());
         let mut changes = vec![created.map_err(ApiError::with_code)?];
         if let [ProposedChange::Service(ObjectWrite::Create(service))] = &mut changes[..] {
-            Arc::make_mut(service).replicas_may_share_data = keeps_dockers_meaning;
+            let service = Arc::make_mut(service);
+            service.replicas_may_share_data = keeps_dockers_meaning;
+            // The copy of an operator's program stays in the sandbox, also if an admin runs it.
+            service.controlled_by_operators =
+                original.is_some_and(|original| original.controlled_by_operators);
         }
         let warning = rules::scaling_warning(tables, &changes[0]);
         Ok((changes, warning))

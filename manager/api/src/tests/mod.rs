@@ -26,6 +26,7 @@ mod remote_containers;
 mod roles;
 mod sdk;
 mod services;
+mod sides;
 mod stacks;
 mod swarm;
 mod system;

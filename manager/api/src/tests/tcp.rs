@@ -226,7 +226,7 @@ async fn operators_cannot_become_root_unless_an_admin_allows_it() {
     assert!(status == 403 && error.contains("ContainerSpec.Mounts needs the role admin"), "{status} {error}");
     assert_eq!(operator.send("POST", "/services/create", &spec("mine", "nginx").to_string()).await.0, 201);
 
-    // An operator can scale a service with privileged settings, but cannot change its image or roll it back.
+    // An operator can scale a service with privileged settings, but cannot change its image or its mounts.
     create_service(&door.socket, &with_root("proxy")).await;
     let write = async |query: &str, change: &dyn Fn(&mut Value)| {
         let mut service: Value =
@@ -238,9 +238,7 @@ async fn operators_cannot_become_root_unless_an_admin_allows_it() {
     let image = |spec: &mut Value| spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!("evil");
     assert_eq!(write("", &|spec| spec["Mode"] = json!({"Replicated": {"Replicas": 3}})).await, 200);
     assert_eq!(write("", &image).await, 403);
-    assert_eq!(write("", &|spec| spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([])).await, 200);
-    assert_eq!(write("&rollback=previous", &|_| ()).await, 403);
-    assert_eq!(write("&rollback=1", &|_| ()).await, 403);
+    assert_eq!(write("", &|spec| spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([])).await, 403);
 
     let version = door.cluster.settings().meta.version;
     let allow = r#"{"PrivilegedOperators":true}"#;

@@ -213,7 +213,7 @@ fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<
             .find_map(|name| tables.payload_by_name(PayloadKind::Secret, name));
         let secret =
             secret.ok_or_else(|| format!("secret {name} does not exist: run `swarm secret create`"))?;
-        if service.current.privileged && secret.newest().is_from_operator {
+        if service.is_privileged() && secret.newest().is_from_operator {
             let name = &secret.spec.name;
             return Err(format!(
                 "secret {name} has a value from an operator, but the service is privileged: run `swarm secret rotate {name}`"

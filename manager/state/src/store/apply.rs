@@ -121,7 +121,7 @@ impl StoredObject for Service {
         if let Some(service) = after {
             check_name(tables, service)?;
             check_references(tables, service, before)?;
-            network_sharing::check_spec(tables, before, service, &service.current)?;
+            network_sharing::check_service(tables, before, service)?;
         }
         check_addresses(tables, AddressHolder::Service(id), of_service(after))
     }

@@ -18,6 +18,19 @@ use common::object::{Attachment, Network, NetworkId, Service, ServiceId};
 use super::Tables;
 use super::change::Rejection;
 
+/// Checks the write of a service. When operators gain control of it, they also control the tasks of its earlier specs.
+pub(super) fn check_service(
+    tables: &Tables,
+    before: Option<&Service>,
+    service: &Service,
+) -> Result<(), Rejection> {
+    let is_taken_over =
+        service.controlled_by_operators && before.is_some_and(|before| !before.controlled_by_operators);
+    let earlier =
+        service.earlier.values().filter(|version| is_taken_over && is_in_use(tables, service, version));
+    earlier.chain([&service.current]).try_for_each(|version| check_spec(tables, before, service, version))
+}
+
 /// Checks whether `service` may use the networks of one of its specs. `before` is the stored service. Networks that it
 /// already uses in the same way are not checked, so that existing conflicts do not prevent other updates.
 pub fn check_spec(
@@ -85,10 +98,10 @@ fn check_operators(tables: &Tables, network: &Network, user: &NetworkUser<'_>) -
     privileged.map_or(Ok(()), |service| Err(conflict(network, service, user)))
 }
 
-/// Rejects a network of an operator for a privileged service, unless an admin has accepted it by setting the label. The
-/// operator could have taken the name that the service expects.
+/// Rejects a network of an operator for a privileged service. The operator could have taken the name that the service
+/// expects.
 fn check_creator(network: &Network, privileged: &Service) -> Result<(), Rejection> {
-    if !network.is_from_operator || operator_access(&network.spec.labels).is_some() {
+    if !network.is_from_operator {
         return Ok(());
     }
     let (name, privileged) = (&network.spec.name, privileged.name());
@@ -158,18 +171,15 @@ fn uses(version: &ServiceSpecVersion, network: NetworkId) -> bool {
 
 /// Returns `true` if `condition` applies to the current spec, or to an earlier one that a task still uses.
 fn has_version(tables: &Tables, service: &Service, condition: impl Fn(&ServiceSpecVersion) -> bool) -> bool {
+    (!service.removed && condition(&service.current))
+        || service.versions().any(|version| condition(version) && is_in_use(tables, service, version))
+}
+
+fn is_in_use(tables: &Tables, service: &Service, version: &ServiceSpecVersion) -> bool {
     // While an update is paused, a task that has ended is replaced with the same spec.
     let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
-    let is_in_use = |number: u64| {
-        let mut tasks = tables.tasks_of_service(service.id).filter(|task| task.spec == number);
-        tasks.any(|task| !task.status.state.is_final() || (is_updating && task.should_run()))
-    };
-    (!service.removed && condition(&service.current))
-        || service
-            .earlier
-            .values()
-            .chain([&service.current])
-            .any(|version| condition(version) && is_in_use(version.number))
+    let mut tasks = tables.tasks_of_service(service.id).filter(|task| task.spec == version.number);
+    tasks.any(|task| !task.status.state.is_final() || (is_updating && task.should_run()))
 }
 
 #[cfg(test)]

@@ -224,3 +224,15 @@ fn label_cannot_forbid_what_already_uses_the_network() {
     write(&mut tables, ProposedChange::Service(create(service(1, Privileged, &[1])))).unwrap();
     relabel(&mut tables, "").unwrap_err();
 }
+
+#[test]
+fn operators_cannot_take_over_a_service_whose_old_task_is_on_a_network_of_admins() {
+    let mut tables = tables("deny", false);
+    write(&mut tables, ProposedChange::Service(create(service(1, Plain, &[1])))).unwrap();
+    let task = Task::new(TaskId(1), ServiceId(1), TaskSlot::Number(1), 1, TaskState::Running);
+    write(&mut tables, ProposedChange::Task(create(task))).unwrap();
+    let mut next = Service::clone(tables.services.get(ServiceId(1)).unwrap());
+    next.replace_spec(spec(1, &[2]), NOW);
+    next.controlled_by_operators = true;
+    assert!(write(&mut tables, ProposedChange::Service(ObjectWrite::update(next))).is_err());
+}

@@ -352,7 +352,7 @@ fn operators_cannot_deploy_privileged_settings() {
     stack.role = AccessRole::Admin;
     stack.deploy(privileged).expect("an admin");
 
-    // An operator cannot change the secret of the privileged service, but can replace the service.
+    // An operator can neither change the secret of the privileged service, nor replace its spec.
     stack.role = AccessRole::Operator;
     let plain = [service("shop_web", "nginx:1")];
     let error = stack.deploy(request("Yg==", &plain)).expect_err("an operator").message;
@@ -360,7 +360,10 @@ fn operators_cannot_deploy_privileged_settings() {
         error.starts_with("secret shop_key: service shop_web uses secret shop_key together with"),
         "{error}"
     );
-    stack.deploy(request("YQ==", &plain)).expect("the service is no longer privileged");
+    stack.deploy(request("YQ==", &plain)).expect_err("the service is privileged");
+    stack.role = AccessRole::Admin;
+    stack.deploy(request("YQ==", &plain)).expect("an admin");
+    stack.role = AccessRole::Operator;
     let error = stack.roll_back(None).expect_err("the revision is privileged");
     assert_eq!(error.status, StatusCode::FORBIDDEN);
 }

@@ -163,7 +163,7 @@ fn backup_to_a_missing_target_is_a_failure() {
 }
 
 #[test]
-fn labels_of_operators_do_not_reach_privileged_services() {
+fn labels_of_operators_do_not_reach_tasks_of_admins() {
     let labels = [("swarm.backup", "@hourly"), ("swarm.backup.command", "id")];
     let mut view = cluster(&labels);
     add_service(&mut view, 2, "root", &[], true);
@@ -174,12 +174,12 @@ fn labels_of_operators_do_not_reach_privileged_services() {
     };
     assert_eq!(task(&view), Ok(TaskId(1)));
 
-    // The task of `db` still has an earlier spec with privileges.
+    // The task of `db` is from the time before an operator has changed its labels.
     let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
-    service.current.privileged = true;
+    (service.controlled_by_operators, service.last_spec_of_admins) = (true, 1);
     service.replace_spec(service.spec().clone(), NOW);
     view.tables.set(service.id, Some(Arc::new(service)));
-    assert_eq!(task(&view), Err("no task of db is running with the volume data".into()));
+    assert!(task(&view).unwrap_err().starts_with("an operator has changed db"));
 
     add_service(&mut view, 2, "root", &[("swarm.backup", "@daily")], true);
     assert_eq!(backup::policy(&view.tables, &data(&view)).unwrap().0.name(), "root");

@@ -1,0 +1,116 @@
+//! A service belongs either to admins with privileged settings, or to operators, and never changes its side.
+
+use cluster_state::store::{ObjectWrite, ProposedChange};
+use common::object::AccessRole::{self, Admin, Operator};
+use common::object::{Task, TaskId, TaskSlot, TaskState};
+use serde_json::{Value, json};
+
+use super::roles::{RoleFixture, service, volume};
+
+async fn refusal(fixture: &RoleFixture, role: AccessRole, request: &str, body: Value) -> String {
+    fixture.send(role, request, &body).await.expect_err("the request is refused").message
+}
+
+#[tokio::test]
+async fn an_operator_cannot_replace_a_privileged_spec_with_a_harmless_one() {
+    let fixture = RoleFixture::new();
+    fixture.admin("POST services/create", service("agent", json!({"Privileged": true}))).await;
+    let harmless = |image: &str| service("agent", json!({"Image": image}));
+    let update = "POST services/agent/update";
+    assert!(refusal(&fixture, Operator, update, harmless("a")).await.contains("had privileged settings"));
+    // The old tasks can still run, and a failure of the update would restore their spec.
+    fixture.admin(update, harmless("a")).await;
+    assert!(refusal(&fixture, Operator, update, harmless("b")).await.contains("had privileged settings"));
+}
+
+#[tokio::test]
+async fn a_deployment_gives_no_privileges_to_the_service_of_an_operator() {
+    let fixture = RoleFixture::new();
+    let stack = |container| json!({"Services": [{"Spec": service("ops_agent", container)}]});
+    fixture.send(Operator, "POST swarm/x/stacks/ops", &stack(json!({}))).await.expect("a plain stack");
+    let refused =
+        refusal(&fixture, Admin, "POST swarm/x/stacks/ops", stack(json!({"Privileged": true}))).await;
+    assert!(refused.contains("swarm service rm ops_agent"), "{refused}");
+}
+
+#[tokio::test]
+async fn an_operator_cannot_take_over_a_service_whose_old_tasks_have_a_privileged_volume() {
+    let fixture = RoleFixture::new();
+    let mounts = volume("hooks");
+    fixture
+        .admin("POST services/create", service("agent", json!({"Privileged": true, "Mounts": mounts})))
+        .await;
+    fixture.admin("POST services/create", service("helper", json!({"Mounts": mounts}))).await;
+    let refused =
+        refusal(&fixture, Operator, "POST services/helper/update", service("helper", json!({}))).await;
+    assert!(refused.contains("volume hooks belongs to"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_program_or_the_secret_of_an_operator_makes_a_new_service_an_operators() {
+    let fixture = RoleFixture::new();
+    fixture
+        .send(Operator, "POST services/create", &service("web", json!({})))
+        .await
+        .expect("a plain service");
+    let secret = json!({"Name": "script", "Data": "eA=="});
+    fixture.send(Operator, "POST secrets/create", &secret).await.expect("a new secret");
+    fixture.admin("POST services/create?registryAuthFrom=web", service("like", json!({}))).await;
+    fixture
+        .admin("POST services/create", service("user", json!({"Secrets": [fixture.secret("script")]})))
+        .await;
+    for name in ["like", "user"] {
+        assert!(fixture.cluster.service(name).controlled_by_operators, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn an_operator_cannot_select_the_value_of_a_driver_with_labels() {
+    let fixture = RoleFixture::new();
+    let secret = |path: &str| json!({"Name": "key", "Driver": {"Name": "vault"}, "Labels": {"path": path}});
+    fixture.admin("POST secrets/create", secret("a")).await;
+    assert!(
+        refusal(&fixture, Operator, "POST secrets/key/update", secret("b"))
+            .await
+            .contains("select its value")
+    );
+}
+
+#[tokio::test]
+async fn a_long_grace_period_cannot_prolong_a_grant() {
+    let socket = json!([{"Type": "bind", "Source": "/run/swarm-api/operator", "Target": "/socket"}]);
+    let spec = service("web", json!({"Mounts": socket, "StopGracePeriod": 61_000_000_000_i64}));
+    assert!(
+        refusal(&RoleFixture::new(), Operator, "POST services/create", spec).await.contains("grace period")
+    );
+}
+
+#[tokio::test]
+async fn a_long_name_of_a_volume_needs_no_recursion() {
+    let (fixture, name) = (RoleFixture::new(), format!("a{}", "-replaced-".repeat(12_500)));
+    fixture.record_copy("web", &name, 2, false);
+    fixture.send(Operator, "POST swarm/x/volumes/release", &json!({"Name": name})).await.expect("plain data");
+}
+
+#[tokio::test]
+async fn an_operator_cannot_refresh_the_files_of_a_task_outside_of_the_sandbox() {
+    let fixture = RoleFixture::new();
+    fixture.admin("POST secrets/create", json!({"Name": "script", "Data": "eA=="})).await;
+    let mut secret = fixture.secret("script").expect("the secret exists");
+    secret["Refresh"] = "SIGHUP".into();
+    let web = |image: &str| service("web", json!({"Image": image, "Secrets": [secret]}));
+    fixture.admin("POST services/create", web("a")).await;
+    let (rotate, value) = ("POST swarm/x/secrets/script/rotate", json!({"Data": "eQ=="}));
+    assert!(refusal(&fixture, Operator, rotate, value.clone()).await.contains("while they run"));
+
+    let task =
+        Task::new(TaskId(1), fixture.cluster.service("web").id, TaskSlot::Number(1), 1, TaskState::Running);
+    fixture.cluster.apply(vec![ProposedChange::Task(ObjectWrite::create(task))]).expect("a new task");
+    fixture.send(Operator, "POST services/web/update", &web("b")).await.expect("a plain service");
+    assert!(refusal(&fixture, Operator, rotate, value.clone()).await.contains("while they run"));
+
+    let mut task = Task::clone(fixture.tables().tasks.get(TaskId(1)).expect("the task exists"));
+    task.status.state = TaskState::Shutdown;
+    fixture.cluster.apply(vec![ProposedChange::Task(ObjectWrite::update(task))]).expect("no conflict");
+    fixture.send(Operator, rotate, &value).await.expect("all tasks are in the sandbox");
+}
