@@ -185,7 +185,15 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
     assert!(refused.stderr.contains("network back is in use by container alien"), "{refused:?}");
 
     // Standalone containers keep running while the daemon of their node is down, and are still connected after its
-    // restart.
+    // restart. A newer task with the same label does not take their place.
+    let format = r#"{{index .Config.Labels "swarm.attachment"}}"#;
+    let attachment = worker.run_successfully(&["inspect", "-f", format, "other"]).await.unwrap();
+    let impostor = TestRuntime::Docker
+        .service("impostor", 1)
+        .with("TaskTemplate.Placement", json!({ "Constraints": [place] }))
+        .with("TaskTemplate.ContainerSpec.Labels", json!({ "swarm.attachment": attachment }));
+    client.create_service(&impostor).await.unwrap();
+    cluster.wait_for_running("impostor", 1, LATER).await.unwrap();
     cluster.nodes[1].kill();
     cluster.nodes[1].launch().await.unwrap();
     reaches(&cluster, &manager, "tool", "other", "other").await;

@@ -76,11 +76,12 @@ impl ListenerKind {
     /// Returns when the container that has opened a route no longer has its address. The next container at this address
     /// could otherwise continue its datagrams.
     pub async fn wait_until_caller_has_left(&self, inner: &TrafficState, way: MeshRoute, address: IpAddr) {
-        let (ListenerKind::Redirected(None), MeshAccess::Network { caller, .. }) = (self, way.through) else {
-            return std::future::pending().await;
-        };
-        let mut changed = inner.containers.changed();
-        while inner.containers.task_at(address) == Some(caller) && changed.changed().await.is_ok() {}
+        match (self, way.through) {
+            (ListenerKind::Redirected(None), MeshAccess::Network { caller, .. }) => {
+                inner.containers.wait_until_released(address, caller).await;
+            }
+            _ => std::future::pending().await,
+        }
     }
 
     /// Returns how long a UDP client and its task must be silent before the client's next datagram can go to another

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
-use common::object::container::{ContainerSpec, Mount, MountKind};
+use common::object::container::{ContainerExtensions, ContainerSpec, Mount, MountKind};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::{NetworkId, TaskSpec};
 use worker::runtime::docker::is_container_address;
@@ -59,7 +59,13 @@ async fn a_task_cannot_select_another_container_as_its_dns_server() {
 async fn a_container_can_only_send_with_its_own_address() {
     let Some(node) = node("a_container_can_only_send_with_its_own_address") else { return };
     let spec = ContainerSpec { capabilities_add: vec!["NET_ADMIN".into()], ..ContainerSpec::default() };
-    let task = node.task_on(NetworkId(1), spec);
+    assert_own_address(&node, node.task_on(NetworkId(1), spec.clone())).await;
+    // The node only finds this container after its start.
+    let extra = ContainerExtensions { cgroup_parent: "/".into(), ..ContainerExtensions::default() };
+    assert_own_address(&node, sandboxed(&node, ContainerSpec { extra, ..spec })).await;
+}
+
+async fn assert_own_address(node: &DockerTestNode, task: TaskSetup) {
     node.run(&task).await;
     let IpAddr::V4(gateway) = node.bridge.borrow().clone().unwrap().address else {
         panic!("no IPv4 address")

@@ -126,7 +126,8 @@ async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() 
         assert!(deploy(&fixture, "panel").await);
         fixture.record_copy("panel", "panel-data", 2, false);
         fixture.record_copy("mine", "own", 2, false);
-        let before = inputs(&fixture.tables(), &fixture.cluster.service("panel"));
+        let panel = fixture.cluster.service("panel");
+        let before = inputs(&fixture.tables(), &panel);
         // The volumes that programs of the operator can have read or written.
         let (mut touched, mut history) = (BTreeSet::new(), format!("seed {seed}"));
         for _ in 0..20 {
@@ -147,7 +148,8 @@ async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() 
                 touched.extend(sources.map(expand));
             }
             assert!(!touched.contains("panel-data") && !touched.contains("stolen"), "{history}");
-            if let Some(panel) = running(&tables, "panel") {
+            // Old tasks can keep running, so a spec without privileges also counts as a change.
+            if let Some(panel) = tables.services.get(panel.id).filter(|panel| !panel.removed) {
                 assert_eq!(inputs(&tables, panel), before, "{history}");
             }
             assert!(running(&tables, "later").is_none() && running(&tables, "mine").is_none(), "{history}");

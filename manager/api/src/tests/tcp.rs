@@ -211,6 +211,21 @@ async fn command_of_a_remote_client_has_an_id_with_its_container() {
 }
 
 #[tokio::test]
+async fn operators_do_not_see_the_responses_that_the_engine_has_received() {
+    let engine = FakeEngineSocket::new();
+    let door = TcpApiTest::with_engine(engine.settings()).await;
+    let operator = door.client("operator").await;
+    let respond = async {
+        for status in [404, 500] {
+            let response = format!("HTTP/1.1 {status} X\r\nContent-Length: 7\r\n\r\nprivate");
+            engine.next_forwarded().await.respond(&response).await;
+        }
+    };
+    let ((status, body), ()) = tokio::join!(operator.send("GET", "/distribution/nginx/json", ""), respond);
+    assert!(status == 500 && !body.contains("private"), "{status} {body}");
+}
+
+#[tokio::test]
 async fn operators_cannot_become_root_unless_an_admin_allows_it() {
     let door = TcpApiTest::start().await;
     let operator = door.client("operator").await;

@@ -98,6 +98,12 @@ impl TaskDirectory {
         self.known().tasks.get(&address).copied()
     }
 
+    /// Waits until a task no longer has an address.
+    pub async fn wait_until_released(&self, address: IpAddr, task: TaskId) {
+        let mut changed = self.changed();
+        while self.task_at(address) == Some(task) && changed.changed().await.is_ok() {}
+    }
+
     /// Returns the addresses of all tasks, each with its task.
     pub fn all(&self) -> Vec<(IpAddr, TaskId)> {
         self.known().tasks.iter().map(|(address, task)| (*address, *task)).collect()
@@ -115,6 +121,8 @@ impl TaskDirectory {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
@@ -132,6 +140,16 @@ mod tests {
         assert_eq!(asked, Some(at));
         door.set_served([(at, false)]);
         assert_eq!(door.resolver(at).await, None);
+    }
+
+    #[test]
+    fn an_address_is_released_when_another_task_gets_it() {
+        let (directory, address) = (TaskDirectory::default(), IpAddr::from([172, 17, 0, 2]));
+        directory.set_addresses(TaskId(1), [address]);
+        let mut released = std::pin::pin!(directory.wait_until_released(address, TaskId(1)));
+        assert_eq!(released.as_mut().now_or_never(), None);
+        directory.set_addresses(TaskId(2), [address]);
+        assert_eq!(released.now_or_never(), Some(()));
     }
 
     #[test]
