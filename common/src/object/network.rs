@@ -4,7 +4,6 @@
 //! The subnets are assigned when a network is created and never change, because an address must not refer to something
 //! else later.
 
-use crate::wire::codec::is_default;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -12,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cidr::Cidr;
 use super::{NetworkId, ObjectMeta};
+use crate::wire::codec::is_default;
 
 /// Name of the only driver for cluster networks.
 pub const NETWORK_DRIVER: &str = "overlay";

@@ -62,6 +62,12 @@ pub struct TrafficSplit {
 }
 
 impl RolloutStatus {
+    /// Returns a status without results of gates, and without ended tasks.
+    pub fn new(old_version: u64, split: TrafficSplit, phase: RolloutPhase, since: Timestamp) -> Self {
+        let (message, gates) = Default::default();
+        Self { old_version, split, phase, since, message, gates, ended_old: 0, ended_new: 0 }
+    }
+
     /// Returns `true` if a slot can have an old and a new task, and neither replaces the other.
     pub fn keeps_old_tasks(&self) -> bool {
         self.phase != RolloutPhase::Finishing

@@ -14,9 +14,8 @@ use common::time::{Clock, SystemClock};
 use common::transport::TransportStream;
 use common::wire::codec;
 use common::wire::frame::{MessageError, expect_message, write_frame, write_message};
-use common::wire::volumes::BaseRecord;
 use common::wire::volumes::{
-    VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer,
+    BaseRecord, VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer,
     VolumeTransferStart,
 };
 use tokio::io::{AsyncReadExt, AsyncWrite};

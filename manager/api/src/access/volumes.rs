@@ -60,10 +60,7 @@ pub(super) fn claim(
 /// privileged service, but cannot read it or select other data.
 pub(super) fn authorize(tables: &Tables, write: &ObjectWrite<VolumeCopy>) -> Result<(), ApiError> {
     let stored = tables.volume_copies.get(write.id());
-    let next = match write {
-        ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. } => Some(next),
-        ObjectWrite::Remove { .. } => None,
-    };
+    let next = write.value();
     let Some(copy) = stored.or(next).filter(|copy| is_privileged_data(tables, &copy.data)) else {
         return Ok(());
     };

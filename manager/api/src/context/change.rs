@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Rejection, Tables};
+use cluster_state::store::{ProposedChange, Rejection, Tables};
 use common::object::project_blobs::{BlobDigest, blobs_of_config};
 
 use crate::access::caller::ApiCaller;
@@ -81,7 +81,8 @@ async fn check_blobs(
     changes: &[ProposedChange],
 ) -> Result<(), ApiError> {
     let configs = changes.iter().filter_map(|change| match change {
-        ProposedChange::Payload(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
+        ProposedChange::Payload(write) => {
+            let next = write.value()?;
             let blobs = Some(blobs_of_config(next)).filter(|blobs| !blobs.is_empty())?;
             let stored =
                 tables.payloads.get(next.id).map(|stored| blobs_of_config(stored)).unwrap_or_default();

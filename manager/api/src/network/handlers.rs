@@ -248,7 +248,7 @@ fn default_network(name: &str) -> ApiNetwork {
 /// Converts a network to the API's format, with its address usage and, if `verbose` is set, the services that use it.
 fn with_usage(tables: &Tables, network: &Network, verbose: bool) -> ApiNetwork {
     let on_it = |service: &&Arc<Service>| {
-        let mut specs = service.earlier.values().chain([&service.current]);
+        let mut specs = service.versions();
         specs.any(|version| version.spec.address_networks(tables.ingress()).any(|id| id == network.id))
     };
     let services: Vec<&Arc<Service>> = tables.services.iter().filter(on_it).collect();

@@ -140,8 +140,7 @@ fn remove_old_versions(tables: &Tables, payload: &mut Payload) -> Result<(), Api
         used.extend(referenced_versions(spec, payload.id));
     }
     for service in tables.services.iter() {
-        let specs = service.earlier.values().chain([&service.current]);
-        specs.for_each(|spec| used.extend(referenced_versions(&spec.spec, payload.id)));
+        service.versions().for_each(|spec| used.extend(referenced_versions(&spec.spec, payload.id)));
         if !service.removed {
             let mut numbers = needed_specs(tables, service);
             numbers.extend(service.previous);

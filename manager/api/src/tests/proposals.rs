@@ -160,16 +160,8 @@ fn start_updates(fixture: &RoleFixture) {
             .change_service(name, |service| service.update = Some(UpdateStatus::new(state, "", NOW)));
     }
     fixture.cluster.change_service("canary", |service| {
-        service.rollout = Some(Box::new(RolloutStatus {
-            old_version: 1,
-            split: TrafficSplit { new_version: 1, percent: 10 },
-            phase: RolloutPhase::Step(0),
-            since: NOW,
-            message: String::new(),
-            gates: Vec::new(),
-            ended_old: 0,
-            ended_new: 0,
-        }));
+        let split = TrafficSplit { new_version: 1, percent: 10 };
+        service.rollout = Some(Box::new(RolloutStatus::new(1, split, RolloutPhase::Step(0), NOW)));
     });
 }
 

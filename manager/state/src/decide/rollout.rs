@@ -110,16 +110,8 @@ fn begin(pass: &mut PlanningPass, context: &mut ServiceContext) {
         if specs.is_some_and(|(previous, old)| !super::has_same_tasks(old, previous)) {
             service.previous = Some(old_version);
         }
-        service.rollout = Some(Box::new(RolloutStatus {
-            old_version,
-            split: TrafficSplit { new_version: service.current.number, percent: 0 },
-            phase: RolloutPhase::Planned,
-            since: now,
-            message: String::new(),
-            gates: Vec::new(),
-            ended_old: 0,
-            ended_new: 0,
-        }));
+        let split = TrafficSplit { new_version: service.current.number, percent: 0 };
+        service.rollout = Some(Box::new(RolloutStatus::new(old_version, split, RolloutPhase::Planned, now)));
         phase::enter(service, &policy, RolloutPhase::Planned, "", now);
     });
     context.refresh(&pass.draft);

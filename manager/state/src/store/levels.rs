@@ -11,9 +11,7 @@ impl ProposedChange {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             ProposedChange::Service(write) => {
-                let service = write.value()?;
-                let versions = service.earlier.values().chain([&service.current]);
-                versions.filter_map(|version| version.spec.task.feature()).max()
+                write.value()?.versions().filter_map(|version| version.spec.task.feature()).max()
             }
             ProposedChange::StackRevision(write) => {
                 write.value()?.services.iter().filter_map(|spec| spec.task.feature()).max()

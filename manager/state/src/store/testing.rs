@@ -77,7 +77,9 @@ prop_compose! {
                 ipv6,
                 subnets: vec![wanted],
             },
-            subnets: vec![given], is_from_operator: false }
+            subnets: vec![given],
+            is_from_operator: false,
+        }
     }
 }
 
@@ -102,7 +104,9 @@ prop_compose! {
             payloads: vec![StackPayload { kind: PayloadKind::Config, name: payload, version: number }],
             services: vec![Arc::new(ServiceSpec { name: service, ..ServiceSpec::default() })],
             deployed: Vec::new(),
-follows_failure: false, services_of_operators: Vec::new() }
+            follows_failure: false,
+            services_of_operators: Vec::new(),
+        }
     }
 }
 
@@ -161,7 +165,9 @@ prop_compose! {
             registry_logins: logins.into_iter().map(|(host, (username, auth, at))| {
                 let login = RegistryLogin { username, auth: Sensitive::new(auth), updated_at: Timestamp(at) };
                 (host, login)
-            }).collect(), volume_owners: Default::default() }
+            }).collect(),
+            volume_owners: Default::default(),
+        }
     }
 }
 
@@ -176,9 +182,9 @@ prop_compose! {
         let spec = PayloadSpec::default();
         let first = versions.next().expect("at least one");
         let mut payload = Payload::new(PayloadId(id), kind, spec, first, Timestamp(1));
-        payload.versions.extend(
-            (2..).zip(versions).map(|(number, data)| PayloadVersion { number, created_at: Timestamp(number), data, is_from_operator: false }),
-        );
+        payload.versions.extend((2..).zip(versions).map(|(number, data)| {
+            PayloadVersion { number, created_at: Timestamp(number), data, is_from_operator: false }
+        }));
         payload
     }
 }

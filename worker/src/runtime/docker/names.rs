@@ -3,11 +3,11 @@
 //! The labels have the same names as Docker's, so that existing tools work. Several daemons can share one engine: each
 //! object belongs to the node whose ID is in its label.
 
-use super::sandbox;
 use std::collections::{BTreeMap, HashMap};
 
 use common::object::{NodeId, TaskId};
 
+use super::sandbox;
 use crate::runtime::{ClusterAddress, TaskSetup};
 
 const TASK: &str = "com.docker.swarm.task";

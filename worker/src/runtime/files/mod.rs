@@ -11,7 +11,6 @@
 mod layout;
 mod memory;
 
-use crate::folder_helper;
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -30,6 +29,7 @@ pub use self::layout::FileMount;
 use self::layout::{FileLocation, TargetRoot, file_label, file_locations};
 use super::process::make_dir;
 use super::{RunError, TaskFile, TaskSetup, blocking};
+use crate::folder_helper;
 
 /// Permissions that a file can have. As in Docker, setuid and setgid are ignored: a process task could run such a file
 /// to become the file's owner, which can be root.

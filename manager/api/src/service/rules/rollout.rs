@@ -110,16 +110,8 @@ mod tests {
         let mut spec = ServiceSpec::clone(service.spec());
         spec.task.container.image = "web:2".into();
         service.replace_spec(Arc::new(spec.clone()), NOW);
-        service.rollout = Some(Box::new(RolloutStatus {
-            old_version: 1,
-            split: TrafficSplit { new_version: 2, percent: 10 },
-            phase: RolloutPhase::Step(0),
-            since: NOW,
-            message: String::new(),
-            gates: Vec::new(),
-            ended_old: 0,
-            ended_new: 0,
-        }));
+        let split = TrafficSplit { new_version: 2, percent: 10 };
+        service.rollout = Some(Box::new(RolloutStatus::new(1, split, RolloutPhase::Step(0), NOW)));
         spec.task.placement.constraints.push("node.role==worker".into());
         let change = update(&Tables::default(), &service, None, RequestedSpec::New(Arc::new(spec)), NOW);
         let Ok(ProposedChange::Service(ObjectWrite::Update { value, .. })) = change else {

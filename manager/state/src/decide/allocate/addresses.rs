@@ -51,8 +51,7 @@ impl AddressAllocator {
         // Finds services whose tasks can still be in state `New`: they wait for an address or, with the label
         // `swarm.after`, for another service.
         let has_new_tasks = |service: &&std::sync::Arc<Service>| {
-            let specs = service.earlier.values().chain([&service.current]);
-            specs.map(|version| &version.spec).any(|spec| {
+            service.versions().map(|version| &version.spec).any(|spec| {
                 spec.address_networks(ingress).next().is_some() || spec.labels.contains_key(AFTER_LABEL)
             })
         };

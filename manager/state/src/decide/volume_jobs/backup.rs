@@ -151,13 +151,12 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
         policy(tables, copy).and_then(|(service, _)| Some((service, service.spec().labels.get(label)?)));
     let (service, line) =
         found.ok_or_else(|| format!("the service of the {} needs the label {label}", copy.data))?;
-    // An operator can have set the label, and a change of labels replaces no task.
-    let may_run = |spec| !service.controlled_by_operators || !service.is_spec_of_admins(spec);
     let mut tasks = tasks_using(tables, &copy.data, copy.node).filter(|task| task.service == service.id);
     let (name, task) =
         (service.name(), tasks.find(|task| task.should_run() && task.status.state == TaskState::Running));
     let task = task.ok_or_else(|| format!("no task of {name} is running with the {}", copy.data))?;
-    if !may_run(task.spec) {
+    // An operator can have set the label, and a change of labels replaces no task.
+    if service.controlled_by_operators && service.is_spec_of_admins(task.spec) {
         return Err(format!(
             "an operator has changed {name} since the start of its task. Restart it with `swarm service update --force {name}`"
         ));
