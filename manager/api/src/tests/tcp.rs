@@ -255,6 +255,13 @@ async fn operators_cannot_become_root_unless_an_admin_allows_it() {
     assert_eq!(write("", &image).await, 403);
     assert_eq!(write("", &|spec| spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([])).await, 403);
 
+    // After an admin has removed the mount, an operator cannot restore it.
+    let proxy: Value = serde_json::from_str(&operator.get("/services/proxy").await).expect("valid JSON");
+    let target = format!("/services/proxy/update?version={}", proxy["Version"]["Index"]);
+    assert_eq!(door.socket.post(&target, &spec("proxy", "nginx").to_string()).await.status, 200);
+    assert_eq!(write("&rollback=previous", &|_| ()).await, 403);
+    assert_eq!(write("&rollback=1", &|_| ()).await, 403);
+
     let version = door.cluster.settings().meta.version;
     let allow = r#"{"PrivilegedOperators":true}"#;
     assert_eq!(door.socket.post(&format!("/swarm/update?version={version}"), allow).await.status, 200);
