@@ -18,11 +18,11 @@ use seccompiler::{
 /// What a process needs to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confinement {
-    /// Uses the network and threads, and reads the given files.
+    /// Opens network sockets, starts threads, and reads the paths that are passed to `confine`.
     Network,
-    /// Reads everything below the given folders.
+    /// Reads everything in the folders that are passed to `confine`.
     ReadFolder,
-    /// Deletes everything below the given folders, and moves folders within them.
+    /// Deletes everything in the folders that are passed to `confine`, and moves folders within them.
     EmptyFolder,
 }
 
@@ -111,7 +111,7 @@ fn restrict_calls(confinement: Confinement) -> Result<(), seccompiler::Error> {
     };
     let mut rules: BTreeMap<_, _> =
         BASIC_CALLS.iter().chain(further).map(|call| (*call, Vec::new())).collect();
-    // `abort` signals the own process.
+    // `abort` sends a signal to this process.
     rules.insert(libc::SYS_tgkill, vec![when(0, SeccompCmpOp::Eq, nix::unistd::getpid().as_raw())?]);
     if confinement == Confinement::Network {
         let has_flag = |flag: i32| SeccompCmpOp::MaskedEq(flag as u64);

@@ -18,7 +18,7 @@ use crate::limits::TEMPLATE_DEPTH_MAX;
 
 /// Maximum total size of all expanded templates in the spec of one task.
 const SPEC_TEMPLATES_BYTES_MAX: usize = 4 << 20;
-/// All intermediate values together can have this multiple of the maximum size of the result.
+/// Maximum total size of all intermediate values, as a multiple of the maximum size of the result.
 const INTERMEDIATE_FACTOR_MAX: usize = 4;
 
 /// Why a template in the spec of a task cannot be expanded.

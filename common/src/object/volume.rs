@@ -27,7 +27,7 @@ use crate::wire::codec::is_default;
 /// Label of a volume or a service that determines what happens if the node with the data is lost.
 pub const LOST_LABEL: &str = "swarm.volume.lost";
 
-/// A restore keeps the previous content of a volume in a new volume, whose name has this text between the old name and the time.
+/// A restore keeps the previous content of a volume in a new volume with the name `NAME-replaced-TIME`.
 pub const REPLACED_INFIX: &str = "-replaced-";
 
 /// Folders that belong to the operating system, and folders without permanent data. Each machine has its own, so they do

@@ -1,9 +1,9 @@
-//! The owner of a volume, which is one of two sides: services with privileged settings, or services of operators. Pure.
+//! The owner of a volume, which is either the services with privileged settings or the services of operators. Pure.
 //!
-//! Specs refer to volumes by name, and a volume outlives its services. A name therefore belongs to the side that has used
-//! it first. Otherwise, an operator could read or prepare the files of a program that has root access to a node.
+//! Specs refer to volumes by name, and a volume outlives its services. The first service that mounts a name therefore
+//! sets its owner. Otherwise, an operator could read or prepare the files of a program that has root access to a node.
 //!
-//! Not here: the check of proposals (`access::volumes` of the API).
+//! Not here: rejecting services that mount a volume of the other owner (`access::volumes` of the API).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,7 +26,7 @@ pub enum VolumeOwner {
 pub struct VolumePattern(String);
 
 impl VolumeOwner {
-    /// Returns `None` for an unprivileged service that only admins have changed, which can share volumes with both sides.
+    /// Returns `None` for an unprivileged service that only admins have changed, which can share volumes with both owners.
     pub fn of(service: &Service, version: &ServiceSpecVersion) -> Option<Self> {
         match version.privileged {
             true => Some(Self::Privileged),

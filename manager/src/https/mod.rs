@@ -1,6 +1,7 @@
 //! Orders and renews the certificates of domains, and records their owners, for as long as this manager is the leader.
 //!
-//! `order` carries out one order, `acme` sends its requests, and `responses` reads the results. A new leader repeats an interrupted order.
+//! `order` carries out one order, `acme` sends its requests, and `responses` reads the results. A new leader repeats an
+//! interrupted order.
 //!
 //! Not here: the decisions (`http::orders` of the state), and the responses to challenges (`worker::traffic::http`).
 

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 const TOKEN_BYTES_MAX: usize = 256;
 
-/// Returns `false` while the server processes an order or an authorization, and an error for another final status.
+/// Returns `true` if an order or an authorization has the status `wanted`, and `false` while the server still processes
+/// it. For any other status, returns the error that the server reports.
 pub fn has_status(object: &Value, wanted: &str) -> Result<bool, OrderFailure> {
     if object["status"] == wanted || object["status"] == "pending" || object["status"] == "processing" {
         return Ok(object["status"] == wanted);
@@ -39,7 +40,7 @@ pub fn offered_challenge(
     Ok((token, trigger))
 }
 
-/// Checks the own key together with the chain from the server.
+/// Parses the private key of the order together with the chain from the server, and checks the domain and the size.
 pub fn certificate(pem: &str, domain: &str) -> Result<DomainCertificate, OrderFailure> {
     let certificate = DomainCertificate::from_pem(pem)
         .map_err(|reason| format!("the response of the server is no certificate: {reason}"))?;
@@ -55,7 +56,7 @@ pub fn rejection(response: &Response<Bytes>) -> OrderFailure {
     OrderFailure { reason, retry_after: Duration::from_secs(seconds.unwrap_or(0)) }
 }
 
-/// Returns `null` if the response is not JSON.
+/// Parses the body of the response as JSON. Returns `Value::Null` if the body is invalid.
 pub fn document(response: &Response<Bytes>) -> Value {
     serde_json::from_slice(response.body()).unwrap_or_default()
 }

@@ -79,7 +79,7 @@ pub(crate) fn archive(
     }
 }
 
-/// Returns the paths in which `top` differs from an encoded `ProjectArchive`.
+/// Compares the folder `top` with `archive`, which is an encoded `ProjectArchive`, and returns the paths that differ.
 pub(crate) fn changed_files(
     archive: Vec<u8>,
     top: &Path,

@@ -44,13 +44,13 @@ impl ForeignPorts {
         Self { file, known: Mutex::new(known.unwrap_or_default()) }
     }
 
-    /// Returns the program that had the port, if all these users have already tried to get it.
+    /// Returns the program that had the port, if each of the services has already tried to get the port.
     pub fn holder(&self, port: (PortProtocol, u16), users: &PortUsers) -> Option<String> {
         let known = self.known.lock().expect("no holder panics");
         known.get(&port).filter(|known| users.is_subset(&known.refused)).map(|known| known.holder.clone())
     }
 
-    /// Records that the users did not get the port. Blocks until this is on the disk.
+    /// Records that the services did not get the port. Blocks until the record is on the disk.
     pub fn refuse(&self, port: (PortProtocol, u16), users: &PortUsers, holder: String) {
         let mut known = self.known.lock().expect("no holder panics");
         let mut refused = known.remove(&port).map(|known| known.refused).unwrap_or_default();

@@ -1,8 +1,8 @@
 //! Start and end of the traffic process.
 //!
 //! The daemon starts its own program with the argument `ENTRY` and a socket as standard input. The process gives up its
-//! privileges and confines itself before it reads anything. It ends when its control socket is deleted from the state directory, or after a
-//! newer process has taken over and its connections have ended.
+//! privileges and confines itself before it reads anything. It ends when its control socket is deleted from the state
+//! directory, or after a newer process has taken over and its connections have ended.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -134,7 +134,7 @@ pub(crate) fn possible_users() -> BTreeSet<u32> {
 
 /// Returns the users for the process, in the order of preference.
 fn unprivileged_users() -> impl Iterator<Item = (Uid, Gid)> {
-    // The user database can be on a server in the network.
+    // Look up the user only once, because a lookup can block on a remote database such as LDAP.
     static NAMED: OnceLock<Option<(Uid, Gid)>> = OnceLock::new();
     let named = NAMED.get_or_init(|| {
         let user = User::from_name(&NAME.to_string_lossy()).ok().flatten();

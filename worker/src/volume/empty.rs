@@ -18,7 +18,7 @@ const SHALLOW_DEPTH_MAX: usize = 16;
 struct EnteredFolder {
     /// Device and inode.
     identity: (u64, u64),
-    /// Its folders that still exist. The walk is in the last one.
+    /// The subfolders that are not deleted yet. The last subfolder is being emptied.
     folders: Vec<Vec<u8>>,
 }
 

@@ -1,5 +1,5 @@
-//! Records which services operators control, and keeps each service on one side: it never has both a privileged spec and
-//! a change by an operator. Pure.
+//! Records which services operators control, and ensures that none of these services has a privileged spec. Privileged
+//! services and the services of operators are called the two sides. Pure.
 //!
 //! Not here: which services may use the same network (`network_sharing` of the store).
 

@@ -1,6 +1,6 @@
 //! Keeps the secrets and configs of operators away from services with privileged settings. Pure.
 //!
-//! Users select them by name, and an operator can take any free name. Each version therefore records whether an operator
+//! Specs select secrets and configs by name, and an operator can take any free name. Each version therefore records whether an operator
 //! has set it. The check works in both directions: an operator cannot change what a privileged service uses, and a
 //! privileged service cannot begin to use what an operator has set.
 //!

@@ -1,4 +1,4 @@
-//! The one check of everything that a client writes to the store. Pure.
+//! Authorizes everything that a client writes to the store. Pure.
 //!
 //! `context::change` passes each proposal of a handler through `admit`, and no other code of the API may propose. The check
 //! only sees the caller's role and the changed objects, so a new endpoint needs no rule of its own. Operators may only
@@ -28,8 +28,8 @@ pub struct Proposer {
     pub author: String,
 }
 
-/// Returns an error if the proposer may not write the changes. Otherwise, records who controls the changed objects, which
-/// can add further changes.
+/// Returns an error if the proposer may not write the changes. Otherwise, records the authors and owners of the
+/// changed objects. A new owner of a volume adds a write of the cluster to `changes`.
 pub fn admit(
     proposer: &Proposer,
     tables: &Tables,

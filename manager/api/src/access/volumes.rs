@@ -108,7 +108,8 @@ impl VolumeClaims<'_> {
             self.check_anonymous(service, owner)?;
         }
         let known: Vec<_> = before.into_iter().flat_map(|before| mounted(before.spec())).collect();
-        // Tasks with an earlier spec can still run, and receive the configs of an operator.
+        // When operators gain control of a service, its old tasks can receive their configs. The volumes of earlier
+        // specs therefore also belong to operators.
         let includes_earlier = before.is_none() && owner == VolumeOwner::Operators;
         let earlier = service.earlier.values().filter(|_| includes_earlier);
         let mounts = earlier.chain([&service.current]).flat_map(|version| mounted(&version.spec));

@@ -19,7 +19,7 @@ use super::fake::{NOW, id_of};
 use super::roles::{RoleFixture, service, volume};
 use crate::routes::{self, ROUTES};
 
-/// Endpoints that do not write to the store, with the method GET and HEAD in addition.
+/// Endpoints that do not write to the store. Those with the method GET or HEAD are not listed.
 #[rustfmt::skip]
 const WITHOUT_PROPOSAL: [&str; 17] = [
     // the daemon of this node

@@ -34,7 +34,7 @@ pub struct PasswordCheck {
     /// The digest of the last correct password of each user at each client, salted with the user's hash.
     correct: Mutex<BTreeMap<(String, IpAddr), Vec<u8>>>,
     clients: KeyedLocks<IpAddr>,
-    /// Routes take turns with the processor for hashes.
+    /// Lets only one check of this route wait for the hashing permit, so that a busy route cannot starve other routes.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -89,7 +89,7 @@ fn verify(password: &[u8], hash: &str) -> bool {
 /// Entry point for the fuzz program: reads a file of `htpasswd`, and checks a password against its hashes.
 pub fn fuzz(bytes: &[u8]) {
     let users = parse_users(&String::from_utf8_lossy(bytes)).unwrap_or_default();
-    // Higher costs only repeat the same steps.
+    // Skip slow bcrypt hashes, because a higher cost only repeats the same code.
     let is_fast = |hash: &&str| hash.starts_with(apr1::PREFIX) || hash.get(4..6) == Some("04");
     for hash in users.iter().map(|(_, hash)| hash.as_str()).filter(is_fast).take(2) {
         assert!(!verify(bytes, hash), "a file cannot contain its own hash");

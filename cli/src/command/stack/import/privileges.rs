@@ -1,6 +1,6 @@
 //! Lists the settings that give access to the node, in the same words for a service and for a container. Pure.
 //!
-//! An import runs with the role of an admin, and somebody else can have changed the files since the containers started.
+//! An import runs with the role of an admin, and another user can have changed the files since the containers started.
 
 use std::collections::BTreeSet;
 

@@ -18,9 +18,9 @@ use crate::parse::filter::{FilterOption, with_filters};
 
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
-/// Label of the containers of tasks. Operators choose their other labels, so they never count as containers of a project.
+/// Marks the container of a task. An import ignores such containers, because operators can give them the labels of Compose.
 const TASK_LABEL: &str = "com.docker.swarm.task.id";
-/// `True` for containers of `docker compose run`. Unlike the labels above, it is not in the images that Compose builds.
+/// `True` for containers of `docker compose run`. Images that Compose builds do not contain this label.
 const ONE_OFF_LABEL: &str = "com.docker.compose.oneoff";
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 const FILES_LABEL: &str = "com.docker.compose.project.config_files";

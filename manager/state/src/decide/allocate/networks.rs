@@ -96,8 +96,10 @@ pub fn subnets(tables: &Tables, spec: &NetworkSpec) -> Result<Vec<Subnet>, Subne
     Ok(subnets)
 }
 
-/// Returns why only admins may use a subnet, if it can contain addresses that the nodes need. Nodes redirect the
-/// connections of all their tasks to such a subnet, so it would hide these addresses from other services.
+/// Returns the reason why a subnet needs the role `admin`, or `None` if operators may use the subnet.
+///
+/// Nodes redirect each connection of a task to an address in a cluster subnet into the mesh. A subnet that contains the
+/// address of a real machine therefore makes this machine unreachable for other services.
 pub fn risk_of_subnet(tables: &Tables, subnet: Cidr) -> Option<String> {
     if let Some(address) = node_addresses(tables).find(|address| subnet.overlaps(address)) {
         return Some(format!("it contains the address {} of a node", address.base()));

@@ -50,7 +50,7 @@ pub struct ContainerAddresses {
 }
 
 impl ContainerAddresses {
-    /// Returns `None` if the bridge has no IPv4 address.
+    /// Reads the addresses of a container. Returns `None` if `gateway`, the address of the node's bridge, is not IPv4.
     pub fn of(found: &ContainerInspectResponse, gateway: IpAddr) -> Option<Self> {
         let IpAddr::V4(gateway) = gateway else { return None };
         let addresses = names::cluster_addresses(found.config.as_ref()?.labels.as_ref()?);

@@ -18,7 +18,7 @@ use crate::runtime::docker::bridge::is_interface_of_node;
 
 const ALIAS_PREFIX: &str = "swarm ";
 
-/// Held from listing the interfaces until the rules are replaced, so that an older list never wins.
+/// Serializes updates of the rules. Otherwise, rules from an outdated list of interfaces could replace newer rules.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 /// An interface in the output of `ip -json link`.
@@ -32,7 +32,7 @@ struct ListedLink {
     ifalias: Option<String>,
 }
 
-/// Restricts a container to the addresses that it has now. The container must not have run a command yet.
+/// Restricts a container to the addresses that it has now. Until this call, the container can forge its addresses.
 pub async fn restrict(process: &ContainerProcess, link: &BridgeLink) -> Result<(), String> {
     let own = parse(&process.run(&["ip", "-json", "link", "show", "dev", &link.interface], "").await?)?;
     let own = own.into_iter().next().and_then(|own| own.link_index.zip(own.address));
