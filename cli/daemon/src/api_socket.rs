@@ -6,18 +6,18 @@
 
 use std::collections::BTreeMap;
 use std::os::fd::AsFd;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener as StdUnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use common::object::AccessRole;
 use listenfd::ListenFd;
 use sd_notify::NotifyState;
 use tokio::net::UnixListener;
 use tracing::warn;
 
 /// A socket of the API, and the number that identifies its file among all files with this path.
+#[derive(Debug)]
 pub struct ApiSocket {
     path: PathBuf,
     inode: Option<u64>,
@@ -41,9 +41,7 @@ impl StoredListeners {
 
     /// Removes the listeners from the service manager that this daemon has not used, because their files were deleted.
     pub fn forget_unused(self) {
-        for name in self.0.keys() {
-            let _ = sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)]); // only frees memory
-        }
+        self.0.keys().for_each(|name| forget_stored(name));
     }
 }
 
@@ -91,6 +89,12 @@ impl ApiSocket {
         }
     }
 
+    /// Deletes a socket that no later daemon needs.
+    pub fn remove(self) {
+        forget_stored(&self.inode.unwrap_or_default().to_string());
+        let _ = std::fs::remove_file(&self.path); // a file without a listener accepts no connections
+    }
+
     /// Deletes the file when the daemon stops. If there is a service manager, the file stays for the next daemon.
     pub fn close(self) {
         let has_service_manager = std::env::var_os("NOTIFY_SOCKET").is_some();
@@ -100,27 +104,8 @@ impl ApiSocket {
     }
 }
 
-/// Listens on one socket for each role that tasks can have. Every user in a container can use a mounted socket, so the
-/// folder protects the sockets on the node. An error is only logged, because most nodes have no such tasks.
-pub fn listen_for_tasks(
-    folder: &Path,
-    stored: &mut StoredListeners,
-) -> Vec<(AccessRole, ApiSocket, UnixListener)> {
-    let listen = |role: AccessRole| {
-        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-        let found = std::fs::symlink_metadata(folder)?;
-        let is_private =
-            found.is_dir() && found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o077 == 0;
-        anyhow::ensure!(is_private, "other users can access {}", folder.display());
-        let (socket, listener) = ApiSocket::listen(&folder.join(role.as_str()), None, stored)?;
-        std::fs::set_permissions(socket.path(), std::fs::Permissions::from_mode(0o666))?;
-        Ok((role, socket, listener))
-    };
-    let roles = [AccessRole::Viewer, AccessRole::Operator, AccessRole::Admin];
-    roles.into_iter().map(listen).collect::<anyhow::Result<_>>().unwrap_or_else(|error| {
-        warn!(error = format!("{error:#}"), "could not create the sockets for tasks");
-        Vec::new()
-    })
+fn forget_stored(name: &str) {
+    let _ = sd_notify::notify(&[NotifyState::FdStoreRemove, NotifyState::FdName(name)]); // only frees memory
 }
 
 /// Deletes the socket of a program that no longer runs.

@@ -61,7 +61,13 @@ impl TestNode {
             start_traffic: Arc::new(|_, _| Err(std::io::ErrorKind::Unsupported.into())),
             files: TaskFiles::new(self.folder.path().join("secrets")),
             clock: Arc::new(SystemClock),
-            task_sockets: self.folder.path().join("tasks"),
+            task_sockets: Arc::new(
+                crate::task_sockets::TaskSockets::resume(
+                    self.folder.path().join("tasks"),
+                    &mut Default::default(),
+                )
+                .0,
+            ),
             audit: Audit::default(),
             api_streams: mpsc::channel(1).0,
             tasks: BackgroundTasks::new(),

@@ -9,7 +9,7 @@
 //!   routing mesh and its traffic process.
 //! - `managers`: selects the managers to contact. `certificate`: requests certificates. `worker_access`: sends requests
 //!   of this node's users to managers. `images`: exchanges images with other nodes.
-//! - `api_socket`: the Unix sockets of the API.
+//! - `api_socket`: the Unix sockets of the API. `task_sockets`: those of tasks.
 //! - `args`: options of `swarm daemon`. `describe`: description of the node. `view`: state of the node in the API.
 //! - `log`, `metrics`, `traces`, `crash`, `build`: diagnostics.
 
@@ -40,6 +40,7 @@ mod running;
 mod runtimes;
 mod state;
 mod supervise;
+mod task_sockets;
 mod traces;
 mod view;
 mod worker_access;
@@ -74,6 +75,7 @@ use self::engine::EngineWatch;
 use self::host::{LabSettings, NodeHost};
 use self::running::NodeSetup;
 use self::state::{NodeFile, StateFolder};
+use self::task_sockets::TaskSockets;
 use self::traces::Traces;
 
 /// Maximum time for an orderly stop of the whole daemon.
@@ -151,9 +153,8 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     let (socket, listener) = ApiSocket::listen(args.host().socket(), args.group.as_deref(), &mut stored)?;
     let cluster = if args.no_cluster_socket { None } else { listen_cluster(&args, &mut stored) };
     let task_folder = std::path::absolute(args.host().socket().with_extension("tasks"))?;
-    let has_engine = engine_socket(&args.engine).is_some();
-    let for_tasks =
-        if has_engine { api_socket::listen_for_tasks(&task_folder, &mut stored) } else { Vec::new() };
+    let (task_sockets, task_listeners) = TaskSockets::resume(task_folder, &mut stored);
+    let task_sockets = Arc::new(task_sockets);
     stored.forget_unused();
     let tcp = match &args.api_addr {
         Some(addr) => Some(port::listen_tcp(addr).await.context("cannot serve the API (--api-addr)")?),
@@ -181,7 +182,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         runtimes,
         start_traffic: mesh::traffic_starter(&args),
         files: TaskFiles::new(args.secrets_dir()),
-        task_sockets: task_folder.clone(),
+        task_sockets: task_sockets.clone(),
         clock: Arc::new(SystemClock),
         audit: audit.clone(),
         api_streams,
@@ -199,11 +200,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         api.spawn(served.clone().serve_cluster_socket(listener));
         socket
     });
-    let mut task_sockets = Vec::new();
-    for (role, socket, listener) in for_tasks {
-        api.spawn(served.clone().serve_task_socket(listener, role));
-        task_sockets.push(socket);
-    }
+    api.spawn(served.clone().serve_tasks(task_listeners));
     if let Some(tcp) = tcp {
         info!(addr = %tcp.local_addr()?, "started API listener on TCP, which accepts client certificates while this node is a manager");
         api.spawn(served.serve_tcp(tcp, api_names(&args.api_names)));
@@ -237,8 +234,8 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     if tokio::time::timeout(STOP_WAIT, stop).await.is_err() {
         warn!("shutdown timed out");
     }
-    [Some(socket), cluster_socket].into_iter().flatten().chain(task_sockets).for_each(ApiSocket::close);
-    let _ = std::fs::remove_dir(task_folder); // the sockets can stay for the next daemon
+    [Some(socket), cluster_socket].into_iter().flatten().for_each(ApiSocket::close);
+    task_sockets.close_all();
     info!("stopped");
     Ok(())
 }

@@ -66,8 +66,7 @@ pub struct NodeSetup {
     pub start_traffic: TrafficStarter,
     /// Stores the secrets and configs of this node's tasks as files in memory.
     pub files: Arc<TaskFiles>,
-    /// Folder with the sockets of the API that tasks can mount.
-    pub task_sockets: PathBuf,
+    pub task_sockets: Arc<crate::task_sockets::TaskSockets>,
     pub clock: Arc<dyn Clock>,
     pub audit: Audit,
     /// Sends requests from users on other nodes to the API server of this daemon.

@@ -1,14 +1,36 @@
 //! Sockets on which tasks can use the API of the cluster with a role. Pure.
 //!
-//! A spec requests such a socket with a bind mount of a path that does not exist. Each node replaces this path with that
-//! of its own socket for the role.
+//! A spec requests such a socket with a bind mount of a path that does not exist. The node replaces this path with that of
+//! a socket for this task alone, so that the socket identifies the task.
 
-use super::AccessRole;
+use std::fmt;
+
 use super::container::{ContainerSpec, Mount, MountKind};
+use super::{AccessRole, TaskId};
 
 /// Label of a service in a stack. With the value `engine`, its tasks get the socket of the Docker Engine.
 pub const DOCKER_SOCKET_LABEL: &str = "swarm.docker-socket";
 const SOURCE_PREFIX: &str = "/run/swarm-api/";
+
+/// The task and the role of one socket. Its text is the name of the socket's file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TaskGrant {
+    pub task: TaskId,
+    pub role: AccessRole,
+}
+
+impl TaskGrant {
+    pub fn parse(text: &str) -> Option<Self> {
+        let (task, role) = text.split_once('.')?;
+        Some(Self { task: task.parse().ok()?, role: role.parse().ok()? })
+    }
+}
+
+impl fmt::Display for TaskGrant {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}.{}", self.task, self.role)
+    }
+}
 
 /// Returns the source of a bind mount that requests the socket with this role.
 pub fn socket_source(role: AccessRole) -> String {

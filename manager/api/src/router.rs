@@ -72,7 +72,7 @@ impl CallerGroup {
             CallerIdentity::NodeUser { node, .. } | CallerIdentity::Task { node: Some(node), .. } => {
                 Self::Node(*node)
             }
-            CallerIdentity::Task { role, node: None } => Self::Tasks(*role),
+            CallerIdentity::Task { grant, node: None } => Self::Tasks(grant.role),
             CallerIdentity::Other { name } => {
                 let node = name.strip_prefix("node ").and_then(|id| id.parse().ok());
                 node.map_or(Self::Other, Self::Node)
@@ -217,8 +217,8 @@ impl Router {
         let now = control.as_ref().map_or_else(|| SystemClock.now(), |control| control.now());
         let tables = control.map(|control| control.local_tables());
         // A worker forwards the requests of its tasks to a manager, which checks them.
-        if let (CallerIdentity::Task { role, node: None }, Some(_)) = (&caller.who, &tables) {
-            let who = CallerIdentity::Task { role: *role, node: self.context.host.status().node };
+        if let (CallerIdentity::Task { grant, node: None }, Some(_)) = (&caller.who, &tables) {
+            let who = CallerIdentity::Task { grant: *grant, node: self.context.host.status().node };
             return ApiCaller { from: String::new(), who }.check(tables.as_ref(), now);
         }
         caller.check(tables.as_ref(), now)

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use common::error_chain::Report;
 use common::object::NodeRole;
+use common::object::task_socket::TaskGrant;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, StatusCode};
 use tokio::time::timeout;
@@ -31,8 +32,8 @@ const NODE_API_OPEN_WAIT: Duration = Duration::from_secs(5);
 
 /// Header with the IDs of the local user, group and process: `1000,1000,4711`. An unknown ID is empty.
 const USER_HEADER: HeaderName = HeaderName::from_static("swarm-user");
-/// Header with the role of the socket on which a task has sent the request.
-const TASK_HEADER: HeaderName = HeaderName::from_static("swarm-task-role");
+/// Header with the task and the role of the socket on which a task has sent the request.
+const TASK_HEADER: HeaderName = HeaderName::from_static("swarm-task-grant");
 
 /// Returns `true` if this node is a worker, and the caller is one of its tasks, or one of its users while they have access
 /// to the cluster.
@@ -53,8 +54,8 @@ pub(crate) async fn forward_to_manager(context: &ApiContext, mut call: ApiCall) 
     let stream = opened.unwrap_or_else(|_| Err("no manager responded in time".into())).map_err(failed)?;
     let headers = call.request.headers_mut();
     headers.insert(USER_HEADER, user_header(&call.caller.who));
-    if let CallerIdentity::Task { role, .. } = call.caller.who {
-        headers.insert(TASK_HEADER, HeaderValue::from_static(role.as_str()));
+    if let CallerIdentity::Task { grant, .. } = call.caller.who {
+        headers.insert(TASK_HEADER, HeaderValue::from_str(&grant.to_string()).expect("an ID and a role"));
     }
     if call.connection.scope == SocketScope::Cluster {
         mark_cluster_view(headers);
@@ -75,14 +76,14 @@ pub(crate) fn apply_headers(
 ) -> Arc<ApiCaller> {
     let is_cluster_view = unmark_cluster_view(request.headers_mut());
     let user = take_user(request.headers_mut());
-    let task_role =
-        request.headers_mut().remove(TASK_HEADER).and_then(|role| role.to_str().ok()?.parse().ok());
+    let grant = request.headers_mut().remove(TASK_HEADER);
+    let grant = grant.and_then(|grant| TaskGrant::parse(grant.to_str().ok()?));
     let CallerIdentity::NodeUser { node, role, .. } = caller.who else { return caller };
     if is_cluster_view {
         connection.scope = SocketScope::Cluster;
     }
-    let who = match task_role {
-        Some(role) => CallerIdentity::Task { role, node: Some(node) },
+    let who = match grant {
+        Some(grant) => CallerIdentity::Task { grant, node: Some(node) },
         None => CallerIdentity::NodeUser { node, role, user },
     };
     Arc::new(ApiCaller { from: caller.from.clone(), who })

@@ -61,7 +61,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
             let socket = format!("/proc/{}/root/docker.sock", pid.stdout.trim());
             let closed =
                 std::fs::set_permissions(socket, std::os::unix::fs::PermissionsExt::from_mode(0o600));
-            assert!(closed.is_err(), "a task can take the socket away from other tasks");
+            assert!(closed.is_err(), "a task can change a file of its node");
             task.table(match grant {
                 "viewer" => [
                     row(

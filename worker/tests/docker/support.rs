@@ -86,7 +86,7 @@ impl DockerTestNode {
             files: files.clone(),
             projects: std::env::temp_dir().join(format!("swarm-test-projects-{id}")),
             names: names.clone(),
-            api_sockets: "/nonexistent".into(),
+            api_sockets: Arc::new(NoApi),
             foreign_ports: "/nonexistent/ports".into(),
         };
         let runtime = Arc::new(DockerRuntime::new(settings, &tasks));
@@ -321,4 +321,16 @@ impl DockerTestNode {
         spec.container.stop_grace_period = Some(grace);
         TaskSetup { spec: Arc::new(spec), ..setup.clone() }
     }
+}
+
+/// These nodes have no daemon, and therefore no API.
+#[derive(Debug)]
+struct NoApi;
+
+impl worker::runtime::docker::TaskApiSockets for NoApi {
+    fn open(&self, grant: common::object::task_socket::TaskGrant) -> Result<PathBuf, RunError> {
+        panic!("task {} requests a socket", grant.task)
+    }
+
+    fn close(&self, _task: TaskId) {}
 }

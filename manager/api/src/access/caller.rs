@@ -8,7 +8,8 @@ use common::engine_api::access::AuditWho;
 use common::identity::{ClientCertificate, NodeCertificate};
 use common::object::client::ClientState;
 use common::object::labels::{ACCESS_LABEL, node_access};
-use common::object::{AccessRole, ClientSerial, NodeId};
+use common::object::task_socket::TaskGrant;
+use common::object::{AccessRole, ClientSerial, NodeId, TaskId};
 use common::time::Timestamp;
 use hyper::StatusCode;
 
@@ -48,9 +49,9 @@ pub(crate) enum CallerIdentity {
         /// The local user, as reported by the node. Only for the audit log.
         user: ReportedUser,
     },
-    /// A task that has mounted the socket with this role.
+    /// A task that has connected to its own socket.
     Task {
-        role: AccessRole,
+        grant: TaskGrant,
         /// The node that has forwarded the request, or `None` if the task runs on this node.
         node: Option<NodeId>,
     },
@@ -95,7 +96,8 @@ impl ApiCaller {
     pub fn role(&self) -> Option<AccessRole> {
         match &self.who {
             CallerIdentity::User { .. } => Some(AccessRole::Admin),
-            CallerIdentity::Client { role, .. } | CallerIdentity::Task { role, .. } => Some(*role),
+            CallerIdentity::Client { role, .. } => Some(*role),
+            CallerIdentity::Task { grant, .. } => Some(grant.role),
             CallerIdentity::NodeUser { role, .. } => *role,
             CallerIdentity::Other { .. } => None,
         }
@@ -149,11 +151,12 @@ impl ApiCaller {
         let refused = |reason: String| Err(ApiError::new(StatusCode::FORBIDDEN, reason));
         let (serial, name, role) = match &self.who {
             CallerIdentity::User { .. } | CallerIdentity::Task { node: None, .. } => return Ok(()),
-            CallerIdentity::Task { role, node: Some(node) } => {
-                if granted_on_node(tables.ok_or_else(ApiError::manager_not_ready)?, *node) >= Some(*role) {
+            CallerIdentity::Task { grant: TaskGrant { task, role }, node: Some(node) } => {
+                if role_of_task(tables.ok_or_else(ApiError::manager_not_ready)?, *task, *node) >= Some(*role)
+                {
                     return Ok(());
                 }
-                return refused(format!("no task on node {node} has the role {role}"));
+                return refused(format!("task {task} on node {node} does not have the role {role}"));
             }
             CallerIdentity::NodeUser { node, role, .. } => {
                 let tables = tables.ok_or_else(ApiError::manager_not_ready)?;
@@ -239,10 +242,10 @@ impl ApiCaller {
                 pid: user.pid,
                 ..AuditWho::default()
             },
-            CallerIdentity::Task { role, node } => AuditWho {
+            CallerIdentity::Task { grant, node } => AuditWho {
                 kind: "task".into(),
                 name: node.map(|node| node.to_string()).unwrap_or_default(),
-                role: role.to_string(),
+                role: grant.role.to_string(),
                 ..AuditWho::default()
             },
             CallerIdentity::Other { name } => match name.strip_prefix("node ") {
@@ -258,17 +261,15 @@ pub(crate) fn access_of_node(tables: &Tables, node: NodeId) -> Option<AccessRole
     node_access(&tables.nodes.get(node)?.spec.labels)
 }
 
-/// Returns the highest role that a task of the node has on its socket. A node could delay the report that a task has
-/// ended, so the role ends when the task should stop.
-fn granted_on_node(tables: &Tables, node: NodeId) -> Option<AccessRole> {
-    let has_admin_access = tables.nodes.get(node)?.has_admin_access();
-    let tasks = tables.tasks_on_node(node).filter(|task| task.is_on_node() && task.should_run());
-    tasks
-        .filter_map(|task| {
-            tables.services.get(task.service)?.spec_at(task.spec)?.task.container.granted_role()
-        })
-        .filter(|role| *role < AccessRole::Admin || has_admin_access)
-        .max()
+/// Returns the highest role that a task has on its sockets, if it runs on `node`. A node could delay the report that a task
+/// has ended, so the role ends when the task should stop.
+fn role_of_task(tables: &Tables, task: TaskId, node: NodeId) -> Option<AccessRole> {
+    let task = tables.tasks.get(task)?;
+    if task.node != Some(node) || !task.is_on_node() || !task.should_run() {
+        return None;
+    }
+    let role = tables.services.get(task.service)?.spec_at(task.spec)?.task.container.granted_role()?;
+    (role < AccessRole::Admin || tables.nodes.get(node)?.has_admin_access()).then_some(role)
 }
 
 /// Returns an error if the caller does not have at least the role `least`. `what` names the request in the error.
@@ -337,6 +338,7 @@ mod tests {
     fn certificates_that_do_not_match_their_record_are_rejected() {
         let (tables, now) = (tables(), NOW.plus(Duration::from_secs(10)));
         use AccessRole::{Admin, Operator};
+        let grant = TaskGrant { task: TaskId(1), role: Admin };
         #[rustfmt::skip]
         let cases = [
             (client(1, "alice", Operator), ""),
@@ -346,7 +348,7 @@ mod tests {
             (client(2, "alice", Operator), "was revoked at"),
             (client(3, "alice", Operator), "has expired"),
             (ApiCaller { from: String::new(), who: CallerIdentity::Other { name: "node x".into() } }, "is not a client certificate"),
-            (ApiCaller { from: String::new(), who: CallerIdentity::Task { role: Admin, node: Some(NodeId(1)) } }, "no task on node"),
+            (ApiCaller { from: String::new(), who: CallerIdentity::Task { grant, node: Some(NodeId(1)) } }, "does not have the role"),
             (ApiCaller { from: String::new(), who: CallerIdentity::User { uid: None, gid: None, pid: None } }, ""),
         ];
         for (caller, expected) in cases {

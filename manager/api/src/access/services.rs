@@ -3,8 +3,6 @@
 //! If an admin has given a service a privileged setting, an operator may still remove, scale and restart the service.
 //! Other changes could replace the privileged program, or change its input or its behaviour.
 
-use std::time::Duration;
-
 use cluster_state::store::Tables;
 use common::object::ports::PortConfig;
 use common::object::{AccessRole, Service, ServiceMode, ServiceSpec, TaskSpec};
@@ -18,8 +16,6 @@ use crate::http::error::ApiError;
 const FIRST_UNPRIVILEGED_PORT: u16 = 1024;
 /// The usual ports of the nodes' DNS server, of Docker's API with and without TLS, of the cluster, and of the metrics.
 const SWARM_PORTS: [u16; 5] = [1053, 2375, 2376, 2377, 9323];
-/// A task can use its socket until it has stopped. A longer grace period would keep a grant that an admin has ended.
-const GRANT_GRACE_MAX: Duration = Duration::from_secs(60);
 
 /// Checks the current spec of a service that a caller with this role writes.
 ///
@@ -58,20 +54,13 @@ pub(super) fn runs_the_same(current: &ServiceSpec, next: &ServiceSpec) -> bool {
     program(current) == program(next)
 }
 
-/// Rejects a new program whose tasks would have a higher role on their socket than the caller, or would keep their role
-/// for a long time after their removal.
+/// Rejects a new program whose tasks would have a higher role on their socket than the caller.
 fn check_grant(role: AccessRole, current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
     let container = &next.task.container;
     match container.granted_role().filter(|_| !current.is_some_and(|current| runs_the_same(current, next))) {
         Some(granted) if granted > role => Err(ApiError::needs_role(format!(
             "granting the role {granted} to tasks needs the role {granted}. Use --grant {role}, or ask an admin"
         ))),
-        Some(_) if role < AccessRole::Admin && container.stop_grace_period > Some(GRANT_GRACE_MAX) => {
-            Err(ApiError::needs_role(format!(
-                "tasks with a granted role can only have a stop grace period of more than {} seconds with the role admin",
-                GRANT_GRACE_MAX.as_secs()
-            )))
-        }
         Some(_) | None => Ok(()),
     }
 }

@@ -41,7 +41,7 @@ pub async fn watch_access(
     }
 }
 
-/// Closes the connection of a task when no task on its node has its role any more. Returns when the connection has ended.
+/// Closes the connection of a task when the task has lost its role. Returns when the connection has ended.
 pub fn close_after_grant(
     router: Arc<Router>,
     caller: Arc<ApiCaller>,

@@ -6,6 +6,7 @@ mod access_changes;
 mod nodes;
 mod tcp;
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +15,7 @@ use std::time::Duration;
 use common::error_chain::Report;
 use common::identity::ApiServerNames;
 use common::limits::{API_HEAD_TIME_MAX, API_WRITE_STALL_MAX};
-use common::object::AccessRole;
+use common::object::task_socket::TaskGrant;
 use common::open_files::FileShares;
 use common::shutdown::BackgroundTasks;
 use common::transport::IncomingStream;
@@ -29,6 +30,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use crate::access::caller::{ApiCaller, CallerIdentity};
@@ -57,6 +59,29 @@ const API_HEAD_BYTES_MAX: usize = 256 << 10;
 /// How long open API connections can continue when the daemon stops.
 const API_STOP_TIME_MAX: Duration = Duration::from_secs(2);
 
+/// The socket of one task.
+pub struct TaskListener {
+    pub listener: UnixListener,
+    pub grant: TaskGrant,
+    /// Is cancelled when the task has ended.
+    pub closed: CancellationToken,
+}
+
+/// Limits the connections of one socket. Clones share the limit.
+#[derive(Clone)]
+struct SocketLimit {
+    connections_max: usize,
+    permits: Arc<Semaphore>,
+    refusals: Arc<Semaphore>,
+}
+
+impl SocketLimit {
+    fn new(connections_max: usize) -> Self {
+        let permits = Arc::new(Semaphore::new(connections_max));
+        Self { connections_max, permits, refusals: Arc::new(Semaphore::new(API_REFUSALS_MAX)) }
+    }
+}
+
 /// The API of one node. Its clones can serve several listeners.
 #[derive(Clone)]
 pub struct ApiServer {
@@ -81,9 +106,28 @@ impl ApiServer {
         self.serve_socket_with(listener, SocketScope::Cluster)
     }
 
-    /// Serves the tasks of this node that have this role, with the same view as on `cluster.sock`.
-    pub fn serve_task_socket(self, listener: UnixListener, role: AccessRole) -> BoxFuture<'static, ()> {
-        Box::pin(accept(listener, SocketScope::Cluster, Some(role), self.router, self.tasks))
+    /// Serves the tasks of this node on their sockets, with the same view as on `cluster.sock`.
+    pub fn serve_tasks(self, mut sockets: mpsc::Receiver<TaskListener>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let Self { router, tasks } = self;
+            let mut limits = BTreeMap::new();
+            while let Some(Some(socket)) = tasks.token().run_until_cancelled(sockets.recv()).await {
+                let TaskListener { listener, grant, closed } = socket;
+                let limit =
+                    limits.entry(grant.role).or_insert_with(|| SocketLimit::new(TASK_CONNECTIONS_MAX));
+                let accepting = accept(
+                    listener,
+                    SocketScope::Cluster,
+                    Some(grant),
+                    limit.clone(),
+                    router.clone(),
+                    tasks.clone(),
+                );
+                tasks.spawn(async move {
+                    closed.run_until_cancelled(accepting).await;
+                });
+            }
+        })
     }
 
     fn serve_socket_with(self, listener: UnixListener, scope: SocketScope) -> BoxFuture<'static, ()> {
@@ -93,7 +137,8 @@ impl ApiServer {
                 () = tasks.stopping() => return,
                 () = router.query_engine_version() => {}
             }
-            accept(listener, scope, None, router, tasks).await;
+            let limit = SocketLimit::new(FileShares::current().api_connections);
+            accept(listener, scope, None, limit, router, tasks).await;
         })
     }
 
@@ -123,16 +168,15 @@ pub async fn serve(
 async fn accept(
     listener: UnixListener,
     scope: SocketScope,
-    task_role: Option<AccessRole>,
+    grant: Option<TaskGrant>,
+    limit: SocketLimit,
     router: Arc<Router>,
     tasks: BackgroundTasks,
 ) {
     let path =
         listener.local_addr().ok().and_then(|addr| addr.as_pathname().map(|path| path.display().to_string()));
     let path = path.map_or_else(|| "unix".into(), |path| format!("unix://{path}"));
-    let connections_max = task_role.map_or(FileShares::current().api_connections, |_| TASK_CONNECTIONS_MAX);
-    let permits = Arc::new(Semaphore::new(connections_max));
-    let refusals = Arc::new(Semaphore::new(API_REFUSALS_MAX));
+    let SocketLimit { connections_max, permits, refusals } = limit;
     loop {
         let stream = tokio::select! {
             () = tasks.stopping() => return,
@@ -147,8 +191,8 @@ async fn accept(
                 }
             },
         };
-        let caller = match task_role {
-            Some(role) => ApiCaller { from: path.clone(), who: CallerIdentity::Task { role, node: None } },
+        let caller = match grant {
+            Some(grant) => ApiCaller { from: path.clone(), who: CallerIdentity::Task { grant, node: None } },
             None => ApiCaller::of_socket(&path, &stream),
         };
         if let Some(admitted) = ApiClientConnection::admit(&permits) {

@@ -65,10 +65,12 @@ impl TestApi {
     }
 
     /// Serves the socket that tasks with this role mount.
-    pub fn for_tasks(host: Arc<dyn ApiHost>, role: common::object::AccessRole) -> Self {
+    pub fn for_tasks(host: Arc<dyn ApiHost>, grant: common::object::task_socket::TaskGrant) -> Self {
         Self::start(|listener, tasks| {
-            ApiServer::new(host, EngineSettings::default(), Audit::default(), tasks)
-                .serve_task_socket(listener, role)
+            let (sender, sockets) = tokio::sync::mpsc::channel(1);
+            let socket = crate::TaskListener { listener, grant, closed: Default::default() };
+            assert!(sender.try_send(socket).is_ok());
+            ApiServer::new(host, EngineSettings::default(), Audit::default(), tasks).serve_tasks(sockets)
         })
     }
 

@@ -77,15 +77,6 @@ async fn an_operator_cannot_select_the_value_of_a_driver_with_labels() {
 }
 
 #[tokio::test]
-async fn a_long_grace_period_cannot_prolong_a_grant() {
-    let socket = json!([{"Type": "bind", "Source": "/run/swarm-api/operator", "Target": "/socket"}]);
-    let spec = service("web", json!({"Mounts": socket, "StopGracePeriod": 61_000_000_000_i64}));
-    assert!(
-        refusal(&RoleFixture::new(), Operator, "POST services/create", spec).await.contains("grace period")
-    );
-}
-
-#[tokio::test]
 async fn a_long_name_of_a_volume_needs_no_recursion() {
     let (fixture, name) = (RoleFixture::new(), format!("a{}", "-replaced-".repeat(12_500)));
     fixture.record_copy("web", &name, 2, false);

@@ -7,6 +7,7 @@ use crate::audit::Audit;
 use crate::{ApiError, ApiServer, EngineSettings, TaskContainerServer};
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::object::task::ContainerStatus;
+use common::object::task_socket::TaskGrant;
 use common::object::{AccessRole, Node, NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
 use common::shutdown::BackgroundTasks;
 use serde_json::{Value, json};
@@ -241,9 +242,12 @@ async fn streams_of_a_task_end_with_its_grant() {
     let nodes = ManagerAndWorker::start(EngineSettings::default());
     let hosts = [(1, FakeHost::manager(&nodes.cluster)), (2, nodes.host.clone())];
     for (node, host) in hosts {
-        let (name, api) = (format!("proxy{node}"), TestApi::for_tasks(host, AccessRole::Viewer));
+        let name = format!("proxy{node}");
         create_service(&nodes.manager, &with_grant(&name, AccessRole::Viewer)).await;
         let task = nodes.cluster.task(&name, node, TaskSlot::Number(1), Some(node), TaskState::Running);
+        // This task keeps the same role on the same node.
+        nodes.cluster.task(&name, node + 10, TaskSlot::Number(2), Some(node), TaskState::Running);
+        let api = TestApi::for_tasks(host, TaskGrant { task: task.id, role: AccessRole::Viewer });
         let mut stream = send(&api, "GET /swarm/x/events HTTP/1.1\r\nHost: x\r\n\r\n").await;
         assert!(read_until(&mut stream, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
         nodes.cluster.change_task(task.id, |task| task.desired = TaskState::Shutdown);
@@ -255,12 +259,21 @@ async fn streams_of_a_task_end_with_its_grant() {
 #[tokio::test]
 async fn a_worker_does_not_become_an_admin_through_a_task() {
     let nodes = ManagerAndWorker::start(EngineSettings::default());
-    let api = TestApi::for_tasks(nodes.host.clone(), AccessRole::Admin);
     create_service(&nodes.manager, &with_grant("panel", AccessRole::Admin)).await;
-    nodes.cluster.task("panel", 1, TaskSlot::Number(1), Some(2), TaskState::Running);
+    let task = nodes.cluster.task("panel", 1, TaskSlot::Number(1), Some(2), TaskState::Running).id;
+    let api = TestApi::for_tasks(nodes.host.clone(), TaskGrant { task, role: AccessRole::Admin });
     assert_eq!(api.get("/services").await.status, 403);
     nodes.permit(Some(AccessRole::Admin));
     assert_eq!(api.get("/services").await.status, 200);
+}
+
+#[tokio::test]
+async fn a_worker_cannot_use_the_grant_of_a_task_on_another_node() {
+    let nodes = ManagerAndWorker::start(EngineSettings::default());
+    create_service(&nodes.manager, &with_grant("proxy", AccessRole::Viewer)).await;
+    let task = nodes.cluster.task("proxy", 1, TaskSlot::Number(1), Some(1), TaskState::Running).id;
+    let api = TestApi::for_tasks(nodes.host.clone(), TaskGrant { task, role: AccessRole::Viewer });
+    assert_eq!(api.get("/services").await.status, 403);
 }
 
 fn with_grant(name: &str, role: AccessRole) -> Value {

@@ -5,7 +5,7 @@
 //! - `names`: labels that identify the container of a task. `containers`: creates, starts, stops and removes
 //!   containers. `volumes`: anonymous volumes that a container inherits from its predecessor. `named_volumes`: volumes
 //!   that are copied to other nodes. `data_check`: whether the node has the data of a task. `project`: project files of
-//!   stacks.
+//!   stacks. `api_sockets`: sockets on which tasks use the API.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
@@ -37,6 +37,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
+pub use self::api_sockets::TaskApiSockets;
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
 pub use self::bridge::{is_container_address, is_interface_of_node};
@@ -62,6 +63,7 @@ use crate::mesh::foreign_ports::ForeignPorts;
 use crate::project::ProjectFolders;
 
 mod address;
+mod api_sockets;
 mod attachment;
 mod bridge;
 mod command;
@@ -108,8 +110,8 @@ pub struct DockerSettings {
     /// Registers the addresses of containers with this node's DNS server, and returns the address of this server for
     /// containers on cluster networks.
     pub names: Arc<TaskDirectory>,
-    /// Folder with one socket of the API for each role, which tasks can mount.
-    pub api_sockets: PathBuf,
+    /// The engine must see the same folder with these sockets as the daemon.
+    pub api_sockets: Arc<dyn TaskApiSockets>,
     /// File that records the ports in host mode that other programs had.
     pub foreign_ports: PathBuf,
 }
@@ -131,7 +133,7 @@ pub struct DockerRuntime {
     tasks: BackgroundTasks,
     steps: DetachedSteps,
     foreign_ports: Arc<ForeignPorts>,
-    api_sockets: PathBuf,
+    api_sockets: Arc<dyn TaskApiSockets>,
 }
 
 impl DockerRuntime {
@@ -196,8 +198,9 @@ impl DockerRuntime {
         NamedVolumes { engine, node: self.containers.known.node, projects }
     }
 
-    /// Deletes the secrets, configs and unchanged project files of a task.
+    /// Deletes the sockets, secrets, configs and unchanged project files of a task.
     async fn remove_files(&self, task: TaskId) -> Result<(), RunError> {
+        self.api_sockets.close(task);
         self.files.remove(task).await?;
         let projects = self.projects.clone();
         project::on_disk("delete the project files", move || projects.release(task)).await
@@ -253,7 +256,7 @@ impl TaskRuntime for DockerRuntime {
                 return Ok(());
             }
             let (original, local) = (setup.clone(), project::with_local_paths(&self.projects, setup)?);
-            let setup = &mounts::with_api_sockets(&local, &self.api_sockets);
+            let setup = &api_sockets::open(&*self.api_sockets, &local)?;
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
             container::container(setup, &mounts, None)?;
@@ -291,6 +294,8 @@ impl TaskRuntime for DockerRuntime {
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
         Box::pin(async move {
             host_ports::check(&self.foreign_ports, setup)?;
+            // After a restart of the machine, the container still exists, but its sockets do not.
+            api_sockets::open(&*self.api_sockets, setup)?;
             let (original, setup) = (setup, project::with_local_paths(&self.projects, setup)?);
             let (containers, files) = (self.containers.clone(), self.files.clone());
             let (network, names) = (self.network.clone(), self.names.clone());

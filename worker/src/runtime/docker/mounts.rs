@@ -2,9 +2,6 @@
 //!
 //! Pure. The engine checks whether the sources exist, because it may see another file system than the daemon.
 
-use std::path::Path;
-use std::sync::Arc;
-
 use bollard::models::{
     Mount as EngineMount, MountBindOptions, MountImageOptions, MountTmpfsOptions, MountType,
     MountVolumeOptions, MountVolumeOptionsDriverConfig,
@@ -14,29 +11,13 @@ use common::object::container::{BindOptions, Mount, MountKind, TmpfsOptions, Vol
 
 use super::container::some_text;
 use super::names;
+use crate::runtime::RunError;
 use crate::runtime::files::FileMount;
-use crate::runtime::{RunError, TaskSetup};
 
 /// Returns the mounts of a spec, followed by the mounts of its secrets and configs. The engine labels the named volumes
 /// that it creates with the ID of the node.
 pub fn mounts(mounts: &[Mount], files: &[FileMount], node: NodeId) -> Result<Vec<EngineMount>, RunError> {
     mounts.iter().map(|spec| mount(spec, node)).chain(files.iter().map(|file| Ok(file_mount(file)))).collect()
-}
-
-/// Replaces the mounts that request a socket of the API with the sockets in `folder`.
-pub fn with_api_sockets(setup: &TaskSetup, folder: &Path) -> TaskSetup {
-    let mut setup = setup.clone();
-    if setup.spec.container.granted_role().is_some() {
-        for mount in &mut Arc::make_mut(&mut setup.spec).container.mounts {
-            if let Some(role) = mount.granted_role() {
-                (mount.source, mount.bind) = (folder.join(role.as_str()).to_string_lossy().into(), None);
-                // All tasks with this role share the socket. A connection needs no write access to the mount, but a change
-                // of the mode or the owner does.
-                mount.read_only = true;
-            }
-        }
-    }
-    setup
 }
 
 /// Returns the mount for a secret or config. Unlike with the older `Binds` setting, the engine returns an error if the
