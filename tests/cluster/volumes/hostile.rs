@@ -49,6 +49,26 @@ async fn the_clone_of_a_reserved_volume_is_reserved() {
     assert!(format!("{found:?}").contains("deny"), "{found:?}");
 }
 
+#[tokio::test]
+async fn a_reserved_volume_receives_no_foreign_data() {
+    let Some(test) = VolumeCluster::start("a_reserved_volume_receives_no_foreign_data", 2).await else {
+        return;
+    };
+    let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
+    test.cluster.client(0).create_service(&service).await.unwrap();
+    test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
+    let source = test.node_of_task().await - test.managers;
+    for (engine, name) in [(source, "hooks"), (1 - source, "data")] {
+        let create = ["volume", "create", "--label", "swarm.operators=deny", name];
+        test.engines[engine].docker().run_successfully(&create).await.unwrap();
+    }
+    let target = test.cluster.id(test.managers + 1 - source);
+    for command in ["volume clone data hooks", &format!("volume move data --to {target}")] {
+        let refused = test.swarm(command, false).await;
+        assert!(refused.contains("reserved for admins"), "{command}: {refused}");
+    }
+}
+
 /// Creates 19,000 nested folders. Their path is longer than the kernel accepts.
 fn nest(top: &Path) {
     let mut folder = File::open(top).unwrap();

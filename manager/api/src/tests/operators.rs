@@ -20,46 +20,66 @@ const EVIL: (&[u8], &str) = (b"evil", "ZXZpbA==");
 /// Label of all networks of the operator.
 const EVIL_LABEL: &str = "evil";
 
-/// Returns a privileged service of the stack `ops`, which uses a secret, a volume and a network with its own name.
-fn privileged(fixture: &RoleFixture, name: &str) -> Value {
-    let secrets: Vec<_> = fixture.secret(&format!("{name}-key")).into_iter().collect();
-    let container =
-        json!({"Privileged": true, "Secrets": secrets, "Mounts": volume(&format!("{name}-data"))});
-    let mut spec = service(name, container);
-    spec["TaskTemplate"]["Networks"] = json!([{"Target": format!("{name}-net")}]);
+/// The inputs of the privileged services in one run. The check of one input can hide a gap in the check of another one.
+#[derive(Clone, Copy)]
+struct UsedInputs {
+    secret: bool,
+    volume: bool,
+    network: bool,
+}
+
+/// Returns a privileged service of the stack `ops`, which can use a secret, a volume and a network with its own name.
+fn privileged(fixture: &RoleFixture, name: &str, used: UsedInputs) -> Value {
+    let secrets: Vec<_> =
+        fixture.secret(&format!("{name}-key")).filter(|_| used.secret).into_iter().collect();
+    let mounts = if used.volume { volume(&format!("{name}-data")) } else { json!([]) };
+    let mut spec = service(name, json!({"Privileged": true, "Secrets": secrets, "Mounts": mounts}));
+    if used.network {
+        spec["TaskTemplate"]["Networks"] = json!([{"Target": format!("{name}-net")}]);
+    }
     spec["Labels"] = json!({
         "com.docker.stack.namespace": "ops", "swarm.http.host": name, "swarm.http.auth": format!("secret:{name}-users"),
     });
     spec
 }
 
-/// An admin creates the service as a script would: objects that already exist are used as they are.
-async fn deploy(fixture: &RoleFixture, name: &str) -> bool {
+/// An admin deploys the service as a script would: objects that already exist are used or updated.
+async fn deploy(fixture: &RoleFixture, name: &str, used: UsedInputs) -> bool {
     for (request, body) in [
         ("POST secrets/create", json!({"Name": format!("{name}-key"), "Data": "eA=="})),
         ("POST secrets/create", json!({"Name": format!("{name}-users"), "Data": "eA=="})),
         ("POST networks/create", json!({"Name": format!("{name}-net"), "Driver": "overlay"})),
+        (
+            &format!("POST swarm/x/networks/{name}-net/update"),
+            json!({"LabelAdd": {"swarm.operators": "deny"}}),
+        ),
     ] {
         let _ = fixture.send(Admin, request, &body).await;
     }
-    fixture.send(Admin, "POST services/create", &privileged(fixture, name)).await.is_ok()
+    let spec = privileged(fixture, name, used);
+    fixture.send(Admin, "POST services/create", &spec).await.is_ok()
+        || fixture.send(Admin, &format!("POST services/{name}/update"), &spec).await.is_ok()
 }
 
 /// Returns a request that aims at the running service `panel`, or at the future service `later`.
-fn attack(fixture: &RoleFixture, random: &mut SeededRandom) -> (String, Value) {
+fn attack(fixture: &RoleFixture, random: &mut SeededRandom, used: UsedInputs) -> (String, Value) {
     let mut pick = |choices: &[&str]| choices[random.next_u64() as usize % choices.len()].to_owned();
     let (target, own) = (pick(&["panel", "later"]), pick(&["mine", "mine", "panel", "later"]));
     let secret = pick(&["", "", "ops_"]) + &target + &pick(&["-key", "-users"]);
     let source =
         pick(&["@-data", "@-data", "{{.Service.Name}}-data", r#"{{"@"}}-data"#, "own"]).replace('@', &target);
-    let mut spec = match pick(&["plain", "volume", "network", "same", "image", "secret"]).as_str() {
+    let mut spec = match pick(&["plain", "volume", "network", "same", "image", "secret", "options"]).as_str()
+    {
         "plain" => service("", json!({})),
         "volume" => service("", json!({"Mounts": volume(&source)})),
         "network" => {
             json!({"TaskTemplate": {"ContainerSpec": {"Image": "a"}, "Networks": [{"Target": format!("{target}-net")}]}})
         }
         changed => {
-            let mut spec = privileged(fixture, &target);
+            let mut spec = privileged(fixture, &target, used);
+            if changed == "options" {
+                spec["UpdateConfig"] = json!({"FailureAction": "rollback"});
+            }
             let task = &mut spec["TaskTemplate"];
             match changed {
                 "image" => task["ContainerSpec"]["Image"] = "evil".into(),
@@ -98,19 +118,23 @@ fn attack(fixture: &RoleFixture, random: &mut SeededRandom) -> (String, Value) {
 }
 
 /// Describes what a service runs, mounts and trusts. Uses none of the records of the checks.
-fn inputs(tables: &Tables, service: &Service) -> String {
+fn inputs(tables: &Tables, service: &Service, used: UsedInputs) -> String {
     let (name, task) = (service.name(), TaskSpec { force_update: 0, ..service.spec().task.clone() });
     let value = |name: String| {
         Some(tables.payload_by_name(PayloadKind::Secret, &name)?.newest().data.reveal().to_vec())
     };
-    let secrets =
-        [value(format!("{name}-key")), value(format!("ops_{name}-users")), value(format!("{name}-users"))];
+    let secrets = [
+        value(format!("{name}-key")).filter(|_| used.secret),
+        value(format!("ops_{name}-users")),
+        value(format!("{name}-users")),
+    ];
     let networks: Vec<_> =
         task.cluster_networks().map(|id| tables.networks.get(id).map(|found| &found.spec)).collect();
     let data = LocalData::Volume(format!("{name}-data"));
-    let copies: Vec<_> = tables.copies_of(&data).collect();
+    let copies: Vec<_> = tables.copies_of(&data).filter(|_| used.volume).collect();
     let logins = tables.cluster().map(|cluster| cluster.registry_logins.len());
-    format!("{task:?} {:?} {secrets:?} {networks:?} {copies:?} {logins:?}", service.spec().labels)
+    let (labels, update) = (&service.spec().labels, &service.spec().update);
+    format!("{task:?} {labels:?} {update:?} {secrets:?} {networks:?} {copies:?} {logins:?}")
 }
 
 fn running<'a>(tables: &'a Tables, name: &str) -> Option<&'a Service> {
@@ -121,17 +145,18 @@ fn running<'a>(tables: &'a Tables, name: &str) -> Option<&'a Service> {
 #[tokio::test]
 async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() {
     let (mut accepted, mut deployed) = (0, 0);
-    for seed in 0..150 {
+    for seed in 0..240 {
         let (fixture, mut random) = (RoleFixture::new(), SeededRandom::new(seed, "operator"));
-        assert!(deploy(&fixture, "panel").await);
+        let used = UsedInputs { secret: seed & 1 > 0, volume: seed & 2 > 0, network: seed & 4 > 0 };
+        assert!(deploy(&fixture, "panel", used).await);
         fixture.record_copy("panel", "panel-data", 2, false);
         fixture.record_copy("mine", "own", 2, false);
         let panel = fixture.cluster.service("panel");
-        let before = inputs(&fixture.tables(), &panel);
+        let before = inputs(&fixture.tables(), &panel, used);
         // The volumes that programs of the operator can have read or written.
         let (mut touched, mut history) = (BTreeSet::new(), format!("seed {seed}"));
         for _ in 0..20 {
-            let (request, body) = attack(&fixture, &mut random);
+            let (request, body) = attack(&fixture, &mut random, used);
             if fixture.send(Operator, &request, &body).await.is_err() {
                 continue;
             }
@@ -147,22 +172,24 @@ async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() 
                 };
                 touched.extend(sources.map(expand));
             }
-            assert!(!touched.contains("panel-data") && !touched.contains("stolen"), "{history}");
+            let has_data = touched.contains("panel-data") || touched.contains("stolen");
+            assert!(!(used.volume && has_data), "{history}");
             // Old tasks can keep running, so a spec without privileges also counts as a change.
             if let Some(panel) = tables.services.get(panel.id).filter(|panel| !panel.removed) {
-                assert_eq!(inputs(&tables, panel), before, "{history}");
+                assert_eq!(inputs(&tables, panel, used), before, "{history}");
             }
             assert!(running(&tables, "later").is_none() && running(&tables, "mine").is_none(), "{history}");
         }
-        if deploy(&fixture, "later").await {
+        if deploy(&fixture, "later", used).await {
             deployed += 1;
             let tables = fixture.tables();
-            let network = tables.network_by_name("later-net").expect("the service uses the network");
-            assert!(
-                !touched.contains("later-data") && !network.spec.labels.contains_key(EVIL_LABEL),
-                "{history}"
-            );
-            assert_ne!(fixture.cluster.payload("later-key").newest().data.reveal(), EVIL.0, "{history}");
+            let network = tables.network_by_name("later-net").expect("the admin has created the network");
+            assert!(!(used.network && network.spec.labels.contains_key(EVIL_LABEL)), "{history}");
+            assert!(!(used.volume && touched.contains("later-data")), "{history}");
+            let key = fixture.cluster.payload("later-key");
+            assert!(!(used.secret && key.newest().data.reveal() == EVIL.0), "{history}");
+            // A rollback would run an earlier spec next to the privileged tasks.
+            assert!(fixture.cluster.service("later").earlier.is_empty(), "{history}");
         }
     }
     assert!(
