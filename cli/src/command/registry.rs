@@ -27,6 +27,8 @@ pub enum Command {
 /// All services use them to pull images from this registry, in preference to the credentials that a service was created
 /// with. Only nodes that have to pull an image receive them. A new login replaces the credentials without changing or
 /// restarting any service.
+///
+/// Only an admin can add a private registry. Operators can then use its images, and renew its credentials.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

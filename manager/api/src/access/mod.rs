@@ -3,7 +3,8 @@
 //!
 //! - `caller`: who has sent a request. `record`, `redact`: what the audit log and viewers see.
 //! - `proposal`: the one check of all writes, with the rules in `services`, `payloads`, `networks` and `volumes`.
-//! - `privileges`: the settings that need an admin. `control`, `author`: record who has changed a service.
+//! - `privileges`: the settings that need an admin. `registries`: the registries that operators may use.
+//! - `control`, `author`: record who has changed a service.
 
 mod author;
 pub(crate) mod caller;
@@ -14,5 +15,6 @@ pub(crate) mod privileges;
 pub(crate) mod proposal;
 pub(crate) mod record;
 pub(crate) mod redact;
+pub(crate) mod registries;
 mod services;
 mod volumes;

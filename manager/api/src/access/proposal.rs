@@ -18,6 +18,7 @@ use common::object::{AccessRole, Cluster, Node, NodeSpec};
 use super::author::record_author;
 use super::control::{check_sides, record_control, record_revision};
 use super::privileges::{forbidden, is_limited};
+use super::registries::authorize_registry;
 use super::{networks, payloads, services, volumes};
 use crate::http::error::ApiError;
 
@@ -57,9 +58,7 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
         ProposedChange::Network(write) if is_limited => networks::authorize(tables, write),
         ProposedChange::VolumeCopy(write) if is_limited => volumes::authorize(tables, write),
         ProposedChange::Payload(_) | ProposedChange::Network(_) | ProposedChange::VolumeCopy(_) => Ok(()),
-        ProposedChange::Cluster(ObjectWrite::Update { value, .. }) => {
-            check_cluster(tables, value, is_limited)
-        }
+        ProposedChange::Cluster(ObjectWrite::Update { value, .. }) => check_cluster(role, tables, value),
         ProposedChange::Node(ObjectWrite::Update { value, .. }) => check_node(tables, value),
         ProposedChange::StackRevision(ObjectWrite::Create(_) | ObjectWrite::Remove { .. }) => Ok(()),
         ProposedChange::Service(ObjectWrite::Remove { .. })
@@ -73,12 +72,14 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
 }
 
 /// Operators only manage the credentials of registries. These can decide which image a privileged service gets.
-fn check_cluster(tables: &Tables, next: &Cluster, is_limited: bool) -> Result<(), ApiError> {
+fn check_cluster(role: AccessRole, tables: &Tables, next: &Cluster) -> Result<(), ApiError> {
     let with_logins =
         |stored: &Cluster| Cluster { registry_logins: next.registry_logins.clone(), ..stored.clone() };
     let Some(stored) = tables.cluster().filter(|stored| with_logins(stored) == *next) else {
         return Err(ApiError::needs_role("changing the settings of the cluster needs the role admin"));
     };
+    next.registry_logins.keys().try_for_each(|registry| authorize_registry(role, tables, registry))?;
+    let is_limited = is_limited(role, tables);
     for service in tables.services.iter().filter(|service| is_limited && service.is_privileged()) {
         let images = service.versions().map(|version| &version.spec.task.container.image);
         let mut registries = images.filter(|image| !image.is_empty()).map(|image| registry_of(image));

@@ -5,11 +5,13 @@
 
 use cluster_state::store::Tables;
 use common::object::ports::PortConfig;
+use common::object::registry::registry_of;
 use common::object::{AccessRole, Service, ServiceMode, ServiceSpec, TaskSpec};
 
 use super::privileges::{
     PrivilegedSetting, forbidden, is_limited, is_privileged, new_admin_setting, privileged_setting,
 };
+use super::registries::authorize_registry;
 use crate::http::error::ApiError;
 
 /// Programs of the node, such as its SSH server, use the ports below this one.
@@ -33,6 +35,7 @@ pub(super) fn authorize(role: AccessRole, tables: &Tables, next: &mut Service) -
         if is_limited(role, tables) { check_spec(tables, current, spec) } else { Ok(()) }
     };
     check(next.spec())?;
+    authorize_registry(role, tables, registry_of(&next.spec().task.container.image))?;
     next.current.privileged = is_privileged(&next.current.spec.task);
     for version in next.earlier.values_mut() {
         version.privileged = is_privileged(&version.spec.task);

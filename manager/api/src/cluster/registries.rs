@@ -19,6 +19,7 @@ use hyper::StatusCode;
 use serde_json::json;
 use zeroize::Zeroizing;
 
+use crate::access::registries::authorize_registry;
 use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
@@ -66,6 +67,8 @@ pub(crate) async fn login(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         )));
     }
     let control = context.control()?;
+    // The engine contacts the registry before the proposal is checked.
+    authorize_registry(call.role(), &control.local_tables(), registry)?;
     let unchecked = check(context, registry, &auth).await?;
     change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);

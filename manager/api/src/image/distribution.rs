@@ -10,12 +10,14 @@ use std::time::Duration;
 use common::engine_api::image::{EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform};
 use common::limits::ENGINE_DOCUMENT_TIME_MAX;
 use common::object::image::ImageContent;
+use common::object::registry::registry_of;
 use common::object::service::RuntimeKind;
 use common::object::{AccessRole, TaskSpec};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::name::ImageName;
+use crate::access::registries::authorize_registry;
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::image_content::image_content;
@@ -44,7 +46,14 @@ const CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 /// returns its ID in this manager's Docker Engine instead.
 pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResult {
     let is_admin = call.role() == AccessRole::Admin;
-    let response = describe_image(context, call).await?;
+    let [_, image @ .., _] = call.target.segments.as_slice() else {
+        return Err(ApiError::not_found("page not found"));
+    };
+    let image = image.join("/");
+    if !is_admin {
+        authorize_registry(call.role(), &context.control()?.local_tables(), registry_of(&image))?;
+    }
+    let response = describe_image(context, call, image).await?;
     // A registry can redirect the engine to any address of this node, and the engine's error contains the response.
     match is_admin || response.status().is_success() {
         true => Ok(response),
@@ -52,11 +61,7 @@ pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResu
     }
 }
 
-async fn describe_image(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let [_, image @ .., _] = call.target.segments.as_slice() else {
-        return forward_to_engine(context, call).await;
-    };
-    let image = image.join("/");
+async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> ApiResult {
     let Some(local) = unregistered_image(context, &image, ENGINE_DOCUMENT_TIME_MAX).await else {
         return forward_to_engine(context, call).await;
     };

@@ -46,7 +46,7 @@ fn samples() -> Vec<(&'static str, Value, AccessRole)> {
     let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
     let certificate = json!({"Name": "eve", "Role": "admin", "ValidFor": 86_400_000_000_000_i64, "CSR": csr});
     let node = json!({"Role": "worker", "Availability": "drain"});
-    let login = json!({"ServerAddress": "b.example", "Username": "a", "Password": "b"});
+    let login = json!({"ServerAddress": "ghcr.io", "Username": "a", "Password": "b"});
     let data = |extra: &str, value: &str| json!({"Name": "data", extra: value});
     let none = Value::Null;
     #[rustfmt::skip]

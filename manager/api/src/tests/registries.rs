@@ -3,12 +3,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use common::object::{NodeRole, NodeState, TaskSlot, TaskState};
+use common::object::{AccessRole, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::client::{TestApi, read_until};
 use super::engine::{FakeEngineSocket, send};
 use super::fake::{FakeCluster, FakeHost};
+use super::roles::{RoleFixture, service};
 use super::work::{create_service, spec};
 
 const PATH: &str = "/swarm/x/registries";
@@ -109,5 +110,36 @@ async fn connections_to_tasks_are_refused_with_a_reason() {
             response.starts_with(&format!("HTTP/1.1 {status} ")) && response.contains(text),
             "{response}"
         );
+    }
+}
+
+#[tokio::test]
+async fn only_admins_add_a_private_registry() {
+    let fixture = RoleFixture::new();
+    let login = |registry: &str| json!({"ServerAddress": registry, "Username": "a", "Password": "b"});
+    let using = |name: &str, registry: &str| service(name, json!({"Image": format!("{registry}/app")}));
+    fixture.admin("POST swarm/x/registries", login("login.example")).await;
+    fixture.admin("POST services/create", using("first", "used.example")).await;
+    #[rustfmt::skip]
+    let cases = [ // registry, permitted
+        ("ghcr.io", true), ("login.example", true), ("used.example", true),
+        ("127.0.0.1:2375", false), ("localhost", false), ("Evil", false), ("ghcr.io:80", false), ("used.example.org", false),
+    ];
+    for (index, (registry, is_permitted)) in cases.into_iter().enumerate() {
+        let spec = using(&format!("s{index}"), registry);
+        for (request, body) in [
+            (format!("GET distribution/{registry}/app/json"), Value::Null),
+            (
+                format!("POST swarm/x/stacks/k{index}"),
+                json!({"Services": [{"Spec": using(&format!("k{index}_a"), registry)}]}),
+            ),
+            ("POST services/create".into(), spec),
+            ("POST swarm/x/registries".into(), login(registry)),
+        ] {
+            let error = fixture.send(AccessRole::Operator, &request, &body).await.err();
+            let is_refused =
+                error.as_ref().is_some_and(|error| error.message.contains("first use of the registry"));
+            assert_eq!(is_refused, !is_permitted, "{request} {body}: {error:?}");
+        }
     }
 }
