@@ -52,7 +52,7 @@ pub struct ServiceWrite<'a> {
     pub registry_auth: Option<&'a str>,
 }
 
-/// Updates the spec of the service `reference` with `edit`. Returns the service's ID and the daemon's warnings.
+/// Updates the spec of the service `reference` with `edit`. Returns the service's ID, and the daemon's warnings and notes.
 pub async fn service(
     client: &ApiClient,
     reference: &str,
@@ -77,10 +77,10 @@ pub async fn service(
     }
 }
 
-/// Returns the warnings in a response of the daemon.
+/// Returns the warnings and the notes in a response of the daemon.
 pub fn warnings(answer: &Value) -> Vec<String> {
-    let warnings = member_or_null(answer, &["Warnings"]).as_array();
-    warnings.into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+    let lists = ["Warnings", "Notes"].map(|key| member_or_null(answer, &[key]).as_array());
+    lists.into_iter().flatten().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
 /// Selects the join tokens and keys that an update of the cluster rotates.

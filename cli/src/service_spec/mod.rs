@@ -78,12 +78,7 @@ pub fn container(spec: &mut ServiceSpec) -> &mut ContainerSpec {
 /// Returns Docker's defaults for update or rollback settings. A spec without these settings gets the defaults as soon
 /// as the user specifies at least one setting.
 pub fn new_update_config() -> UpdateConfig {
-    UpdateConfig {
-        parallelism: 1,
-        failure_action: "pause".into(),
-        order: "stop-first".into(),
-        ..UpdateConfig::default()
-    }
+    UpdateConfig { parallelism: 1, failure_action: "pause".into(), ..UpdateConfig::default() }
 }
 
 /// Returns an error for options that are valid, but contradict each other or do not apply to this service. The exit

@@ -160,6 +160,10 @@ document! {
     pub struct ServiceUpdated {
         always:
         pub warnings: Vec<String>,
+
+        when_set:
+        /// Extension: decisions of the cluster that users should know, such as the order of the update.
+        pub notes: Vec<String>,
     }
 
     /// An entry in the history of a service: the current spec or an earlier one. `GET /swarm/x/services/{id}/history`

@@ -68,6 +68,7 @@ pub struct UpdateConfig {
     /// update only fails if there are more failures than `failure_ratio_max` permits.
     pub monitor: Option<Duration>,
     pub failure_ratio_max: Ratio,
+    /// `None` lets the managers select the order that suits the service.
     pub order: Option<UpdateOrder>,
     /// Maximum time until the next slot is completed. If it is exceeded, `failure_action` applies. `None` means no
     /// deadline. Docker does not have this setting.
@@ -92,10 +93,6 @@ impl UpdateConfig {
         self.monitor.unwrap_or(UPDATE_MONITOR_DEFAULT)
     }
 
-    pub fn order(&self) -> UpdateOrder {
-        self.order.unwrap_or_default()
-    }
-
     pub fn healthy_min(&self) -> Duration {
         self.healthy_min.unwrap_or_default()
     }
@@ -109,9 +106,8 @@ pub enum FailureAction {
     Rollback,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum UpdateOrder {
-    #[default]
     StopFirst,
     StartFirst,
 }

@@ -36,6 +36,12 @@ pub struct Task {
     /// The task also waits until the earlier tasks of its slot have stopped. `None` if the task does not have to wait.
     #[serde(default, skip_serializing_if = "is_default")]
     pub start_at: Option<Timestamp>,
+    /// `true` if the node only has room for this task after the earlier task of its slot has ended.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub takes_place_of_predecessor: bool,
+    /// `true` while the task only runs until its successor takes over. The scheduler then spreads tasks as if it had stopped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_being_replaced: bool,
     /// Earlier restarts in the same slot that led to this task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restarts: Option<Box<RestartHistory>>,
@@ -68,6 +74,8 @@ impl Task {
             desired,
             status: TaskStatus::default(),
             start_at: None,
+            takes_place_of_predecessor: false,
+            is_being_replaced: false,
             restarts: None,
             job_iteration: None,
             granted: None,
@@ -195,6 +203,9 @@ pub struct TaskStatus {
     /// `true` if the task can accept connections. Without a ready check, a running task is always ready.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: bool,
+    /// `true` as soon as the container has listened on a TCP port that a route or a published port leads to.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub listens: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub container: Option<Box<ContainerStatus>>,
     /// Ports of the node that lead to the task, for ports that are published in host mode.

@@ -16,3 +16,5 @@ pub mod tasks_go_forward;
 pub mod the_mesh_is_known;
 pub mod time_goes_forward;
 pub mod update_keeps_enough;
+
+pub use one_task_per_slot::may_start_first;

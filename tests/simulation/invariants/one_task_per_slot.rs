@@ -1,11 +1,10 @@
-//! Invariant: at most one task per slot should run, or two with the update order `start-first`. Otherwise, a service
-//! would run more tasks than requested, and two processes could write to the same data. A new task that waits for its
-//! predecessor or its restart delay counts as a task that should run, but the predecessor does not.
+//! Invariant: at most one task per slot may run, or two if new tasks start first. Otherwise, a service would run more tasks
+//! than requested, and two processes could write to the same data. One further task can wait for its start.
 
 use std::collections::BTreeSet;
 
-use common::object::ServiceId;
 use common::object::policy::UpdateOrder;
+use common::object::{Service, ServiceId, TaskState};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Collects the services that can have two tasks per slot. A service remains in the set after its update order has
@@ -17,12 +16,8 @@ pub struct OneTaskPerSlot {
 
 impl OneTaskPerSlot {
     pub fn check(&mut self, after: &Tables, changes: &[ProposedChange]) -> Result<(), String> {
-        for service in after.services.iter() {
-            let configs = [&service.spec().update, &service.spec().rollback];
-            if configs.into_iter().flatten().any(|config| config.order() == UpdateOrder::StartFirst) {
-                self.start_first.insert(service.id);
-            }
-        }
+        let services = after.services.iter().filter(|service| may_start_first(service));
+        self.start_first.extend(services.map(|service| service.id));
         for change in changes {
             let ProposedChange::Task(ObjectWrite::Create(task) | ObjectWrite::Update { value: task, .. }) =
                 change
@@ -32,11 +27,28 @@ impl OneTaskPerSlot {
             let most = if self.start_first.contains(&task.service) { 2 } else { 1 };
             let in_slot = after.tasks_of_slot(task.service, task.slot);
             // A completed task of a job keeps its desired state, so it must not be counted.
-            let wanted = in_slot.filter(|task| task.should_run() && !task.status.state.is_final()).count();
-            if wanted > most {
-                return Err(format!("{wanted} tasks should run in slot {} of {}", task.slot, task.service));
+            let wanted: Vec<_> =
+                in_slot.filter(|task| task.should_run() && !task.status.state.is_final()).collect();
+            let started = wanted.iter().filter(|task| task.desired > TaskState::Ready).count();
+            if started > most || wanted.len() > 2 {
+                return Err(format!(
+                    "{} tasks should run in slot {} of {}",
+                    wanted.len(),
+                    task.slot,
+                    task.service
+                ));
             }
         }
         Ok(())
     }
+}
+
+pub fn may_start_first(service: &Service) -> bool {
+    let spec = service.spec();
+    [&spec.update, &spec.rollback].into_iter().any(|config| {
+        match config.as_ref().and_then(|config| config.order) {
+            Some(order) => order == UpdateOrder::StartFirst,
+            None => spec.publishes_in_ingress() || spec.task.container.extra.ready.is_some(),
+        }
+    })
 }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::TaskId;
+use common::object::{Task, TaskId, TaskState};
 use manager::store::Tables;
 
 /// Checks all nodes. `ended` contains the tasks whose end was reported to a leader.
@@ -12,8 +12,11 @@ pub fn check(after: &Tables, ended: &BTreeSet<TaskId>) -> Result<(), String> {
     for node in after.nodes.iter() {
         let Some(description) = &node.description else { continue };
         let (mut nano_cpus, mut memory_bytes) = (0i64, 0i64);
-        for task in after.tasks_on_node(node.id).filter(|task| task.is_on_node() && !ended.contains(&task.id))
-        {
+        let tasks =
+            after.tasks_on_node(node.id).filter(|task| task.is_on_node() && !ended.contains(&task.id));
+        // Such a task is prepared, but does not start.
+        let is_held = |task: &Task| task.takes_place_of_predecessor && task.desired != TaskState::Running;
+        for task in tasks.filter(|task| !is_held(task) || task.status.state >= TaskState::Starting) {
             let spec = after.services.get(task.service).and_then(|service| service.spec_at(task.spec));
             let Some(spec) = spec else { return Err(format!("the spec of task {} does not exist", task.id)) };
             nano_cpus += spec.task.resources.reservations.nano_cpus;

@@ -13,7 +13,8 @@ pub fn check(before: &Tables, after: &Tables, changes: &[ProposedChange]) -> Res
         if let Err(error) = old.status.state.advance(new.status.state) {
             return Err(format!("task {}: {error}", value.id));
         }
-        if old.desired > new.desired {
+        // No node knows a task before its assignment.
+        if old.desired > new.desired && old.status.state >= common::object::TaskState::Assigned {
             return Err(format!(
                 "the desired state of task {} changed from {} back to {}",
                 value.id, old.desired, new.desired

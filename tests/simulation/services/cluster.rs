@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::policy::UpdateOrder;
 use common::object::rollout_policy::CANARY_LABEL;
 use common::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
 use common::random::{Random, SeededRandom};
@@ -20,6 +19,7 @@ use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Reject
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::addresses_are_given_once;
 use crate::invariants::data_stays::DataNodes;
+use crate::invariants::may_start_first;
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
 
 const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
@@ -207,13 +207,10 @@ impl ServiceWorld {
                 |other: &Task| service.schedule.is_none() || other.job_iteration == task.job_iteration;
             let in_slot = tables.tasks_of_slot(service.id, task.slot);
             let wanted: Vec<_> = in_slot.filter(|task| should_still_run(task) && is_rival(task)).collect();
-            let config = [&service.spec().update, &service.spec().rollback];
-            let starts_first = config
-                .iter()
-                .any(|config| config.as_ref().is_some_and(|c| c.order() == UpdateOrder::StartFirst));
-            let most = if starts_first || service.spec().labels.contains_key(CANARY_LABEL) { 2 } else { 1 };
+            let has_pairs = may_start_first(service) || service.spec().labels.contains_key(CANARY_LABEL);
+            let started = wanted.iter().filter(|task| task.desired > TaskState::Ready).count();
             assert!(
-                wanted.len() <= most,
+                wanted.len() <= 2 && (started <= 1 || has_pairs),
                 "{} tasks should run in {} {}",
                 wanted.len(),
                 service.name(),

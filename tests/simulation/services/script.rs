@@ -188,6 +188,7 @@ fn behaviour(settings: &[&str]) -> Result<TaskBehaviour> {
             Some(("start", value)) => behaviour.start = duration(value)?,
             Some(("stop", value)) => behaviour.stop = duration(value)?,
             Some(("ready", value)) => behaviour.ready = Some(duration(value)?),
+            Some(("listens", value)) => behaviour.listens = Some(duration(value)?),
             Some(("fails", value)) => behaviour.end = Some((duration(value)?, 1)),
             Some(("exits", value)) => behaviour.end = Some((duration(value)?, 0)),
             _ => bail!("unknown behaviour '{setting}'"),

@@ -18,6 +18,8 @@ pub struct TaskBehaviour {
     pub stop: Duration,
     /// Time from `running` until the task accepts connections, or `None` if it never does.
     pub ready: Option<Duration>,
+    /// Time from `running` until the task opens its port, or `None` if it never does.
+    pub listens: Option<Duration>,
     /// Time from `running` until the task ends, and its exit code. `None` if it runs until it is stopped.
     pub end: Option<(Duration, i64)>,
     /// If `true`, the worker rejects the task before it starts.
@@ -35,6 +37,7 @@ impl Default for TaskBehaviour {
             start: short,
             stop: short,
             ready: Some(Duration::ZERO),
+            listens: None,
             end: None,
             rejected: false,
             edits: None,
@@ -81,7 +84,9 @@ impl SimulatedWorker {
                 .then(|| Box::new(TaskData { anonymous, ..TaskData::default() }));
             run.status = TaskStatus { at, data, ..status };
         }
-        let news = run.status.state != task.status.state || run.status.ready != task.status.ready;
+        let news = run.status.state != task.status.state
+            || run.status.ready != task.status.ready
+            || run.status.listens != task.status.listens;
         (news.then(|| run.status.clone()), next_at)
     }
 
@@ -149,7 +154,11 @@ impl SimulatedTaskRun {
                     let at = self.since.plus(life);
                     (at, exited(code, at))
                 });
-                ready.into_iter().chain(end).min_by_key(|(at, _)| *at)
+                let listens = behaviour.listens.filter(|_| self.status.ready && !self.status.listens);
+                let listens = listens.map(|pause| {
+                    (self.since.plus(pause), TaskStatus { listens: true, ..self.status.clone() })
+                });
+                ready.into_iter().chain(listens).chain(end).min_by_key(|(at, _)| *at)
             }
             other => unreachable!("simulated workers do not use the state {other}"),
         }

@@ -170,12 +170,26 @@ fn read_tables(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
         PortProtocol::Udp => &["/proc/net/udp", "/proc/net/udp6"],
         PortProtocol::Sctp => &[],
     };
-    let read = |path: &&str| {
-        let mut table = String::new();
-        File::open(path).ok()?.take(SOCKET_TABLE_BYTES_MAX).read_to_string(&mut table).ok()?;
-        Some(listed(&table, protocol, port))
-    };
-    tables.iter().filter_map(read).flatten().collect()
+    tables
+        .iter()
+        .filter_map(|path| read_table(path))
+        .flat_map(|table| listed(&table, protocol, port))
+        .collect()
+}
+
+/// Returns `true` if the network namespace of a process accepts TCP connections from outside on one of the ports.
+pub fn listens(process: i64, ports: &[u16]) -> bool {
+    let tables =
+        ["tcp", "tcp6"].into_iter().filter_map(|name| read_table(&format!("/proc/{process}/net/{name}")));
+    let mut sockets =
+        tables.flat_map(|table| ports.iter().flat_map(move |port| listed(&table, PortProtocol::Tcp, *port)));
+    sockets.any(|socket| !socket.address.is_loopback())
+}
+
+fn read_table(path: &str) -> Option<String> {
+    let mut table = String::new();
+    File::open(path).ok()?.take(SOCKET_TABLE_BYTES_MAX).read_to_string(&mut table).ok()?;
+    Some(table)
 }
 
 fn listed(table: &str, protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
@@ -221,6 +235,15 @@ mod tests {
     }
     use proptest::prelude::*;
     use std::net::{TcpListener, TcpStream, UdpSocket};
+
+    #[test]
+    fn only_a_listener_for_other_machines_counts() {
+        for (address, expected) in [("0.0.0.0:0", true), ("127.0.0.1:0", false)] {
+            let listener = std::net::TcpListener::bind(address).unwrap();
+            let port = listener.local_addr().unwrap().port();
+            assert_eq!(listens(std::process::id().into(), &[1, port]), expected, "{address}");
+        }
+    }
 
     #[test]
     fn both_sources_list_the_sockets_of_a_port() {

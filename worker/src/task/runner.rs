@@ -7,6 +7,7 @@
 //! Long because all steps share the state of the runner. `data` and `writers` contain the steps that protect data.
 
 mod data;
+mod listener;
 mod project_files;
 mod writers;
 
@@ -457,6 +458,7 @@ impl TaskRunner {
         let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
         let mut changed = runtime.wait_until_changed(self.task, &seen);
         let mut compared = self.watch_files(&*runtime);
+        let mut listening = std::pin::pin!(self.wait_for_listener());
         loop {
             tokio::select! {
                 biased;
@@ -472,6 +474,10 @@ impl TaskRunner {
                 }
                 changes = &mut compared => {
                     self.status.changed_files = Some(changes);
+                    return self.publish();
+                }
+                () = &mut listening => {
+                    self.status.listens = true;
                     return self.publish();
                 }
                 verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, check.as_ref(), self.next_check) => {

@@ -92,7 +92,7 @@ fn options_change_only_their_own_settings() {
         ("--restart-condition none --restart-delay 1s --restart-max-delay 2s --restart-max-attempts 3 --restart-window 4s", json!({"TaskTemplate": {"ContainerSpec": {}}}),
          json!({"TaskTemplate": {"ContainerSpec": {}, "RestartPolicy": {"Condition": "none", "Delay": 1_000_000_000, "MaxDelay": 2_000_000_000, "MaxAttempts": 3, "Window": 4_000_000_000_i64}}})),
         ("--update-delay 1s --update-progress-deadline 1m --update-min-healthy 2s", json!({}),
-         json!({"UpdateConfig": {"Parallelism": 1, "FailureAction": "pause", "MaxFailureRatio": 0.0, "Order": "stop-first", "Delay": 1_000_000_000,
+         json!({"UpdateConfig": {"Parallelism": 1, "FailureAction": "pause", "MaxFailureRatio": 0.0, "Delay": 1_000_000_000,
              "ProgressDeadline": 60_000_000_000_i64, "MinHealthy": 2_000_000_000}})),
         ("--rollback-parallelism 0 --rollback-order start-first", json!({"RollbackConfig": {"Delay": 7}}),
          json!({"RollbackConfig": {"Delay": 7, "Parallelism": 0, "Order": "start-first"}})),

@@ -6,7 +6,7 @@ use super::{ConvertError, parse_word, version_to_api};
 use crate::engine_api::ObjectVersion;
 use crate::engine_api::service as api;
 use crate::limits::STOP_GRACE_DEFAULT;
-use crate::object::policy::{RESTART_DELAY_DEFAULT, UPDATE_MONITOR_DEFAULT};
+use crate::object::policy::{RESTART_DELAY_DEFAULT, UPDATE_MONITOR_DEFAULT, UpdateOrder};
 use crate::object::ports::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode};
 use crate::object::service::{JobStatus, UpdateStatus};
 use crate::object::{Service, ServiceMode, ServiceSpec};
@@ -75,7 +75,7 @@ pub fn service_spec_from_api(spec: api::ServiceSpec) -> Result<ServiceSpec, Conv
 
 /// Inserts Docker's default values for settings that the spec does not contain, such as the restart policy. Used if a
 /// client requests a service with `insertDefaults=true`.
-pub fn insert_defaults(spec: &mut api::ServiceSpec) {
+pub fn insert_defaults(spec: &mut api::ServiceSpec, order: UpdateOrder) {
     let task = &mut spec.task_template;
     if let Some(container) = &mut task.container_spec {
         container.stop_grace_period.get_or_insert(super::nanoseconds(STOP_GRACE_DEFAULT));
@@ -89,19 +89,19 @@ pub fn insert_defaults(spec: &mut api::ServiceSpec) {
     restart.max_attempts.get_or_insert(0);
     let is_job = spec.mode.replicated_job.is_some() || spec.mode.global_job.is_some();
     if !is_job {
-        insert_update_defaults(&mut spec.update_config);
-        insert_update_defaults(&mut spec.rollback_config);
+        insert_update_defaults(&mut spec.update_config, order);
+        insert_update_defaults(&mut spec.rollback_config, order);
     }
     set_if_empty(&mut spec.endpoint_spec.get_or_insert_default().mode, "vip");
 }
 
-fn insert_update_defaults(config: &mut Option<api::UpdateConfig>) {
+fn insert_update_defaults(config: &mut Option<api::UpdateConfig>, order: UpdateOrder) {
     // A service without update settings updates one task at a time. If a client sends update settings, a `parallelism`
     // of 0 updates all tasks at once.
     let config = config.get_or_insert(api::UpdateConfig { parallelism: 1, ..Default::default() });
     set_if_empty(&mut config.failure_action, "pause");
     config.monitor.get_or_insert(super::nanoseconds(UPDATE_MONITOR_DEFAULT));
-    set_if_empty(&mut config.order, "stop-first");
+    set_if_empty(&mut config.order, &order.to_string());
 }
 
 fn set_if_empty(word: &mut String, default: &str) {
@@ -234,7 +234,7 @@ mod tests {
     fn insert_defaults_keeps_values_that_are_set() {
         let mut spec = api::ServiceSpec::default();
         spec.task_template.container_spec = Some(Default::default());
-        insert_defaults(&mut spec);
+        insert_defaults(&mut spec, UpdateOrder::StopFirst);
         let expected = serde_json::json!({
             "Name": "", "Labels": {}, "Mode": {},
             "TaskTemplate": {
@@ -253,7 +253,7 @@ mod tests {
             r#"{"UpdateConfig":{"Parallelism":0,"Order":"start-first"},"TaskTemplate":{"RestartPolicy":{"Condition":"none"}},"Mode":{"Global":{}}}"#,
         )
         .expect("valid spec");
-        insert_defaults(&mut document);
+        insert_defaults(&mut document, UpdateOrder::StopFirst);
         let update = document.update_config.expect("the value is set");
         assert_eq!((update.parallelism, update.order.as_str()), (0, "start-first"));
         assert_eq!(update.monitor, Some(5_000_000_000));

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use cluster_state::decide::OrderReason;
 use cluster_state::decide::place::FreeResources;
 use cluster_state::problems::PortWarnings;
 use cluster_state::store::ObjectWrite;
@@ -68,7 +69,7 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let mut service = shown(&view.tables, &found, call.role());
     service.warnings = PortWarnings::of(&view.tables).about(&found);
     if with_defaults {
-        insert_defaults(&mut service.spec);
+        insert_defaults(&mut service.spec, OrderReason::without_setting(&view.tables, &found).order());
         service.endpoint.spec = service.spec.endpoint_spec.clone().unwrap_or_default();
     }
     Ok(view.add_consistency_headers(response::json(&service)?))
@@ -162,17 +163,19 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let changes = vec![updated.map_err(ApiError::with_code)?];
         seen = Some(version);
         let about_data = rules::data_warnings(tables, &changes[0]);
-        Ok((changes, about_data))
+        let notes = rules::order_note(tables, &changes[0]).into_iter().collect();
+        Ok((changes, (about_data, notes)))
     });
-    match (made.await, &wanted) {
-        (Ok(about_data), _) => warnings.extend(about_data),
+    let (about_data, notes) = match (made.await, &wanted) {
+        (Ok(texts), _) => texts,
         (Err(error), RequestedSpec::New(spec)) => {
             return Err(explain_unknown_network(context, error, &spec.task).await);
         }
         (Err(error), RequestedSpec::RollBack | RequestedSpec::RollBackTo(_)) => return Err(error),
-    }
+    };
+    warnings.extend(about_data);
     warnings.extend(forecast(context, name.clone()).await);
-    response::json(&ServiceUpdated { warnings })
+    response::json(&ServiceUpdated { warnings, notes })
 }
 
 /// Returns a warning if tasks of the service that a request has just written fit on no node.

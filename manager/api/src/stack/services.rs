@@ -95,6 +95,7 @@ impl StackDraft<'_> {
             ..stack_change("service", current.name(), current.id, "update")
         };
         self.warn_about_scaling(current.name(), &next);
+        self.result.notes.extend(rules::order_note(self.before, &next).filter(|_| about.replaces_tasks));
         self.push(next, about)
     }
 

@@ -20,6 +20,7 @@
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
 //!   of each slot. `deployment`: which services of a stack are rolled back together.
+//! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
 //! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
 //! - `reap`: which tasks, services and old specs to delete.
@@ -37,6 +38,7 @@ mod deployment;
 mod dirty;
 mod draft;
 mod enforce;
+mod handover;
 pub mod health;
 pub mod leases;
 pub mod liveness;
@@ -61,15 +63,18 @@ mod slot_order;
 mod start_order;
 mod up_to_date;
 mod update;
+mod update_order;
 pub mod upgrade;
 pub mod volume_jobs;
 mod volumes;
 
 pub use deployment::is_failed_revision;
+pub use handover::lacks_listener;
 pub use mode::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
 pub use planner::{Decision, Planner};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
+pub use update_order::OrderReason;
 
 use std::fmt;
 

@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::task::RestartHistory;
+use common::object::task_error::TaskError;
 use common::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskId, TaskSlot, TaskState};
 use common::random::Random;
 use common::time::Timestamp;
 
 use super::draft::Draft;
+use super::place::TaskPlacement;
 use super::start_order::waiting_error;
 use super::up_to_date::ServiceContext;
 use crate::store::Tables;
@@ -299,6 +301,17 @@ impl<'a> PlanningPass<'a> {
 /// Sorts the tasks of one slot, newest first.
 pub(super) fn newest_first(tasks: &mut [Arc<Task>]) {
     tasks.sort_by_key(|task| std::cmp::Reverse(age(task)));
+}
+
+pub(super) fn mark_assigned(task: &mut Task, placement: TaskPlacement, now: Timestamp) {
+    task.node = Some(placement.node);
+    task.granted = placement.granted;
+    task.status.state = TaskState::Assigned;
+    task.status.message = Box::default();
+    task.status.error = TaskError::default();
+    task.status.at = now;
+    task.status.applied_at = now;
+    task.record_milestones();
 }
 
 /// Sets the final state of a task, because its worker will not report it.

@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::task_error::TaskError;
 use common::object::{
     Cluster, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskSlot, TaskState,
 };
@@ -457,16 +456,7 @@ impl Planner {
         let placed = place::place(pass.tables(), &mut self.placement, pass.now);
         let now = pass.now;
         for assigned in placed.assigned {
-            pass.draft.edit_task(assigned.task, |task| {
-                task.node = Some(assigned.node);
-                task.granted = assigned.granted;
-                task.status.state = TaskState::Assigned;
-                task.status.message = Box::default();
-                task.status.error = TaskError::default();
-                task.status.at = now;
-                task.status.applied_at = now;
-                task.record_milestones();
-            });
+            pass.draft.edit_task(assigned.task, |task| super::pass::mark_assigned(task, assigned, now));
         }
         for (task, reason) in placed.waiting {
             pass.draft.edit_task(task, |task| task.status.error = reason);

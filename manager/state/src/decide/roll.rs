@@ -193,14 +193,9 @@ fn progress_from_tasks(
     let (tried, waits) = (is_ignored_restart(context, newest), is_blocked(newest));
     let midway = replaces && is_starting(newest);
     let phase = match serves {
-        // Replacing the slot would stop a serving task. This is also true in two cases that look like a replacement in
-        // progress:
-        // - The update order has changed to stop-first while a new task is starting. Replacing the slot again would
-        //   stop the old task immediately, although no other task is serving yet.
-        // - A failed node has returned, and its old task still runs, although another task replaced it long ago.
-        true if !midway || !update::starts_first(context) => Disruption::Serving,
-        false if !midway => Disruption::NotServing,
-        true | false => Disruption::AlreadyReplacing,
+        _ if midway => Disruption::AlreadyReplacing,
+        true => Disruption::Serving,
+        false => Disruption::NotServing,
     };
     let current = is_current(pass, context, newest);
     if !current && !context.is_paused() {
@@ -248,7 +243,7 @@ pub(super) fn is_restart(task: &Task) -> bool {
 }
 
 /// Returns `true` if the task is pending for a known reason, such as missing resources or a full subnet.
-fn is_blocked(task: &Task) -> bool {
+pub(super) fn is_blocked(task: &Task) -> bool {
     task.status.state < TaskState::Assigned && !task.status.error.is_empty()
 }
 

@@ -13,7 +13,7 @@ use common::object::{Task, TaskSlot, TaskState};
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
 use super::restart::{self, RestartCause};
 use super::up_to_date::ServiceContext;
-use super::{place, reap, rollout, slot_order, update};
+use super::{handover, place, reap, slot_order};
 use std::time::Duration;
 
 /// How long a new task waits until the task that it replaces has stopped. After that, the new task starts anyway.
@@ -37,7 +37,7 @@ pub(super) fn reconcile(pass: &mut PlanningPass, context: &mut ServiceContext, s
 /// starts tasks that were waiting, and deletes old tasks.
 pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
     restart_ended(pass, context, slot);
-    hand_over(pass, context, slot);
+    handover::advance(pass, context, slot);
     release(pass, context, slot);
     reap::slot(pass, context, slot);
 }
@@ -119,38 +119,9 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
     }
 }
 
-/// Stops the older tasks of a slot. One running task stays until the newest task has been serving for the minimum
-/// healthy time.
-fn hand_over(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
-    if rollout::keeps_old_tasks(context) {
-        return;
-    }
-    rollout::stop_restarted_old_task(pass, context, slot);
-    let mut wanted =
-        pass.tasks_of_slot(context.service.id, slot).into_iter().filter(|task| task.should_run());
-    let (Some(newest), others) = (wanted.next(), wanted.collect::<Vec<_>>()) else { return };
-    if others.is_empty() {
-        return;
-    }
-    let ready_at = newest.status.applied_at.plus(update::config(context).healthy_min());
-    let takes_over = newest.is_serving() && ready_at <= pass.now;
-    if newest.is_serving() && !takes_over {
-        pass.wake(ready_at, WakeTarget::Slot(context.service.id, slot));
-    }
-    // Until the newest task takes over, keep only the newest of the older tasks that are running.
-    let stays = match takes_over {
-        true => None,
-        false => others.iter().find(|task| task.status.state == TaskState::Running).map(|task| task.id),
-    };
-    for other in others {
-        if stays != Some(other.id) {
-            pass.stop(other.id);
-        }
-    }
-}
-
 /// Starts tasks whose start time has come, as soon as the earlier tasks of the slot have stopped. Waits for the earlier
-/// tasks for at most `PREDECESSOR_WAIT`. In a service with an order, a task also waits for the previous slot.
+/// tasks for at most `PREDECESSOR_WAIT`, unless a task needs their place. In a service with an order, a task also waits for
+/// the previous slot.
 fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
     let tasks = pass.tasks_of_slot(context.service.id, slot);
     let goal = context.mode().desired_state();
@@ -159,8 +130,13 @@ fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
         let waited_until = start_at.plus(PREDECESSOR_WAIT);
         let blocked =
             tasks.iter().any(|other| other.id != task.id && !other.should_run() && pass.is_alive(other));
+        let has_wanted_predecessor = tasks.iter().any(|other| other.id != task.id && other.should_run());
         if pass.now < start_at {
             pass.wake(start_at, WakeTarget::Slot(context.service.id, slot));
+        } else if has_wanted_predecessor && handover::waits_for_stop(pass, context, task)
+            || blocked && task.takes_place_of_predecessor
+        {
+            // A report about the predecessor, or about this task, causes the next check.
         } else if blocked && pass.now < waited_until {
             pass.wake(waited_until, WakeTarget::Slot(context.service.id, slot));
         } else if !slot_order::must_wait(pass, context, task) {

@@ -82,6 +82,15 @@ pub(super) fn next_replacement(
     next
 }
 
+/// Returns `false` if the task is ready and another slot is not. That slot can have failed while the successor of the task
+/// was prepared.
+pub(super) fn may_stop(pass: &mut PlanningPass, context: &ServiceContext, task: &Task) -> bool {
+    let Some(order) = context.slot_order().filter(|_| task.is_serving()) else { return true };
+    let tasks = pass.tables().tasks_of_service(task.service).filter(|other| other.should_run());
+    let others: BTreeSet<_> = tasks.map(|other| other.slot).filter(|slot| *slot != task.slot).collect();
+    others.into_iter().all(|slot| member_state(pass, context, order, slot) == MemberState::Ready)
+}
+
 /// Writes the reason why an update does not continue into its status.
 fn show_awaited_slot(pass: &mut PlanningPass, context: &ServiceContext, slot: Option<TaskSlot>) {
     let Some(update) = context.service.update.as_ref().filter(|_| context.is_updating()) else { return };
@@ -121,7 +130,8 @@ fn member_state(
     order: SlotOrder,
     slot: TaskSlot,
 ) -> MemberState {
-    let task = wanted_task(pass, context, slot).filter(|task| task.status.state == TaskState::Running);
+    let mut tasks = pass.tasks_of_slot(context.service.id, slot).into_iter();
+    let task = tasks.find(|task| task.should_run() && task.status.state == TaskState::Running);
     let Some(task) = task else { return MemberState::NotRunning };
     let node = task.node.and_then(|node| pass.tables().nodes.get(node));
     let ready_since = node.filter(|node| node.status.state == NodeState::Ready).map(|node| node.status.since);

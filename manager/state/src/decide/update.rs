@@ -10,38 +10,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::limits::MOVES_SHARE_PERCENT;
-use common::object::policy::{FailureAction, RestartCondition, UpdateConfig, UpdateOrder};
-use common::object::ports::PublishMode;
+use common::object::policy::{FailureAction, RestartCondition, UpdateConfig};
 use common::object::rollout_policy::RolloutPolicy;
 use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
-use common::object::volume::{has_single_writer, local_data};
 use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::place;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
-use super::{deployment, rollout, slot, slot_order};
+use super::update_order::{configured, is_rolling_back};
+use super::{deployment, handover, rollout, slot, slot_order};
 use crate::store::Tables;
 use crate::store::network_sharing::check_spec;
 
-/// Returns the configuration that applies to the replacement of tasks. During a rollback, even a paused one, this is
-/// the rollback configuration. Otherwise, it is the update configuration.
+/// Returns the configuration that applies to the replacement of tasks.
 pub(super) fn config(context: &ServiceContext) -> UpdateConfig {
-    configured(context).cloned().unwrap_or_else(UpdateConfig::when_absent)
-}
-
-fn configured(context: &ServiceContext) -> Option<&UpdateConfig> {
-    let spec = context.service.spec();
-    match is_rolling_back(context) {
-        true => spec.rollback.as_ref(),
-        false => spec.update.as_ref(),
-    }
-}
-
-fn is_rolling_back(context: &ServiceContext) -> bool {
-    let state = context.service.update.as_ref().map(|update| update.state);
-    matches!(state, Some(UpdateState::RollbackStarted | UpdateState::RollbackPaused))
+    configured(&context.service).cloned().unwrap_or_else(UpdateConfig::when_absent)
 }
 
 /// Starts an update if one is pending, replaces the next slots, and completes the update if all slots are done.
@@ -167,7 +152,7 @@ fn next_slot(context: &ServiceContext, roll: &ReplacementProgress, is_full: bool
 
 /// Returns the maximum number of slots that may be in progress at a time.
 fn width(context: &ServiceContext, roll: &ReplacementProgress) -> usize {
-    match configured(context) {
+    match configured(&context.service) {
         Some(UpdateConfig { parallelism: 0, .. }) => usize::MAX,
         Some(UpdateConfig { parallelism, .. }) => usize::try_from(*parallelism).unwrap_or(usize::MAX),
         None if context.is_updating() => 1,
@@ -198,8 +183,8 @@ fn recently_replaced(pass: &mut PlanningPass, context: &ServiceContext, roll: &R
     count
 }
 
-/// Stops the outdated or misplaced tasks of a slot and creates a new task, in the configured order. Creates no task if
-/// the slot already has a suitable one, or if only its node is wrong and the restart policy is `none`.
+/// Creates the successor of the outdated or misplaced tasks of a slot. `handover` stops the running one later. Creates no
+/// task if the slot already has a suitable one, or if only its node is wrong and the restart policy is `none`.
 fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot, marks: &PendingMoves) {
     let tasks = pass.tasks_of_slot(context.service.id, slot);
     let wanted: Vec<_> = tasks.iter().filter(|task| task.should_run()).collect();
@@ -221,31 +206,16 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
         return;
     }
     let running = wanted.iter().find(|task| task.status.state == TaskState::Running).map(|task| task.id);
-    // A new task with local data can only start on the node of the old task, which must be free before a drain ends.
-    // It only gets the anonymous volumes of the old task after that task has stopped.
-    let is_bound = (moves && !local_data(&context.service.spec().task.container).is_empty())
-        || place::has_anonymous_volumes(pass.tables(), &context.service);
-    let kept = running.filter(|_| starts_first(context) && !is_bound);
+    // A new task with data can only start on the node of the old task, which must be free before a drain ends.
+    let kept = running.filter(|_| !(moves && place::has_data(pass.tables(), &context.service)));
     wanted.iter().filter(|task| Some(task.id) != kept).for_each(|task| pass.stop(task.id));
     let alive = tasks.iter().any(|task| pass.is_alive(task));
+    let starts_first = kept.is_some() && handover::starts_first(pass, context);
     let hold =
-        if kept.is_none() && alive { StartCondition::AfterPredecessor } else { StartCondition::Immediately };
+        if alive && !starts_first { StartCondition::AfterPredecessor } else { StartCondition::Immediately };
     let old = wanted.first().filter(|_| context.is_paused()).map(|task| task.spec);
     let spec = old.unwrap_or(context.service.current.number);
     pass.create(context, slot, NewTask { spec, start: hold, restarts: None });
-}
-
-/// Returns `true` if the new task starts before the old task stops. The old task always stops first if two tasks cannot
-/// use the same fixed port of a node, must not write to the same data, or would be the same member of a cluster.
-pub(super) fn starts_first(context: &ServiceContext) -> bool {
-    let fixed = |spec: &common::object::ServiceSpec| {
-        let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-        ports.into_iter().any(|port| port.mode == PublishMode::Host && port.published != 0)
-    };
-    config(context).order() == UpdateOrder::StartFirst
-        && !fixed(context.service.spec())
-        && !has_single_writer(context.service.spec())
-        && context.slot_order().is_none()
 }
 
 /// Counts an ended task with the new spec as a failure of the update in progress, unless the task had run longer than
@@ -314,7 +284,7 @@ pub(super) fn apply_failure_action(
     context: &mut ServiceContext,
     cause: UpdateCause,
 ) {
-    let rolling_back = is_rolling_back(context);
+    let rolling_back = is_rolling_back(&context.service);
     let action = failure_action(context);
     let target = rollback_target(pass.tables(), &context.service);
     let text = match (action, rolling_back, target) {
@@ -416,7 +386,7 @@ fn complete(pass: &mut PlanningPass, context: &mut ServiceContext, roll: &Replac
         return;
     }
     let (now, worked) = (pass.now, roll.skipped.is_empty());
-    let (state, message) = match is_rolling_back(context) {
+    let (state, message) = match is_rolling_back(&context.service) {
         true => (UpdateState::RollbackCompleted, "rollback completed"),
         false => (UpdateState::Completed, "update completed"),
     };

@@ -61,6 +61,7 @@ pub(super) fn next_command(
         Some(TaskCause::FailingHealthCheck | TaskCause::Exited) => logs(service),
         // The program has exited with code 0.
         None if fault == TaskFault::CrashLoop && task.is_some() => logs(service),
+        None if fault == TaskFault::NotListening => logs(service),
         _ => explain(service),
     }
 }

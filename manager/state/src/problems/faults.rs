@@ -31,6 +31,7 @@ pub(super) enum TaskFault {
     DiskFull,
     OutOfMemory,
     FailingHealthCheck,
+    NotListening,
     CrashLoop,
     /// The task has failed, and its restart policy does not allow another task.
     NotRestarted,
@@ -54,7 +55,12 @@ pub(super) fn fault_of<'a>(slot: &ServiceSlot<'a>, now: Timestamp) -> Option<Slo
     if task.status.state == TaskState::Complete {
         return None; // earlier failures no longer matter
     }
-    let faults = [pending(task, now), repeated_end(slot, task, now), not_ready(task, now)];
+    let faults = [
+        pending(task, now),
+        repeated_end(slot, task, now),
+        not_ready(task, now),
+        not_listening(slot, task, now),
+    ];
     faults.iter().flatten().find(|fault| fault.is_lasting).or(faults.iter().flatten().next()).copied()
 }
 
@@ -153,6 +159,16 @@ fn not_ready(task: &Task, now: Timestamp) -> Option<SlotFault<'_>> {
         since,
         task: Some(task),
         is_lasting: now.since(since) >= NOT_READY_MAX,
+        needs_action: false,
+    })
+}
+
+fn not_listening<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> Option<SlotFault<'a>> {
+    slot.lacks_listener.then(|| SlotFault {
+        fault: TaskFault::NotListening,
+        since: task.state_since(),
+        task: Some(task),
+        is_lasting: now.since(task.state_since()) >= NOT_READY_MAX,
         needs_action: false,
     })
 }

@@ -2,6 +2,7 @@
 
 use common::object::{Service, Task, TaskSlot, TaskState};
 
+use crate::decide::lacks_listener;
 use crate::store::Tables;
 
 /// Tasks of one slot. Tasks of earlier runs of a job are left out.
@@ -10,6 +11,8 @@ pub struct ServiceSlot<'a> {
     pub newest: &'a Task,
     /// The newest task that should run.
     pub wanted: Option<&'a Task>,
+    /// `true` if an older task keeps running, because `wanted` does not accept connections.
+    pub lacks_listener: bool,
     /// `true` if a task of the slot is running, or has completed as intended.
     pub runs: bool,
     /// The newest task that has failed, was rejected or has completed.
@@ -25,12 +28,25 @@ impl<'a> ServiceSlot<'a> {
             match slots.last_mut().filter(|last| last.slot == task.slot) {
                 Some(last) => last.add(task),
                 None => {
-                    let mut slot =
-                        Self { slot: task.slot, newest: task, wanted: None, runs: false, last_end: None };
+                    let mut slot = Self {
+                        slot: task.slot,
+                        newest: task,
+                        wanted: None,
+                        lacks_listener: false,
+                        runs: false,
+                        last_end: None,
+                    };
                     slot.add(task);
                     slots.push(slot);
                 }
             }
+        }
+        for slot in &mut slots {
+            let Some(new) = slot.wanted.filter(|new| new.is_serving() && !new.status.listens) else {
+                continue;
+            };
+            let mut wanted = tables.tasks_of_slot(service.id, slot.slot).filter(|old| old.should_run());
+            slot.lacks_listener = wanted.any(|old| lacks_listener(tables, service, new, old));
         }
         slots
     }

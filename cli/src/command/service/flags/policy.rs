@@ -69,7 +69,7 @@ pub struct RollFlags {
     #[arg(long, id = "max-failure-ratio", value_name = "RATIO", value_parser = ratio, allow_hyphen_values = true)]
     pub max_failure_ratio: Option<f64>,
 
-    /// Order in which the old task stops and the new task starts [default: stop-first]
+    /// Order in which the old task stops and the new task starts [default: depends on the service]
     #[arg(long, id = "order", value_name = "ORDER", value_parser = ["start-first", "stop-first"])]
     pub order: Option<String>,
 

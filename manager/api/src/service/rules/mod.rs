@@ -26,13 +26,14 @@ mod table_test;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::{has_same_program, has_same_tasks, schedule};
+use cluster_state::decide::{OrderReason, has_same_program, has_same_tasks, is_up_to_date, schedule};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
 use common::object::replica_data::{scale_up_warning, unmount_warning};
+use common::object::rollout_policy::RolloutPolicy;
 use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
 use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{Service, ServiceId, ServiceSpec, Version};
+use common::object::{Service, ServiceId, ServiceSpec, Task, Version};
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
 
@@ -56,6 +57,20 @@ pub fn data_warnings(tables: &Tables, change: &ProposedChange) -> Vec<String> {
     let versions = tables.services.get(write.id()).zip(write.value());
     let unmounted = versions.and_then(|(before, after)| unmount_warning(before.spec(), after.spec()));
     scaling_warning(tables, change).into_iter().chain(unmounted).collect()
+}
+
+/// Returns the order in which an update replaces tasks, and the reason. Returns `None` if it replaces no tasks.
+pub fn order_note(tables: &Tables, change: &ProposedChange) -> Option<String> {
+    let ProposedChange::Service(write) = change else { return None };
+    let next = write.value().filter(|next| next.job.is_none())?;
+    let is_outdated = |task: &Task| {
+        let node = task.node.and_then(|node| tables.nodes.get(node));
+        task.should_run() && !is_up_to_date(next, task, node.map(|node| &**node))
+    };
+    let is_rollback = next.update.as_ref().is_some_and(|update| update.state.is_rollback());
+    let has_steps = RolloutPolicy::of(next.spec()).is_some() && !is_rollback;
+    (!has_steps && tables.tasks_of_service(next.id).any(|task| is_outdated(task)))
+        .then(|| format!("service {}: {}", next.name(), OrderReason::of(tables, next)))
 }
 
 /// Validates a spec and returns the change that creates the service. The store checks whether the name is unique.

@@ -42,7 +42,10 @@ pub fn unsuitable_tasks(tables: &Tables, node: &Node) -> Vec<(TaskId, FilterFail
 }
 
 fn runs(task: &Task) -> bool {
-    task.is_on_node() && task.should_run() && task.desired >= TaskState::Assigned
+    task.is_on_node()
+        && task.should_run()
+        && task.desired >= TaskState::Assigned
+        && !super::waits_for_place(task)
 }
 
 fn fits_needs(node: &Node, needs: &Needs) -> Result<(), FilterFailure> {

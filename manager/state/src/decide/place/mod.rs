@@ -11,6 +11,7 @@
 //!   the tasks that need them. `task_data`: the data of a task that has a node.
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
 //!   `shortage`: with which smaller reservation waiting tasks would fit. `forecast`: whether new tasks would fit.
+//! - `in_place`: a task that only fits instead of its predecessor.
 //! - `reserved`: the resources that tasks have reserved on a node, for users.
 //!
 //! Not here: how many tasks a service has (`mode`), and when a task is replaced (`restart`, `update`).
@@ -24,6 +25,7 @@ mod fits;
 mod forecast;
 mod groups;
 mod ids;
+mod in_place;
 mod index;
 mod needs;
 mod nodes;
@@ -46,6 +48,7 @@ pub use explain::{NodeSuitability, explain};
 pub use filter::{FilterFailure, NodeFilter};
 pub use fits::{fits, unsuitable_tasks};
 pub use forecast::could_run;
+pub use in_place::{in_place_of, waits_for_place};
 pub use reserved::ReservationSums;
 pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
 pub use spare::{StrandedTasks, worst_failure};

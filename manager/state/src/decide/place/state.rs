@@ -168,7 +168,7 @@ impl PlacementState {
     }
 
     fn part_of(&mut self, task: &Task) -> Option<PlacementPhase> {
-        let wanted = task.should_run();
+        let wanted = task.should_run() && !task.is_being_replaced;
         match task.node {
             Some(node) if task.is_on_node() => {
                 let node = self.nodes.index_of(node);

@@ -1,0 +1,111 @@
+//! Decides when the old task of a slot stops in favour of its successor. The old task stops as late as possible, so that it
+//! keeps running if the successor cannot start.
+//!
+//! Pure. If the successor starts first, the old task runs until the successor accepts connections. Otherwise, it runs until
+//! the successor is prepared: the node then has its image, its secrets and its files.
+//!
+//! Not here: which order a service has (`update_order`), and which slots are replaced (`update`).
+
+use common::object::policy::UpdateOrder;
+use common::object::ports::{PortProtocol, PublishMode};
+use common::object::{Service, Task, TaskSlot, TaskState};
+
+use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
+use super::roll::{is_blocked, is_current};
+use super::up_to_date::ServiceContext;
+use super::update_order::OrderReason;
+use super::{place, rollout, slot_order, update};
+use crate::http::is_routed;
+use crate::store::Tables;
+
+/// Stops the older tasks of a slot, except for one running task whose successor cannot take over yet.
+pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
+    if rollout::keeps_old_tasks(context) {
+        return;
+    }
+    rollout::stop_restarted_old_task(pass, context, slot);
+    let mut wanted =
+        pass.tasks_of_slot(context.service.id, slot).into_iter().filter(|task| task.should_run());
+    let (Some(new), others) = (wanted.next(), wanted.collect::<Vec<_>>()) else { return };
+    let old = others.iter().find(|task| task.status.state == TaskState::Running);
+    let stays = old.filter(|old| !takes_over(pass, context, &new, old)).map(|old| old.id);
+    for other in others.iter().filter(|other| Some(other.id) != stays) {
+        pass.stop(other.id);
+    }
+    if new.is_being_replaced {
+        pass.draft.edit_task(new.id, |task| task.is_being_replaced = false);
+    }
+    if let Some(stays) = stays {
+        // Two tasks that run at the same time both count towards the limit of their node.
+        let has_limit = context.service.spec().task.placement.replicas_max_per_node > 0;
+        let is_being_replaced = !has_limit || waits_for_stop(pass, context, &new);
+        pass.draft.edit_task(stays, |task| task.is_being_replaced = is_being_replaced);
+    } else if old.is_some() {
+        // The time for which a task waits for its predecessor begins now.
+        let now = pass.now;
+        pass.draft.edit_task(new.id, |task| task.start_at = task.start_at.map(|at| at.max(now)));
+    }
+}
+
+/// Returns `true` if the task must not start while an older task of its slot should run.
+pub(super) fn waits_for_stop(pass: &PlanningPass, context: &ServiceContext, task: &Task) -> bool {
+    task.desired <= TaskState::Ready
+        && !context.mode().runs_to_completion()
+        && !rollout::keeps_old_tasks(context)
+        && (task.takes_place_of_predecessor || !starts_first(pass, context))
+}
+
+pub(super) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> bool {
+    OrderReason::of(pass.tables(), &context.service).order() == UpdateOrder::StartFirst
+}
+
+/// Returns `true` if the old task listens on a port of the service, and the new task does not. Some programs never open
+/// their ports, so only the old task shows what to expect.
+pub fn lacks_listener(tables: &Tables, service: &Service, new: &Task, old: &Task) -> bool {
+    let ports = service.ports.iter();
+    let mut published =
+        ports.filter(|port| (port.mode, port.protocol) == (PublishMode::Ingress, PortProtocol::Tcp));
+    old.status.listens && !new.status.listens && (published.next().is_some() || is_routed(tables, service))
+}
+
+fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
+    if is_blocked(new) {
+        return make_room(pass, context, new, old);
+    }
+    let due = if waits_for_stop(pass, context, new) {
+        let is_prepared = new.status.state == TaskState::Ready && slot_order::may_stop(pass, context, old);
+        is_prepared.then(|| new.start_at.unwrap_or_default())
+    } else {
+        let serves = new.is_serving() && !lacks_listener(pass.tables(), &context.service, new, old);
+        serves.then(|| new.status.applied_at.plus(update::config(context).healthy_min()))
+    };
+    if let Some(due) = due.filter(|due| *due > pass.now) {
+        pass.wake(due, WakeTarget::Slot(new.service, new.slot));
+    }
+    due.is_some_and(|due| due <= pass.now)
+}
+
+/// Handles a successor that gets no node or no address. Returns `true` if the old task must stop although its successor is
+/// not prepared.
+fn make_room(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
+    if OrderReason::of(pass.tables(), &context.service) == OrderReason::Configured(UpdateOrder::StartFirst) {
+        return false;
+    }
+    if new.status.state == TaskState::New {
+        // Unless the service waits for another one, the task needs the address of its predecessor.
+        return context.service.waiting.is_none();
+    }
+    if pass.node_state(old) == TaskNodeState::Draining || is_current(pass, context, old) {
+        return true; // the old task must leave its node
+    }
+    if let Some(placement) = place::in_place_of(pass.tables(), &context.service, new, old) {
+        let now = pass.now;
+        pass.draft.edit_task(new.id, |task| {
+            // No node has received the task yet, so its desired state can still go back.
+            (task.desired, task.start_at) = (TaskState::Ready, task.start_at.or(Some(now)));
+            task.takes_place_of_predecessor = true;
+            mark_assigned(task, placement, now);
+        });
+    }
+    false
+}

@@ -1,0 +1,49 @@
+//! Places a task that only fits if it gets the resources, the host ports or the replica limit of its predecessor.
+//!
+//! Pure. The node prepares such a task while the predecessor runs, and starts it after the predecessor has ended.
+
+use common::object::{Service, Task, TaskSlot, TaskState};
+
+use super::TaskPlacement;
+use super::data::{DataLocation, DataUsers};
+use super::filter::{first_failure, static_failure};
+use super::has_data;
+use super::needs::Needs;
+use super::nodes::NodeEntry;
+use crate::store::Tables;
+
+/// Returns the placement of `new` on the node of `old`, or `None` if it does not even fit there without `old`.
+pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -> Option<TaskPlacement> {
+    let (node, spec) = (tables.nodes.get(old.node?)?, service.spec_at(new.spec)?);
+    if let (TaskSlot::Number(slot), true) = (new.slot, has_data(tables, service)) {
+        match DataUsers::of_services(tables).locate(tables, service, spec, slot) {
+            DataLocation::Anywhere { excluded } if !excluded.contains_key(&node.id) => {}
+            DataLocation::OnNodes { nodes, .. } if nodes.contains(&node.id) => {}
+            _ => return None,
+        }
+    }
+    let (mut entry, mut replicas) = (NodeEntry::of(node), 0);
+    for task in tables.tasks_on_node(node.id).filter(|task| task.is_on_node() && task.id != old.id) {
+        let is_own = task.service == service.id;
+        if is_own && has_given_its_place(tables, task) {
+            continue;
+        }
+        let spec = tables.services.get(task.service).and_then(|service| service.spec_at(task.spec));
+        let granted = task.granted.as_deref().unwrap_or_default();
+        entry.load.add(spec.map(|spec| Needs::of(spec)).as_ref(), granted, task.should_run());
+        replicas += u32::from(is_own && task.should_run());
+    }
+    let needs = Needs::of(spec);
+    let fits = first_failure(&needs, static_failure(&needs, node), &entry, replicas).is_none();
+    fits.then(|| TaskPlacement { task: new.id, node: node.id, granted: entry.grants(&needs) })
+}
+
+/// Returns `true` if the task uses no resources yet, because it waits for the place of its predecessor.
+pub fn waits_for_place(task: &Task) -> bool {
+    task.takes_place_of_predecessor && task.desired <= TaskState::Ready
+}
+
+fn has_given_its_place(tables: &Tables, task: &Task) -> bool {
+    let mut others = tables.tasks_of_slot(task.service, task.slot);
+    others.any(|other| other.id != task.id && other.node == task.node && waits_for_place(other))
+}

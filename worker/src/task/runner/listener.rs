@@ -1,0 +1,55 @@
+//! Detects when a container opens a port that a route or a published port leads to. Until then, its predecessor keeps
+//! running.
+//!
+//! Reads the socket table of the container instead of connecting, so that the program notices nothing.
+
+use std::time::Duration;
+
+use common::object::TaskState;
+use common::object::ports::{PortProtocol, PublishMode};
+use common::object::service::RuntimeKind;
+
+use super::TaskRunner;
+use crate::mesh::socket_table;
+use crate::ready;
+
+/// Maximum pause between two checks. Some programs never open their ports.
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+impl TaskRunner {
+    /// Returns when the task begins to listen. Never returns if this is already known, or if the task has no such port.
+    pub(super) fn wait_for_listener(&self) -> impl Future<Output = ()> + use<> {
+        let (status, spec) = (&self.status, &self.desired.spec);
+        let is_due = !status.listens
+            && status.state == TaskState::Running
+            && spec.task.runtime == RuntimeKind::Container;
+        let process = status.container.as_ref().map(|container| container.pid).filter(|_| is_due);
+        let is_published = |mode, protocol| (mode, protocol) == (PublishMode::Ingress, PortProtocol::Tcp);
+        let published = spec.ports.iter().filter(|port| is_published(port.mode, port.protocol));
+        let published: Vec<u16> = published.map(|port| port.target).collect();
+        let (service, since) = (self.desired.assigned.service, self.running_since);
+        let mut http = self.shared.http.subscribe();
+        async move {
+            let Some(process) = process else { return std::future::pending().await };
+            loop {
+                let mut ports = published.clone();
+                let table = http.borrow_and_update().clone();
+                ports.extend(
+                    table.routes.iter().filter(|route| route.service == service).map(|route| route.port),
+                );
+                if ports.is_empty() {
+                    // A service can get a route without new tasks.
+                    if http.changed().await.is_err() {
+                        return std::future::pending().await;
+                    }
+                    continue;
+                }
+                let check = tokio::task::spawn_blocking(move || socket_table::listens(process, &ports));
+                if check.await.unwrap_or_default() {
+                    return;
+                }
+                tokio::time::sleep(ready::first_pause(since.elapsed()).min(CHECK_PAUSE_MAX)).await;
+            }
+        }
+    }
+}
