@@ -139,7 +139,9 @@ fn status(seen: &Explanation, now: Timestamp) -> String {
         lines.push(format!("Since: {}", human::ago(&rollout.since, now).to_lowercase()));
         lines.push(format!("Tasks: {} old, {} new", rollout.old_tasks, rollout.new_tasks));
         lines.extend(rollout.gates.iter().map(|gate| format!("Gate:  {gate}")));
-        if rollout.can_promote {
+        if rollout.is_worse {
+            lines.push(format!("Next:  swarm rollout abort {name}"));
+        } else if rollout.can_promote {
             lines.push(format!("Next:  swarm rollout promote {name}, or swarm rollout abort {name}"));
         }
     } else if let Some(progress) = &seen.update_progress {

@@ -248,6 +248,8 @@ document! {
         when_set:
         /// The result of each gate with its numbers, as sentences.
         pub gates: Vec<String>,
+        /// `true` if the new tasks exceed the limit of a gate, with too few samples to withdraw them.
+        pub is_worse: bool,
     }
 
     /// Progress of the update or rollback in `update_status`.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// Label of a service in the mesh that contains its `TrafficSplit`. Users cannot set it.
 const SPLIT_LABEL: &str = "swarm.rollout.split";
@@ -24,6 +25,9 @@ pub struct RolloutStatus {
     pub message: String,
     /// The latest stored result of each gate, with its numbers.
     pub gates: Vec<String>,
+    /// `true` if the new tasks exceed the limit of a gate, with too few samples to withdraw them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_worse: bool,
     /// Numbers of the old and of the new tasks that have ended during the rollout.
     pub ended_old: u64,
     pub ended_new: u64,
@@ -65,7 +69,7 @@ impl RolloutStatus {
     /// Returns a status without results of gates, and without ended tasks.
     pub fn new(old_version: u64, split: TrafficSplit, phase: RolloutPhase, since: Timestamp) -> Self {
         let (message, gates) = Default::default();
-        Self { old_version, split, phase, since, message, gates, ended_old: 0, ended_new: 0 }
+        Self { old_version, split, phase, since, message, gates, is_worse: false, ended_old: 0, ended_new: 0 }
     }
 
     /// Returns `true` if a slot can have an old and a new task, and neither replaces the other.

@@ -144,11 +144,16 @@ pub async fn observe(client: &ApiClient, id: &str) -> Result<ServiceObservation,
 
 /// Prints how to continue the update of the service if it is paused, or if its rollout waits.
 fn report_pause(seen: &Explanation) {
-    if seen.rollout.as_ref().is_some_and(|rollout| rollout.is_at_rest) {
+    if let Some(rollout) = seen.rollout.as_ref().filter(|rollout| rollout.is_at_rest) {
         let name = &seen.name;
-        note(&format!(
-            "Continue with `swarm rollout promote {name}`, or return with `swarm rollout abort {name}`."
-        ));
+        note(&match rollout.is_worse {
+            true => format!(
+                "The new tasks are worse than the old ones. Return with `swarm rollout abort {name}`."
+            ),
+            false => format!(
+                "Continue with `swarm rollout promote {name}`, or return with `swarm rollout abort {name}`."
+            ),
+        });
     }
     if let Some(cause) = seen.verdict.causes.first().filter(|_| seen.verdict.state == ServiceState::Paused) {
         note(&format!("service {}: {}\n{}", seen.name, cause.summary, problem::details(cause).trim_end()));

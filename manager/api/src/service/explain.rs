@@ -140,6 +140,7 @@ fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
         can_promote: status.can_promote(),
         is_at_rest: status.phase == RolloutPhase::Keeping || (status.can_promote() && policy.hold.is_none()),
         gates: status.gates.clone(),
+        is_worse: status.is_worse,
     })
 }
 

@@ -24,6 +24,8 @@ const FAILED_CHECKS_SHARE_MAX: f64 = 0.1;
 pub enum GateVerdict {
     Good,
     Unknown,
+    /// The new tasks exceed the limit and are worse than the old tasks, but there are too few samples to be certain.
+    Worse,
     Failed,
 }
 
@@ -110,6 +112,7 @@ pub fn judge(
     let word = match verdict {
         GateVerdict::Good => "good",
         GateVerdict::Unknown => "unknown",
+        GateVerdict::Worse => "worse",
         GateVerdict::Failed => "failed",
     };
     Some((verdict, format!("{gate} {word} ({numbers})")))
@@ -145,10 +148,10 @@ fn failures(old: EventSum, new: EventSum, percent_max: f64, unit: &str) -> (Gate
         new.sum >= FAILURES_MIN && new.mean() - old.mean() > STANDARD_ERRORS_MIN * error
     };
     let verdict = match is_worse {
-        _ if old.count < SAMPLES_MIN => GateVerdict::Unknown,
-        true if is_certain() => GateVerdict::Failed,
-        false if new.count >= SAMPLES_MIN => GateVerdict::Good,
-        true | false => GateVerdict::Unknown,
+        true if old.count >= SAMPLES_MIN && is_certain() => GateVerdict::Failed,
+        true => GateVerdict::Worse,
+        false if old.count.min(new.count) >= SAMPLES_MIN => GateVerdict::Good,
+        false => GateVerdict::Unknown,
     };
     let numbers = format!(
         "new: {:.0} of {:.0} {unit} failed, old: {:.0} of {:.0}",
@@ -161,8 +164,9 @@ fn failures(old: EventSum, new: EventSum, percent_max: f64, unit: &str) -> (Gate
 fn checks(new: EventSum) -> (GateVerdict, String) {
     let verdict = match new.mean() > FAILED_CHECKS_SHARE_MAX {
         true if new.sum >= CHECKS_MIN => GateVerdict::Failed,
+        true => GateVerdict::Worse,
         false if new.count >= CHECKS_MIN => GateVerdict::Good,
-        true | false => GateVerdict::Unknown,
+        false => GateVerdict::Unknown,
     };
     (verdict, format!("new: {:.0} of {:.0} requests failed", new.sum, new.count))
 }
@@ -179,10 +183,12 @@ fn query(old: EventSum, new: EventSum, limit: f64) -> (GateVerdict, String) {
 }
 
 fn latency(old: EventSum, new: EventSum, limit_ms: f64) -> (GateVerdict, String) {
+    let has_samples = old.count.min(new.count) >= SAMPLES_MIN;
     let verdict = match new.mean() > limit_ms.max(WORSE_FACTOR * old.mean()) {
-        _ if old.count.min(new.count) < SAMPLES_MIN => GateVerdict::Unknown,
-        true => GateVerdict::Failed,
-        false => GateVerdict::Good,
+        true if has_samples => GateVerdict::Failed,
+        true => GateVerdict::Worse,
+        false if has_samples => GateVerdict::Good,
+        false => GateVerdict::Unknown,
     };
     let (new_ms, old_ms) = (new.mean(), old.mean());
     let numbers =
@@ -222,20 +228,21 @@ mod tests {
             (errors,  (0.0, 900.0),   (0.0, 100.0),   Good),
             (errors,  (0.0, 900.0),   (5.0, 100.0),   Failed),
             (refused, (0.0, 900.0),   (5.0, 5.0),     Failed),  // a broken version needs few samples
-            (errors,  (0.0, 900.0),   (4.0, 100.0),   Unknown), // above the limit, but possibly by chance
+            (errors,  (0.0, 900.0),   (4.0, 100.0),   Worse),   // above the limit, but possibly by chance
+            (errors,  (0.0, 243.0),   (5.0, 115.0),   Worse),
             (errors,  (0.0, 9000.0),  (9.0, 1000.0),  Good),    // worse, but within the limit
             (errors,  (45.0, 900.0),  (6.0, 100.0),   Good),    // the old tasks fail, too
             (errors,  (0.0, 900.0),   (0.0, 99.0),    Unknown),
             (errors,  (0.0, 99.0),    (0.0, 900.0),   Unknown),
             (refused, (0.0, 0.0),     (0.0, 0.0),     Unknown),
             (path,    (0.0, 0.0),     (0.0, 3.0),     Good),
-            (path,    (0.0, 0.0),     (2.0, 3.0),     Unknown),
+            (path,    (0.0, 0.0),     (2.0, 3.0),     Worse),
             (path,    (0.0, 0.0),     (3.0, 3.0),     Failed),
             (path,    (0.0, 0.0),     (3.0, 60.0),    Good),
             (latency, (800.0, 900.0), (900.0, 100.0), Good),    // the old tasks are slow, too
             (latency, (100.0, 900.0), (900.0, 100.0), Failed),
             (latency, (100.0, 900.0), (400.0, 100.0), Good),
-            (latency, (100.0, 900.0), (900.0, 10.0),  Unknown),
+            (latency, (100.0, 900.0), (900.0, 10.0),  Worse),
             (query,   (0.0, 3.0),     (0.2, 3.0),     Failed),
             (query,   (0.15, 3.0),    (0.2, 3.0),     Good),
             (query,   (0.0, 2.0),     (0.0, 2.0),     Unknown),

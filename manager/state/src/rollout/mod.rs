@@ -160,7 +160,9 @@ impl StepWindow {
         let held = wall.since(status.since.max(update.progress_at));
         let over = policy.hold.filter(|hold| update.state == UpdateState::Updating && held >= *hold);
         let mut changed = service.clone();
-        changed.rollout.as_mut()?.gates = results.into_iter().map(|(_, text)| text).collect();
+        let shown = changed.rollout.as_mut()?;
+        shown.gates = results.into_iter().map(|(_, text)| text).collect();
+        shown.is_worse = verdict == GateVerdict::Worse;
         match (verdict, over) {
             (GateVerdict::Failed, _) => {
                 phase::enter(
@@ -180,7 +182,15 @@ impl StepWindow {
                     format!("too little traffic for the gate {numbers}. Continue anyway with `{command}`");
                 phase::pause(&mut changed, cause, wall);
             }
-            (GateVerdict::Good | GateVerdict::Unknown, _) => {
+            (GateVerdict::Worse, Some(hold)) if now.since(self.opened_at) >= hold => {
+                let name = service.name();
+                let cause = format!(
+                    "new tasks that are worse than the old ones: {numbers}. Return with `swarm rollout abort {name}`, or \
+                     measure again with `swarm rollout resume {name}`"
+                );
+                phase::pause(&mut changed, cause, wall);
+            }
+            (GateVerdict::Good | GateVerdict::Unknown | GateVerdict::Worse, _) => {
                 if self.stored.is_some_and(|(at, stored)| stored == verdict && now.since(at) < NUMBERS_PERIOD)
                 {
                     return None;

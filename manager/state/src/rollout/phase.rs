@@ -59,6 +59,7 @@ pub(crate) fn enter(
         RolloutPhase::Finishing => (100, "the old tasks are replaced".to_owned()),
     };
     status.message = if reason.is_empty() { text } else { format!("{reason}; {text}") };
+    status.is_worse = false;
     (status.phase, status.split.percent, status.since) = (phase, percent, now);
     if let Some(update) = service.update.as_mut().filter(|update| update.state == UpdateState::Updating) {
         update.message.clone_from(&status.message);
