@@ -34,7 +34,7 @@ pub async fn wait(
     result: &StackResult,
     purpose: WaitPurpose,
 ) -> anyhow::Result<()> {
-    wait_with_advice(client, flags, stack, result, &next_step(stack, result.revision, purpose)).await
+    wait_with_advice(client, flags, stack, result, purpose, &next_step(stack, result.revision, purpose)).await
 }
 
 /// Waits like `wait`, and prints `advice` after a service has failed.
@@ -43,6 +43,7 @@ pub async fn wait_with_advice(
     flags: &WaitFlags,
     stack: &str,
     result: &StackResult,
+    purpose: WaitPurpose,
     advice: &str,
 ) -> anyhow::Result<()> {
     let changed =
@@ -55,8 +56,7 @@ pub async fn wait_with_advice(
             id: id.clone(),
             name: name.clone(),
             is_unchanged,
-            // For its services, the rollback of a stack is an ordinary update, which can fail and be rolled back.
-            check: ConvergenceCheck::new(WaitPurpose::Apply),
+            check: ConvergenceCheck::new(purpose),
             state: String::new(),
             reported_reason: String::new(),
         })

@@ -139,7 +139,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let control = context.control()?;
     let mut warnings = match &wanted {
         RequestedSpec::New(spec) => rules::warnings(&control.local_tables(), spec),
-        RequestedSpec::RollBack | RequestedSpec::RollBackTo(_) => Vec::new(),
+        RequestedSpec::Restore(_) | RequestedSpec::RollBack | RequestedSpec::RollBackTo(_) => Vec::new(),
     };
     // Identifies the specs of the service for which the client's `version` was already checked: the number of the
     // current spec, and the count of earlier specs. After a write conflict, `change` calls the closure again. `version`
@@ -171,7 +171,7 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         (Err(error), RequestedSpec::New(spec)) => {
             return Err(explain_unknown_network(context, error, &spec.task).await);
         }
-        (Err(error), RequestedSpec::RollBack | RequestedSpec::RollBackTo(_)) => return Err(error),
+        (Err(error), _) => return Err(error),
     };
     warnings.extend(about_data);
     warnings.extend(forecast(context, name.clone()).await);

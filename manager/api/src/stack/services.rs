@@ -84,7 +84,10 @@ impl StackDraft<'_> {
             let ports = published_in(&current.ports, &spec);
             let released =
                 Service { ports, virtual_ips: kept_virtual_ips(current, &spec), ..current.clone() };
-            let wanted = RequestedSpec::New(Arc::new(spec));
+            let wanted = match self.restored {
+                Some(_) => RequestedSpec::Restore(Arc::new(spec)),
+                None => RequestedSpec::New(Arc::new(spec)),
+            };
             rules::update(&self.after, &released, None, wanted, self.context.now)?
         } else {
             self.with_credentials(current, spec)?

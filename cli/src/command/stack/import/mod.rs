@@ -44,6 +44,7 @@ use crate::output::note;
 use crate::parse::duration::Nanoseconds;
 use crate::parse::filter::with_filters;
 use crate::parse::members::member_or_null;
+use crate::progress::WaitPurpose;
 
 /// How long the tasks of a failed import can take to end.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(10 * 60);
@@ -240,7 +241,7 @@ impl<'a> StackImport<'a> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
             _ = hangup.recv() => {}
-            outcome = wait::wait_with_advice(self.client, &flags, stack, &result, next_step) => {
+            outcome = wait::wait_with_advice(self.client, &flags, stack, &result, WaitPurpose::Apply, next_step) => {
                 return outcome;
             }
         }

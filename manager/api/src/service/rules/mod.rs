@@ -96,6 +96,8 @@ pub fn create(
 #[derive(Clone, Debug)]
 pub enum RequestedSpec {
     New(Arc<ServiceSpec>),
+    /// Rolls the service back to a spec that it does not store, such as the one in a revision of its stack.
+    Restore(Arc<ServiceSpec>),
     /// Rolls the service back to its previous spec.
     RollBack,
     /// Rolls the service back to the earlier spec with this number.
@@ -129,6 +131,13 @@ pub fn update(
                 // still returns to the spec from before the update. A rollout continues in the same way.
                 (value.update, value.previous) = (service.update.clone(), service.previous);
             }
+        }
+        RequestedSpec::Restore(mut spec) => {
+            check_replacement(tables, service, &spec)?;
+            references::resolve(tables, &mut Arc::make_mut(&mut spec).task, Some(&service.spec().task))?;
+            keep_replicas_in_range(Arc::make_mut(&mut spec), Some(service.spec()));
+            value.replace_spec(spec, now);
+            value.update = service.job.is_none().then(|| rollback_status(now));
         }
         RequestedSpec::RollBack => {
             let number = service.previous.filter(|number| service.earlier.contains_key(number));
@@ -231,8 +240,12 @@ fn check_references(tables: &Tables, service: &Service, number: u64) -> Result<(
 fn roll_back(service: &mut Service, number: u64, now: Timestamp) {
     let returned = service.restore_spec(number, now);
     debug_assert!(returned, "the caller has checked that the spec is stored");
-    let message = "manually requested rollback";
-    service.update = Some(UpdateStatus::new(UpdateState::RollbackStarted, message, now));
+    service.update = Some(rollback_status(now));
+}
+
+/// With this status, the planner uses the rollback configuration, and skips canary steps and gates.
+fn rollback_status(now: Timestamp) -> UpdateStatus {
+    UpdateStatus::new(UpdateState::RollbackStarted, "manually requested rollback", now)
 }
 
 /// Removes earlier specs that no task uses, the oldest first, until the encoded service is at most `SERVICE_BYTES_MAX`
