@@ -20,6 +20,8 @@ document! {
         pub base_revision: Option<u64>,
         /// Only returns the changes, and writes nothing.
         pub dry_run: bool,
+        /// Writes nothing if the response has `questions`.
+        pub ask: bool,
         /// Removes the services of the stack that the request does not contain.
         pub prune: bool,
     }
@@ -44,9 +46,11 @@ document! {
     /// Body of `POST /swarm/x/stacks/{name}/rollback`.
     pub struct StackRollbackRequest {
         when_set:
-        /// Revision to restore. By default, the one before the current revision.
+        /// Revision to restore. By default, the last one before the current revision that has worked.
         pub revision: Option<u64>,
         pub dry_run: bool,
+        /// Writes nothing if the response has `questions`.
+        pub ask: bool,
     }
 
     /// Response to a deployment, a rollback or a removal of a stack.
@@ -59,6 +63,8 @@ document! {
 
         when_set:
         pub warnings: Vec<String>,
+        /// Effects of the request that the user may not expect, and should confirm.
+        pub questions: Vec<String>,
         /// Decisions of the cluster that users should know, such as the nodes that have a mounted path.
         pub notes: Vec<String>,
         /// Services of the stack that the request does not contain, and that keep running.
@@ -112,5 +118,7 @@ document! {
         pub restored: Option<u64>,
         /// `true` if the deployment has failed, or if one of its services was rolled back.
         pub failed: bool,
+        /// `true` if the next deployment has replaced the revision before its services had converged.
+        pub unfinished: bool,
     }
 }

@@ -42,6 +42,9 @@ pub struct StackRevision {
     /// again, so its successor records this.
     #[serde(default, skip_serializing_if = "is_default")]
     pub follows_failure: bool,
+    /// `true` if this revision has replaced the one before it while its services had not converged.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub follows_unfinished: bool,
     /// Names of the services that belonged to operators. They belong to operators again, whoever restores the revision.
     #[serde(default, skip_serializing_if = "is_default")]
     pub services_of_operators: Vec<String>,

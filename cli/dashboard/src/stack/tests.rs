@@ -24,6 +24,7 @@ fn service(name: &str, running_tasks: u64, desired_tasks: u64) -> ServiceOvervie
 
 fn revision(number: u64, changes: &[&str]) -> StackRevision {
     StackRevision {
+        unfinished: false,
         number,
         created_at: Timestamp(NOW.0 - (10 - number) * 7_200_000_000_000).to_rfc3339(),
         current: number == 3,

@@ -60,6 +60,7 @@ fn row(revision: &StackRevision, now: Timestamp) -> Value {
         "State": match (revision.failed, revision.current) {
             (true, _) => "failed",
             (false, true) => "current",
+            (false, false) if revision.unfinished => "unfinished",
             (false, false) => "",
         },
         "Since": human::ago(&revision.created_at, now),
@@ -83,6 +84,7 @@ mod tests {
             created_at: Timestamp(number * 60_000_000_000).to_rfc3339(),
             current: number == 3,
             failed: number == 2,
+            unfinished: false,
             author: "ann".into(),
             services: 2,
             changes: changes.iter().map(|change| (*change).to_owned()).collect(),

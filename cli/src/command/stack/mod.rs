@@ -7,6 +7,7 @@
 mod build;
 mod changes;
 mod config;
+mod confirm;
 mod deploy;
 mod diff;
 mod files;

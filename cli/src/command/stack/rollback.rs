@@ -1,18 +1,18 @@
 //! `swarm stack rollback`: restores an earlier revision of a stack.
 
-use common::engine_api::stack::{StackResult, StackRollbackRequest};
+use common::engine_api::stack::StackRollbackRequest;
 
 use super::files::stack_name;
-use super::{changes, path, wait};
+use super::{changes, confirm, path, wait};
 use crate::client::ApiClient;
 use crate::command::service::flags::wait::WaitFlags;
 use crate::progress::WaitPurpose;
 
 /// Restore an earlier revision of a stack
 ///
-/// Restores the services and networks of the revision, and the versions of its secrets and configs. Without --to, the
-/// stack returns to the revision before the current one, and a second rollback reverts the first one. Revisions that
-/// have failed are skipped. Use `swarm stack history` to list the revisions.
+/// Restores the services and networks of the revision, and the versions of its secrets and configs, without canary steps.
+/// Rotated secrets keep their value. Without --to, the stack returns to the last revision before the current one that has
+/// worked, and a second rollback reverts the first one. Use `swarm stack history` to list the revisions.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -30,14 +30,21 @@ pub struct Args {
     #[arg(long)]
     pub dry_run: bool,
 
+    /// Do not ask before removing labels that a command has set, or restoring a revision that has never worked
+    #[arg(short, long)]
+    pub yes: bool,
+
     #[command(flatten)]
     pub wait: WaitFlags,
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let stack = stack_name(args.stack)?;
-    let request = StackRollbackRequest { revision: args.to, dry_run: args.dry_run };
-    let result: StackResult = client.post_for(&format!("{}/rollback", path(&stack)), &request).await?;
+    let result = confirm::send(&stack, args.yes || args.dry_run, async |ask| {
+        let request = StackRollbackRequest { revision: args.to, dry_run: args.dry_run, ask };
+        Ok(client.post_for(&format!("{}/rollback", path(&stack)), &request).await?)
+    });
+    let result = result.await?;
     if args.dry_run {
         return Ok(changes::print_plan(&stack, &result)?);
     }

@@ -28,8 +28,8 @@ enum StackAction {
 
 pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: StackDeployRequest = call.json(context).await?;
-    let StackDeployRequest { base_revision, prune, dry_run, .. } = request;
-    let options = DeployOptions { base_revision, prune, dry_run, restored: None };
+    let StackDeployRequest { base_revision, prune, dry_run, ask, .. } = request;
+    let options = DeployOptions { base_revision, prune, dry_run, ask, restored: None };
     let mut content = StackContent::from_request(&call.name, request)?;
     let control = context.control()?;
     let tables = control.local_tables();
@@ -96,9 +96,7 @@ async fn write(context: &ApiContext, call: ApiCall, action: StackAction) -> ApiR
         let context = PlanContext { role, author: &author, now: control.now(), random: &mut SystemRandom };
         match &action {
             StackAction::Deploy(content, options) => plan::deploy(tables, stack, content, *options, context),
-            StackAction::RollBack(StackRollbackRequest { revision, dry_run }) => {
-                plan::roll_back(tables, stack, *revision, *dry_run, context)
-            }
+            StackAction::RollBack(request) => plan::roll_back(tables, stack, request, context),
         }
     });
     response::json(&written.await?)

@@ -32,6 +32,7 @@ pub fn rows(tables: &Tables, stack: &str, role: AccessRole) -> Result<Vec<Row>, 
         },
         restored: revision.restored,
         failed: is_failed_revision(tables, revision),
+        unfinished: revisions.get(index + 1).is_some_and(|next| next.follows_unfinished),
     };
     Ok(revisions.iter().enumerate().map(row).rev().collect())
 }

@@ -5,14 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::is_failed_revision;
 use cluster_state::decide::place::FreeResources;
+use cluster_state::decide::{is_failed_revision, is_unfinished_revision};
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
-use common::engine_api::stack::StackResult;
+use common::engine_api::stack::{StackResult, StackRollbackRequest};
 use common::limits::STACK_REVISIONS_MAX;
 use common::object::stack::DeployedSpec;
 use common::object::{ObjectMeta, StackRevision, StackRevisionId, Version};
+use common::time::Timestamp;
 
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;
@@ -34,6 +35,8 @@ pub struct DeployOptions {
     pub prune: bool,
     /// If `true`, the plan contains only the result and no changes, so that nothing is written.
     pub dry_run: bool,
+    /// If `true`, a result with questions turns the deployment into a dry run.
+    pub ask: bool,
     /// If this deployment is a rollback, the number of the revision that it restores.
     pub restored: Option<u64>,
 }
@@ -52,6 +55,10 @@ pub fn deploy(
     let mut revisions = tables.revisions_of_stack(stack).into_iter();
     draft.restored =
         revisions.find(|revision| Some(revision.number) == options.restored).map(|found| &**found);
+    if let Some(restored) = draft.restored.filter(|restored| !has_worked(tables, restored, draft.context.now))
+    {
+        draft.result.questions.push(format!("revision {} has never worked completely", restored.number));
+    }
     draft.problems = content.problems.clone();
     draft.result.notes.clone_from(&content.notes);
     // Remove services first, so that other services can publish the ports of the removed services.
@@ -78,19 +85,19 @@ pub fn deploy(
     draft.finish(options)
 }
 
-/// Returns the changes that restore the revision `number` of a stack. Without a number, restores the last revision
-/// before the newest one that has not failed.
+/// Returns the changes that restore a revision of a stack. Without a number, restores the last revision
+/// before the newest one that has worked.
 pub fn roll_back(
     tables: &Tables,
     stack: &str,
-    number: Option<u64>,
-    dry_run: bool,
+    request: &StackRollbackRequest,
     context: PlanContext,
 ) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
-    let revision = revision_to_restore(tables, stack, number)?;
+    let revision = revision_to_restore(tables, stack, request.revision, context.now)?;
     let content = StackContent::from_revision(tables, revision);
     let restored = Some(revision.number);
-    let options = DeployOptions { prune: true, dry_run, restored, ..DeployOptions::default() };
+    let StackRollbackRequest { dry_run, ask, .. } = *request;
+    let options = DeployOptions { prune: true, dry_run, ask, restored, ..DeployOptions::default() };
     deploy(tables, stack, &content, options, context)
 }
 
@@ -98,11 +105,12 @@ fn revision_to_restore<'a>(
     tables: &'a Tables,
     stack: &str,
     number: Option<u64>,
+    now: Timestamp,
 ) -> Result<&'a Arc<StackRevision>, ApiError> {
     let revisions = tables.revisions_of_stack(stack);
     let found = match number {
         Some(number) => revisions.iter().find(|revision| revision.number == number),
-        None => revisions.iter().rev().skip(1).find(|revision| !is_failed_revision(tables, revision)),
+        None => revisions.iter().rev().skip(1).find(|revision| has_worked(tables, revision, now)),
     };
     if let Some(found) = found {
         return Ok(found);
@@ -110,10 +118,15 @@ fn revision_to_restore<'a>(
     if revisions.is_empty() && StackMembers::of(tables, stack).is_empty() {
         return Err(not_found(stack));
     }
-    let wanted = number.map_or("no earlier revision".into(), |number| format!("no revision {number}"));
+    let wanted =
+        number.map_or("no earlier revision that has worked".into(), |number| format!("no revision {number}"));
     let kept: Vec<String> = revisions.iter().map(|revision| revision.number.to_string()).collect();
     let kept = if kept.is_empty() { "none".into() } else { kept.join(", ") };
     Err(ApiError::invalid(format!("stack {stack} has {wanted}; available revisions: {kept}")))
+}
+
+fn has_worked(tables: &Tables, revision: &StackRevision, now: Timestamp) -> bool {
+    !is_failed_revision(tables, revision) && !is_unfinished_revision(tables, revision, now)
 }
 
 /// Returns an error if another client has deployed the stack since the caller read its revision.
@@ -187,7 +200,7 @@ impl StackDraft<'_> {
             self.changes.extend(revisions.iter().take(surplus).map(|revision| remove_revision(revision)));
         }
         self.check_size()?;
-        if options.dry_run {
+        if options.dry_run || (options.ask && !self.result.questions.is_empty()) {
             self.check_writes()?;
             self.result.revision = newest;
             // A dry run creates no objects, so the IDs of new objects are meaningless.
@@ -225,6 +238,8 @@ impl StackDraft<'_> {
         let newest = self.before.revisions_of_stack(self.stack).pop();
         StackRevision {
             follows_failure: newest.is_some_and(|newest| is_failed_revision(self.before, newest)),
+            follows_unfinished: newest
+                .is_some_and(|newest| is_unfinished_revision(self.before, newest, self.context.now)),
             services_of_operators: Vec::new(), // set when the proposal is admitted
             deployed: deployed.collect(),
             id: StackRevisionId::generate(self.context.random),

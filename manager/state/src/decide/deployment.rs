@@ -1,58 +1,37 @@
 //! Rolls back the services of one deployment of a stack together.
 //!
 //! Pure. Each service is written in a proposal of its own, so the other services derive their rollback from the stored
-//! state of the failed one. A service leaves the deployment as soon as it gets another spec.
+//! state of the failed one. A service leaves the deployment as soon as it gets another spec. A deployment that
+//! has replaced an unfinished one includes it.
 
 use std::sync::Arc;
 
 use common::object::container::MountKind;
-use common::object::service::{ServiceSpecVersion, UpdateCause};
+use common::object::service::UpdateCause;
 use common::object::stack::{DeployedSpec, STACK_LABEL};
 use common::object::task::TaskMilestone;
 use common::object::volume::{LostDataPolicy, lost_data_policy};
 use common::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
 
 use super::pass::PlanningPass;
+use super::revisions::{is_version, undone_revisions};
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
 use super::update;
 use crate::store::Tables;
 
-/// Returns `true` if the deployment of a revision has failed, or if one of its services was rolled back.
-pub fn is_failed_revision(tables: &Tables, revision: &StackRevision) -> bool {
-    let mut revisions = tables.revisions_of_stack(&revision.stack).into_iter();
-    match revisions.find(|next| next.number > revision.number) {
-        Some(next) => next.follows_failure,
-        None => revision.deployed.iter().any(|deployed| has_failed(tables, deployed)),
-    }
-}
-
-fn has_failed(tables: &Tables, deployed: &DeployedSpec) -> bool {
-    let Some(service) = tables.services.get(deployed.service) else { return false };
-    let update = service.update.as_ref();
-    if !is_version(&service.current, deployed) {
-        let is_last = service.earlier.values().next_back().is_some_and(|newest| is_version(newest, deployed));
-        return is_last && update.is_some_and(|update| update.state.is_rollback());
-    }
-    let run = service.job.filter(|_| service.schedule.is_none()).map(|job| job.iteration);
-    let tasks =
-        || tables.tasks_of_service(service.id).filter(|task| run.is_some() && task.job_iteration == run);
-    let is_failed_job = tasks().next().is_some()
-        && tasks().all(|task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected));
-    is_failed_job || update.is_some_and(|update| update.state.is_paused() && update.failed > 0)
-}
-
 /// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of
 /// earlier deployments that the rollback would also undo.
 pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> Vec<String> {
-    let Some(newest) = revision_of(tables, service) else { return Vec::new() };
+    let undone = revisions_of(tables, service);
+    let Some(first) = undone.first() else { return Vec::new() };
     let is_undone = |revision: &&Arc<StackRevision>| {
-        revision.id == newest.id
+        revision.number >= first.number
             || revision
                 .deployed
                 .iter()
                 .any(|deployed| deployed.service == service.id && deployed.number > target)
     };
-    let undone = tables.revisions_of_stack(&newest.stack).into_iter().filter(is_undone);
+    let undone = tables.revisions_of_stack(&first.stack).into_iter().filter(is_undone);
     let members = undone
         .flat_map(|revision| members(tables, revision))
         .filter(|member| is_irreversible(tables, member));
@@ -61,8 +40,7 @@ pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> V
 
 /// Makes the planner check the other services of the deployment, because `service` is being rolled back.
 pub(super) fn recheck_members(pass: &mut PlanningPass, service: &Service) {
-    let revision = revision_of(pass.tables(), service);
-    let members: Vec<_> = revision
+    let members: Vec<_> = revisions_of(pass.tables(), service)
         .into_iter()
         .flat_map(|revision| members(pass.tables(), revision))
         .map(|member| member.id)
@@ -76,10 +54,15 @@ pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceCont
     if service.previous.is_none() {
         return; // the deployment has created the service
     }
-    let Some(revision) = revision_of(tables, service) else { return };
-    let Some(failed) = revision.deployed.iter().find_map(|deployed| failed_service(tables, deployed)) else {
-        return;
+    let undone = revisions_of(tables, service);
+    let Some(newest) = undone.last() else { return };
+    // A rollback from before the newest deployment has no effect on it.
+    let is_recent = |failed: &&Arc<Service>| failed.current.at >= newest.meta.created_at;
+    let failed_in = |revision: &&Arc<StackRevision>| {
+        let mut failed = revision.deployed.iter().filter_map(|deployed| failed_service(tables, deployed));
+        failed.find(|failed| revision.id == newest.id || is_recent(failed))
     };
+    let Some(failed) = undone.iter().find_map(failed_in) else { return };
     let cause = UpdateCause::OtherService(failed.name().into());
     if !is_irreversible(tables, service)
         && let Some(number) = update::rollback_target(tables, service)
@@ -90,11 +73,20 @@ pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceCont
     }
 }
 
-/// Returns the newest revision of the service's stack, if it has set the current spec of the service.
-fn revision_of<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<StackRevision>> {
-    let revision = tables.revisions_of_stack(service.spec().labels.get(STACK_LABEL)?).pop()?;
-    let mut own = revision.deployed.iter().filter(|deployed| deployed.service == service.id);
-    own.any(|deployed| is_version(&service.current, deployed)).then_some(revision)
+/// Returns the number of the first spec that a rollback of the deployment undoes, if the deployment has set the current spec.
+pub(super) fn first_undone_spec(tables: &Tables, service: &Service) -> Option<u64> {
+    let mut deployed = revisions_of(tables, service).into_iter().flat_map(|revision| &revision.deployed);
+    deployed.find(|deployed| deployed.service == service.id).map(|deployed| deployed.number)
+}
+
+/// Returns the revisions that a rollback undoes together, if one of them has set the current spec of the service.
+fn revisions_of<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Arc<StackRevision>> {
+    let stack = service.spec().labels.get(STACK_LABEL);
+    let undone = stack.map(|stack| undone_revisions(tables, stack)).unwrap_or_default();
+    let mut deployed = undone.iter().flat_map(|revision| &revision.deployed);
+    let is_member =
+        deployed.any(|deployed| deployed.service == service.id && is_version(&service.current, deployed));
+    if is_member { undone } else { Vec::new() }
 }
 
 /// Returns the services that still have their spec from this deployment.
@@ -116,10 +108,6 @@ fn failed_service<'a>(tables: &'a Tables, deployed: &DeployedSpec) -> Option<&'a
     let is_last = service.current.number < deployed.number
         && service.earlier.values().next_back().is_some_and(|newest| is_version(newest, deployed));
     (has_failed && is_last && service.previous.is_none()).then_some(service)
-}
-
-fn is_version(version: &ServiceSpecVersion, deployed: &DeployedSpec) -> bool {
-    (version.number, version.at) == (deployed.number, deployed.at)
 }
 
 /// Returns `true` if the current spec may have migrated data, which the old program could then destroy.

@@ -19,7 +19,7 @@
 //! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
-//!   of each slot. `deployment`: which services of a stack are rolled back together.
+//!   of each slot. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
 //! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
 //! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
@@ -53,6 +53,7 @@ mod reap;
 mod rebalance;
 mod reports;
 mod restart;
+mod revisions;
 pub mod roles;
 mod roll;
 mod rollout;
@@ -68,11 +69,11 @@ pub mod upgrade;
 pub mod volume_jobs;
 mod volumes;
 
-pub use deployment::is_failed_revision;
 pub use handover::lacks_listener;
 pub use mode::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
 pub use planner::{Decision, Planner};
+pub use revisions::{is_failed_revision, is_unfinished_revision};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use update_order::OrderReason;
 

@@ -356,16 +356,18 @@ fn pause_update(
     });
 }
 
-/// Returns the number of the spec for an automatic rollback: the last spec that worked, or else the previous one.
-/// Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks.
+/// Returns the number of the spec for an automatic rollback: the last spec that worked before the deployment, or else the
+/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks.
 pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
-    let may_use_networks =
-        |version: &ServiceSpecVersion| check_spec(tables, Some(service), service, version).is_ok();
-    let previous = || {
-        let previous = service.earlier.get(&service.previous?);
-        previous.filter(|version| !version.rollback_forbidden && may_use_networks(version))
+    let is_allowed = |version: &ServiceSpecVersion| {
+        !version.rollback_forbidden && check_spec(tables, Some(service), service, version).is_ok()
     };
-    service.last_working_version_if(may_use_networks).or_else(previous).map(|version| version.number)
+    let before_deployment = deployment::first_undone_spec(tables, service).and_then(|first| {
+        service.last_working_version_if(|version| version.number < first && is_allowed(version))
+    });
+    let previous = || service.earlier.get(&service.previous?).filter(|version| is_allowed(version));
+    let working = before_deployment.or_else(|| service.last_working_version_if(is_allowed));
+    working.or_else(previous).map(|version| version.number)
 }
 
 /// Completes the update when no slot is outdated or in progress and the newest task has run for the monitoring period.

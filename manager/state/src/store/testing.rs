@@ -105,6 +105,7 @@ prop_compose! {
             services: vec![Arc::new(ServiceSpec { name: service, ..ServiceSpec::default() })],
             deployed: Vec::new(),
             follows_failure: false,
+            follows_unfinished: false,
             services_of_operators: Vec::new(),
         }
     }

@@ -12,7 +12,7 @@ mod writers;
 use std::sync::Arc;
 
 use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
-use common::engine_api::stack::{StackDeployRequest, StackResult};
+use common::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use common::object::cluster::Authority;
 use common::object::sensitive::Sensitive;
 use common::object::{
@@ -79,14 +79,15 @@ impl StackFixture {
 
     fn deploy(&mut self, request: Value) -> Result<StackResult, ApiError> {
         let request: StackDeployRequest = serde_json::from_value(request).expect("valid JSON");
-        let StackDeployRequest { base_revision, prune, dry_run, .. } = request;
-        let options = DeployOptions { base_revision, prune, dry_run, restored: None };
+        let StackDeployRequest { base_revision, prune, dry_run, ask, .. } = request;
+        let options = DeployOptions { base_revision, prune, dry_run, ask, restored: None };
         let content = StackContent::from_request(STACK, request)?;
         self.run(|tables, context| plan::deploy(tables, STACK, &content, options, context))
     }
 
     fn roll_back(&mut self, number: Option<u64>) -> Result<StackResult, ApiError> {
-        self.run(|tables, context| plan::roll_back(tables, STACK, number, false, context))
+        let request = StackRollbackRequest { revision: number, ..StackRollbackRequest::default() };
+        self.run(|tables, context| plan::roll_back(tables, STACK, &request, context))
     }
 
     fn remove(&mut self) -> Result<StackResult, ApiError> {
