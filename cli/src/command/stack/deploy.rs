@@ -8,7 +8,7 @@ use common::object::AccessRole;
 use super::build::BuildMode;
 use super::files::FileFlags;
 use super::images::StackImageFlags;
-use super::{build, changes, grant, images, path, project, wait};
+use super::{build, changes, confirm, grant, images, path, project, wait};
 use crate::client::{ApiClient, escape};
 use crate::command::service::flags::wait::WaitFlags;
 use crate::exit::ExitReason;
@@ -44,6 +44,10 @@ pub struct Args {
     #[arg(long)]
     pub dry_run: bool,
 
+    /// Do not ask before removing labels that a command has set
+    #[arg(short, long)]
+    pub yes: bool,
+
     #[command(flatten)]
     pub wait: WaitFlags,
 }
@@ -72,7 +76,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         (true, true) => BuildMode::List,
         (true, false) => BuildMode::Build,
     };
-    let options = SendOptions { dry_run: args.dry_run, build };
+    let options = SendOptions { dry_run: args.dry_run, is_confirmed: args.yes, build };
     let (stack, result) = send(client, &args.content, args.stack, options).await?;
     if args.dry_run {
         return Ok(changes::print_plan(&stack, &result)?);
@@ -90,6 +94,8 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 pub struct SendOptions {
     /// Only requests the changes that a deployment would make. The daemon does not apply them.
     pub dry_run: bool,
+    /// Skips the questions to the user.
+    pub is_confirmed: bool,
     pub build: BuildMode,
 }
 
@@ -156,7 +162,11 @@ pub async fn send_converted(
         }
     }
     request.dry_run = options.dry_run;
-    let result = client.post_for(&path(&stack), &request).await?;
+    let result = confirm::send(&stack, options.is_confirmed || options.dry_run, async |ask| {
+        request.ask = ask;
+        Ok(client.post_for(&path(&stack), &request).await?)
+    });
+    let result = result.await?;
     Ok((stack, result))
 }
 
@@ -189,7 +199,7 @@ mod tests {
             images: StackImageFlags { resolve_image: ResolveImage::Never, with_registry_auth: false },
         };
         let client = ApiClient::new(DaemonSocket::from_socket(&socket));
-        let options = SendOptions { dry_run: true, build: BuildMode::List };
+        let options = SendOptions { dry_run: true, is_confirmed: false, build: BuildMode::List };
         let request = tokio::select! {
             request = first_request => request,
             sent = send(&client, &content, Some("shop".into()), options) => panic!("no request: {sent:?}"),

@@ -9,7 +9,8 @@
 //!   individual objects, and `draft` collects their changes. `problems` collects all errors of a request.
 //! - `project`: rules for the files of the project that services mount. `host_paths`: where services with paths of
 //!   the nodes run. `find_paths`: which nodes have these paths. `shared_folders`: which services share them.
-//! - `writers`: checks what a deployment does to existing data, such as starting a second writer.
+//! - `writers`: checks what a deployment does to existing data, such as starting a second writer. `manual_changes`: what it
+//!   does to the changes of commands.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;
@@ -18,6 +19,7 @@ mod find_paths;
 pub(crate) mod handlers;
 mod history;
 mod host_paths;
+mod manual_changes;
 mod members;
 mod objects;
 pub mod plan;

@@ -74,6 +74,7 @@ impl StackDraft<'_> {
             self.context.role,
         );
         fields.extend(project::known_file_changes(self.before, current.spec(), &spec));
+        self.ask_about_labels(current.spec(), &spec);
         let mut same = spec.clone();
         same.task.registry_auth.clone_from(&current.spec().task.registry_auth);
         let has_new_content = same != **current.spec();

@@ -219,7 +219,7 @@ impl<'a> StackImport<'a> {
                 .push(format!("node.id=={}", self.node));
         }
         converted.request.services.iter_mut().for_each(|service| keep_folders_in_place(&mut service.spec));
-        let options = SendOptions { dry_run, build: BuildMode::Skip };
+        let options = SendOptions { dry_run, is_confirmed: false, build: BuildMode::Skip };
         Ok(deploy::send_converted(self.client, &self.content, stack, converted, options).await?.1)
     }
 

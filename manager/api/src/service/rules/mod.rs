@@ -33,6 +33,7 @@ use common::object::replica_data::{scale_up_warning, unmount_warning};
 use common::object::rollout_policy::RolloutPolicy;
 use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
 use common::object::service::{UpdateState, UpdateStatus};
+use common::object::stack::STACK_LABEL;
 use common::object::{Service, ServiceId, ServiceSpec, Task, Version};
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
@@ -71,6 +72,22 @@ pub fn order_note(tables: &Tables, change: &ProposedChange) -> Option<String> {
     let has_steps = RolloutPolicy::of(next.spec()).is_some() && !is_rollback;
     (!has_steps && tables.tasks_of_service(next.id).any(|task| is_outdated(task)))
         .then(|| format!("service {}: {}", next.name(), OrderReason::of(tables, next)))
+}
+
+/// Returns a reminder if an update changes a service of a stack, because the next deployment would undo it.
+pub fn stack_note(before: &Service, change: &ProposedChange) -> Option<String> {
+    let ProposedChange::Service(write) = change else { return None };
+    let (stack, mut next) =
+        (before.spec().labels.get(STACK_LABEL)?, ServiceSpec::clone(write.value()?.spec()));
+    // Deployments keep these settings.
+    next.task.force_update = before.spec().task.force_update;
+    next.task.registry_auth.clone_from(&before.spec().task.registry_auth);
+    (next != **before.spec()).then(|| {
+        format!(
+            "service {} belongs to the stack {stack}. Make the same change in its Compose file, or the next deployment undoes it",
+            before.name()
+        )
+    })
 }
 
 /// Validates a spec and returns the change that creates the service. The store checks whether the name is unique.
