@@ -4,18 +4,23 @@
 //! secret is available only to tasks that use it.
 //!
 //! A payload has one name and one or more versions. The spec of a service refers to a specific version. A new version
-//! therefore reaches the tasks through an update of the service, and a rollback restores the earlier version.
+//! therefore reaches the tasks through an update of the service, and a rollback restores the earlier version, unless a
+//! rotation of the secret has replaced it.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::container::DriverConfig;
+use super::project_blobs::sha256;
 use super::sensitive::SensitiveBytes;
 use super::words::words;
 use super::{ObjectMeta, PayloadId, ServiceId, TaskId};
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
+
+/// Maximum number of replaced values that a secret or config remembers. The oldest ones are dropped.
+const RETIRED_VALUES_MAX: usize = 1000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Payload {
@@ -25,6 +30,10 @@ pub struct Payload {
     pub spec: PayloadSpec,
     /// Versions of the data, oldest first. The list is never empty. New references use the last version.
     pub versions: Vec<PayloadVersion>,
+    /// Digests of the values that rotations have replaced, oldest first. They outlive their versions, because the file of
+    /// a stack can still contain such a value.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retired_values: Vec<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -65,7 +74,14 @@ impl Payload {
         now: Timestamp,
     ) -> Self {
         let first = PayloadVersion { number: 1, created_at: now, data, is_from_operator: false };
-        Self { id, meta: ObjectMeta::default(), kind, spec, versions: vec![first] }
+        Self {
+            id,
+            meta: ObjectMeta::default(),
+            kind,
+            spec,
+            versions: vec![first],
+            retired_values: Vec::new(),
+        }
     }
 
     /// Returns the newest version, which new references use.
@@ -75,6 +91,27 @@ impl Payload {
 
     pub fn version(&self, number: u64) -> Option<&PayloadVersion> {
         self.versions.iter().find(|version| version.number == number)
+    }
+
+    /// Records that a rotation has replaced all values except the newest one.
+    pub fn retire_old_values(&mut self) {
+        let newest = self.digest(&self.newest().data);
+        for digest in self.versions.iter().map(|version| self.digest(&version.data)).collect::<Vec<_>>() {
+            if !self.retired_values.contains(&digest) {
+                self.retired_values.push(digest);
+            }
+        }
+        self.retired_values.retain(|digest| *digest != newest);
+        self.retired_values.drain(..self.retired_values.len().saturating_sub(RETIRED_VALUES_MAX));
+    }
+
+    pub fn is_retired(&self, data: &SensitiveBytes) -> bool {
+        !self.retired_values.is_empty() && self.retired_values.contains(&self.digest(data))
+    }
+
+    fn digest(&self, data: &SensitiveBytes) -> u64 {
+        let digest = sha256(&[&sha256(data.reveal())[..], &self.id.0.to_le_bytes()].concat());
+        u64::from_le_bytes(*digest.first_chunk().expect("a digest has 32 bytes"))
     }
 }
 

@@ -67,7 +67,8 @@ pub fn step(
         )));
     }
     if rotation.number == 0 {
-        let rotated = with_new_version(tables, payload, data, now)?;
+        let mut rotated = with_new_version(tables, payload, data, now)?;
+        rotated.retire_old_values();
         rotation.number = rotated.newest().number;
         if rotation.number != payload.newest().number {
             changes.push(ProposedChange::Payload(ObjectWrite::update(rotated)));

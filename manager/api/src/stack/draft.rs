@@ -1,12 +1,13 @@
 //! Collects the changes to the objects of a stack. Each change is computed from the state after all earlier ones, so
 //! that a service can use a network that the same request creates. Pure.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use cluster_state::store::{ProposedChange, Tables};
 use common::engine_api::stack::{StackChange, StackResult};
 use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
-use common::object::{AccessRole, StackRevision};
+use common::object::{AccessRole, PayloadId, StackRevision};
 use common::random::Random;
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
@@ -35,6 +36,8 @@ pub struct StackDraft<'a> {
     pub changes: Vec<ProposedChange>,
     /// The revision that a rollback restores.
     pub restored: Option<&'a StackRevision>,
+    /// Secrets that keep their value, because the request contains a value that a rotation has replaced.
+    pub rotated_secrets: BTreeSet<PayloadId>,
     pub problems: StackProblems,
     /// The response to the client, which describes the changes of this draft.
     pub result: StackResult,
@@ -49,6 +52,7 @@ impl<'a> StackDraft<'a> {
             after: tables.clone(),
             changes: Vec::new(),
             restored: None,
+            rotated_secrets: BTreeSet::new(),
             problems: StackProblems::default(),
             result: StackResult::default(),
         }

@@ -3,7 +3,8 @@
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::stack::StackChange;
 use common::object::labels::OPERATORS_LABEL;
-use common::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId};
+use common::object::payload::PayloadSpec;
+use common::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};
 
 use super::content::RequestedPayload;
 use super::draft::{StackDraft, stack_change};
@@ -65,7 +66,24 @@ impl StackDraft<'_> {
             return self.push(change, stack_change(kind, name, id, "create"));
         };
         check_member(&object_label(kind, name), &payload.spec.labels, self.stack)?;
-        let next = self.next_payload(&payload, requested)?;
+        let next = match (payload.is_retired(data), kind) {
+            (true, PayloadKind::Secret) => {
+                let warning = "keeps its value, because `swarm secret rotate` has replaced the one in the file. Update the file";
+                self.warn(kind, name, warning);
+                self.rotated_secrets.insert(payload.id);
+                Payload {
+                    spec: PayloadSpec { labels: spec.labels.clone(), ..payload.spec.clone() },
+                    ..Payload::clone(&payload)
+                }
+            }
+            (is_retired, _) => {
+                let next = self.next_payload(&payload, requested)?;
+                if is_retired && next.newest().number != payload.newest().number {
+                    self.warn(kind, name, "the file replaces the value that `swarm config rotate` has set");
+                }
+                next
+            }
+        };
         if next == *payload {
             return Ok(());
         }

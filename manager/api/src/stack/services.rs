@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::decide::is_up_to_date;
+use cluster_state::decide::{is_up_to_date, keep_rotated_secrets, used_version};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
@@ -38,8 +38,15 @@ impl StackDraft<'_> {
         }
         project::separate_privileged_folders(&mut spec);
         project::check_changes_are_kept(self.before, &spec)?;
-        self.set_references(&mut spec.task);
         let before = current.as_ref().map(|current| &current.spec().task);
+        self.set_references(&mut spec.task, before);
+        for secret in keep_rotated_secrets(&self.after, &mut spec.task, before) {
+            self.warn(
+                "service",
+                &name,
+                &format!("keeps the value of the secret {secret}, because it was rotated"),
+            );
+        }
         let checks = [rules::check(&spec), rules::resolve_references(&self.after, &mut spec.task, before)];
         if checks.iter().any(Result::is_err) {
             checks.into_iter().for_each(|check| self.note("service", &name, check));
@@ -156,7 +163,7 @@ impl StackDraft<'_> {
     /// Sets the IDs and versions of secrets and configs. A reference without a version uses the newest one, so that the
     /// service is updated if the data has changed. References to objects with errors are removed, because they would
     /// only cause more errors.
-    fn set_references(&self, task: &mut TaskSpec) {
+    fn set_references(&self, task: &mut TaskSpec, current: Option<&TaskSpec>) {
         let is_valid = |kind: &str, name: &str| !self.problems.concern(&object_label(kind, name));
         task.networks.retain(|network| is_valid("network", &network.target));
         task.container.secrets.retain(|secret| is_valid("secret", &secret.name));
@@ -173,7 +180,9 @@ impl StackDraft<'_> {
                 reference.name.clone_from(&payload.spec.name);
             }
             if reference.version == 0 && reference.refresh.is_none() {
-                reference.version = payload.newest().number;
+                let kept = current.filter(|_| self.rotated_secrets.contains(&payload.id));
+                let kept = kept.and_then(|current| used_version(current, payload.id));
+                reference.version = kept.unwrap_or(payload.newest().number);
             }
         }
     }

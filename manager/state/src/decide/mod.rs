@@ -20,6 +20,7 @@
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
 //!   of each slot. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
+//! - `retired_secrets`: which values of secrets a rollback must not restore.
 //! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
 //! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
@@ -53,6 +54,7 @@ mod reap;
 mod rebalance;
 mod reports;
 mod restart;
+mod retired_secrets;
 mod revisions;
 pub mod roles;
 mod roll;
@@ -73,6 +75,7 @@ pub use handover::lacks_listener;
 pub use mode::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
 pub use planner::{Decision, Planner};
+pub use retired_secrets::{keep_rotated_secrets, used_version};
 pub use revisions::{is_failed_revision, is_unfinished_revision};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use update_order::OrderReason;

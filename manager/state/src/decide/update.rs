@@ -17,6 +17,7 @@ use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::place;
+use super::retired_secrets::keep_rotated_secrets;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare};
 use super::update_order::{configured, is_rolling_back};
@@ -357,10 +358,17 @@ fn pause_update(
 }
 
 /// Returns the number of the spec for an automatic rollback: the last spec that worked before the deployment, or else the
-/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks.
+/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks. Only a failed
+/// rotation returns to the old value of a secret.
 pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
+    let is_rotation = service.update.as_ref().is_some_and(|update| update.started_by_rotation);
+    let has_retired_secret = |version: &ServiceSpecVersion| {
+        !keep_rotated_secrets(tables, &mut version.spec.task.clone(), Some(&service.spec().task)).is_empty()
+    };
     let is_allowed = |version: &ServiceSpecVersion| {
-        !version.rollback_forbidden && check_spec(tables, Some(service), service, version).is_ok()
+        !version.rollback_forbidden
+            && (is_rotation || !has_retired_secret(version))
+            && check_spec(tables, Some(service), service, version).is_ok()
     };
     let before_deployment = deployment::first_undone_spec(tables, service).and_then(|first| {
         service.last_working_version_if(|version| version.number < first && is_allowed(version))

@@ -26,7 +26,9 @@ mod table_test;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::{OrderReason, has_same_program, has_same_tasks, is_up_to_date, schedule};
+use cluster_state::decide::{
+    OrderReason, has_same_program, has_same_tasks, is_up_to_date, keep_rotated_secrets, schedule,
+};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
 use common::object::replica_data::{scale_up_warning, unmount_warning};
@@ -163,13 +165,13 @@ pub fn update(
             let number = number.ok_or_else(none)?;
             check_version(service, read_at)?;
             check_references(tables, service, number)?;
-            roll_back(&mut value, number, now);
+            roll_back(tables, &mut value, number, now)?;
         }
         RequestedSpec::RollBackTo(number) => {
             check_earlier_spec(service, number)?;
             check_version(service, read_at)?;
             check_references(tables, service, number)?;
-            roll_back(&mut value, number, now);
+            roll_back(tables, &mut value, number, now)?;
         }
     }
     addresses::check(tables, service.id, value.spec())?;
@@ -254,10 +256,25 @@ fn check_references(tables: &Tables, service: &Service, number: u64) -> Result<(
     service.spec_at(number).map_or(Ok(()), |spec| references::check_earlier_spec(tables, &spec.task))
 }
 
-fn roll_back(service: &mut Service, number: u64, now: Timestamp) {
-    let returned = service.restore_spec(number, now);
-    debug_assert!(returned, "the caller has checked that the spec is stored");
+fn roll_back(tables: &Tables, service: &mut Service, number: u64, now: Timestamp) -> Result<(), ApiError> {
+    let mut spec =
+        ServiceSpec::clone(service.spec_at(number).expect("the caller has checked that the spec is stored"));
+    match keep_rotated_secrets(tables, &mut spec.task, Some(&service.spec().task)).first() {
+        None => drop(service.restore_spec(number, now)),
+        Some(secret) if spec == **service.spec() => {
+            return Err(ApiError::conflict(format!(
+                "spec {number} of service {} only differs in the value of the secret {secret}, which a rotation has \
+                 replaced. To use this value again, set it with `swarm secret rotate {secret}`",
+                service.name()
+            )));
+        }
+        Some(_) => {
+            set_scaled_replicas(&mut spec, replicas(service.spec()));
+            service.replace_spec(Arc::new(spec), now);
+        }
+    }
     service.update = Some(rollback_status(now));
+    Ok(())
 }
 
 /// With this status, the planner uses the rollback configuration, and skips canary steps and gates.
