@@ -224,6 +224,7 @@ fn secret_rotate_waits_for_services() {
             .without(EXPLAIN)
             .on(EXPLAIN, 200, shown)
             .on("POST /swarm/x/secrets/key/rotate", 200, rotated.clone())
+            .on("GET /swarm/x/secrets/key/history", 200, json!([{"Number": 3, "ServicesOfTasks": ["web"]}]))
             .serve()
     };
     let api = state("completed");

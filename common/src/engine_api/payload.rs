@@ -70,6 +70,10 @@ document! {
         pub services: Vec<String>,
         /// Number of tasks that use this version.
         pub tasks: u64,
+
+        when_set:
+        /// Names of the services of these tasks.
+        pub services_of_tasks: Vec<String>,
     }
 
     pub struct PayloadCreated {

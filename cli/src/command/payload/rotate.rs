@@ -1,8 +1,12 @@
 //! `swarm secret rotate` and `swarm config rotate`: replace the value of a secret or config, and wait until the
 //! services that use it are updated.
 
-use common::engine_api::payload::{RotateRequest, Rotated};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use common::engine_api::payload::{PayloadVersion, RotateRequest, Rotated};
 use common::object::PayloadKind;
+use common::time::{Clock, SystemClock};
 
 use super::data::{self, DataArgs};
 use super::path;
@@ -12,6 +16,10 @@ use crate::command::service::flags::wait::WaitFlags;
 use crate::exit::join_errors;
 use crate::output::{note, print_line};
 use crate::progress::WaitPurpose;
+
+/// How long tasks with an old value can take to stop after all services have converged.
+const OLD_TASKS_WAIT: Duration = Duration::from_secs(15);
+const OLD_TASKS_PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
@@ -50,5 +58,31 @@ pub async fn run(args: Args, kind: PayloadKind, client: &ApiClient) -> anyhow::R
             errors.push(error.context(format!("service {}", rolling.name)));
         }
     }
-    join_errors(errors)
+    join_errors(errors)?;
+    if args.wait.waits() { check_old_tasks(client, kind, &args.name, rotated.version).await } else { Ok(()) }
+}
+
+/// Returns an error if tasks still have an older value, such as the tasks of a job, or those on a node that is down.
+async fn check_old_tasks(
+    client: &ApiClient,
+    kind: PayloadKind,
+    name: &str,
+    newest: u64,
+) -> anyhow::Result<()> {
+    let start = SystemClock.monotonic();
+    loop {
+        let versions: Vec<PayloadVersion> =
+            client.get(&format!("/swarm/x/{}/{}/history", path(kind), escape(name))).await?;
+        let old = versions.iter().filter(|version| version.number < newest);
+        let services: BTreeSet<&str> =
+            old.flat_map(|version| &version.services_of_tasks).map(String::as_str).collect();
+        let Some(first) = services.first() else { return Ok(()) };
+        if SystemClock.monotonic().since(start) >= OLD_TASKS_WAIT {
+            anyhow::bail!(
+                "tasks of {} still have an old value of the {kind} {name}. List them with `swarm service ps {first}`",
+                Vec::from_iter(services.iter().copied()).join(", ")
+            );
+        }
+        tokio::time::sleep(OLD_TASKS_PAUSE).await;
+    }
 }

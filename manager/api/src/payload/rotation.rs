@@ -229,16 +229,20 @@ pub fn history(tables: &Tables, payload: &Payload) -> Vec<Row> {
         let mut names: Vec<String> = using.map(|service| service.name().into()).collect();
         names.sort();
         let tasks = services().flat_map(|service| {
-            let wanted = tables.tasks_of_service(service.id).filter(|task| task.should_run());
-            wanted.filter(|task| service.spec_at(task.spec).is_some_and(|spec| has(spec, version.number)))
+            let alive = tables.tasks_of_service(service.id).filter(|task| !task.status.state.is_final());
+            let using =
+                alive.filter(|task| service.spec_at(task.spec).is_some_and(|spec| has(spec, version.number)));
+            using.map(|_| service.name())
         });
+        let tasks: Vec<&str> = tasks.collect();
         Row {
             number: version.number,
             created_at: version.created_at.to_rfc3339(),
             newest: version.number == newest,
             bytes: version.data.length() as u64,
             services: names,
-            tasks: tasks.count() as u64,
+            tasks: tasks.len() as u64,
+            services_of_tasks: BTreeSet::from_iter(tasks).into_iter().map(String::from).collect(),
         }
     };
     payload.versions.iter().rev().map(row).collect()
