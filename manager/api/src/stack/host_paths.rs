@@ -120,6 +120,18 @@ pub fn place_together(tables: &Tables, specs: &mut [ServiceSpec]) -> Result<(), 
     Ok(())
 }
 
+/// Returns `true` if the specs only differ in the nodes that have a path which the tasks of `current` have created. The
+/// first deployment cannot know these nodes. The service gets their constraint with its next change.
+pub fn only_adds_created_paths(current: &ServiceSpec, next: &ServiceSpec) -> bool {
+    let without_nodes = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        spec.task.placement.constraints.retain(|text| !text.starts_with(CONSTRAINT_START));
+        spec
+    };
+    host_paths(current).iter().any(|path| creates(current, path))
+        && without_nodes(current) == without_nodes(next)
+}
+
 fn restrict(spec: &mut ServiceSpec, nodes: &BTreeSet<NodeId>) {
     let nodes = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
     spec.task.placement.constraints.retain(|text| !text.starts_with(CONSTRAINT_START));

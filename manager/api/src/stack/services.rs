@@ -16,6 +16,7 @@ use common::object::{Service, ServiceId, ServiceSpec, TaskSpec};
 
 use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;
+use super::host_paths::only_adds_created_paths;
 use super::members::{check_member, portable};
 use super::problems::object_label;
 use super::project;
@@ -56,7 +57,7 @@ impl StackDraft<'_> {
             self.warn("service", &name, &warning);
         }
         match current {
-            Some(current) if **current.spec() == spec => {
+            Some(current) if **current.spec() == spec || only_adds_created_paths(current.spec(), &spec) => {
                 let state = ServiceJudge::new(self.before, self.context.now, true).verdict(&current).state;
                 if !state.has_converged(current.job.is_some()) {
                     let unsettled = UnsettledService { id: current.id.to_string(), name };
