@@ -11,12 +11,12 @@ use common::limits::CONVERGE_BLOCKED_MAX;
 use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::task_error::TaskCause;
-use common::object::{Node, NodeState, Service, ServiceMode, Task, TaskSlot};
+use common::object::{Node, NodeState, Service, ServiceMode, Task, TaskSlot, TaskState};
 use common::time::Timestamp;
 
 use super::advice::{explain, next_command, other_port};
 use super::faults::{SlotFault, TaskFault, fault_of};
-use super::slots::{ServiceSlot, has_failed};
+use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
 use super::{PortWarnings, advice, data, jobs, updates, words};
 use crate::decide::may_run_global_task;
 use crate::decide::place::{self, FreeResources};
@@ -140,6 +140,7 @@ impl<'a> CauseFinder<'a> {
         let spec = newest.and_then(|task| service.spec_at(task.spec));
         let is_impossible = cause.is_some_and(TaskCause::is_placement)
             && spec.is_some_and(|spec| !self.tables.nodes.iter().any(|node| place::could_run(node, spec)));
+        let has_completed = newest.is_some_and(|task| task.status.state == TaskState::Complete);
         match cause {
             Some(TaskCause::InsufficientResources) => {
                 self.describe_shortage(service, slots.len(), &mut found);
@@ -160,6 +161,11 @@ impl<'a> CauseFinder<'a> {
                 found.effect.push_str(" Delete files on the node, or run `docker image prune` there.");
             }
             Some(TaskCause::OutOfMemory) => found.effect.push_str(&words::memory_limit(service)),
+            None if fault == TaskFault::CrashLoop && has_completed && may_be_meant_as_job(service) => {
+                found
+                    .effect
+                    .push_str(" If it is a job that runs once, set `restart: \"no\"` in the Compose file.");
+            }
             _ => {}
         }
         Some(ServiceCause {

@@ -117,7 +117,7 @@ fn repeated_end<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> O
     let Some(series) = restarts.failures else {
         // A program that always exits with code 0 has no failures, but the tasks of a service must keep running.
         let ended = slot.last_end.filter(|task| task.status.state == TaskState::Complete)?;
-        let is_loop = restarts.count >= u64::from(CRASH_LOOP_FAILURES);
+        let is_loop = restarts.count >= u64::from(CRASH_LOOP_FAILURES) || slot.may_be_meant_as_job;
         let is_quick = ended.status.applied_at.since(ended.meta.created_at) < RESTART_DELAY_RESET;
         let works = task.is_serving() && (!is_loop || now.since(task.state_since()) >= RESTART_DELAY_RESET);
         return (is_quick && !works).then_some(SlotFault {

@@ -1,5 +1,6 @@
 //! Groups the tasks of a service by slot. `swarm service explain` uses the same groups as the problems of services.
 
+use common::object::stack::STACK_LABEL;
 use common::object::{Service, Task, TaskSlot, TaskState};
 
 use crate::decide::lacks_listener;
@@ -13,6 +14,8 @@ pub struct ServiceSlot<'a> {
     pub wanted: Option<&'a Task>,
     /// `true` if an older task keeps running, because `wanted` does not accept connections.
     pub lacks_listener: bool,
+    /// `true` if the service comes from a Compose file without `restart`. Docker Compose would not restart its tasks.
+    pub may_be_meant_as_job: bool,
     /// `true` if a task of the slot is running, or has completed as intended.
     pub runs: bool,
     /// The newest task that has failed, was rejected or has completed.
@@ -22,6 +25,7 @@ pub struct ServiceSlot<'a> {
 impl<'a> ServiceSlot<'a> {
     pub fn all(tables: &'a Tables, service: &Service) -> Vec<Self> {
         let run = service.job.map(|job| job.iteration);
+        let may_be_meant_as_job = may_be_meant_as_job(service);
         let mut slots: Vec<Self> = Vec::new();
         // The tasks are ordered by slot.
         for task in tables.tasks_of_service(service.id).filter(|task| task.job_iteration == run) {
@@ -33,6 +37,7 @@ impl<'a> ServiceSlot<'a> {
                         newest: task,
                         wanted: None,
                         lacks_listener: false,
+                        may_be_meant_as_job,
                         runs: false,
                         last_end: None,
                     };
@@ -71,6 +76,11 @@ impl<'a> ServiceSlot<'a> {
         self.runs |=
             task.should_run() && matches!(task.status.state, TaskState::Running | TaskState::Complete);
     }
+}
+
+pub fn may_be_meant_as_job(service: &Service) -> bool {
+    let spec = service.spec();
+    service.job.is_none() && spec.task.restart.is_none() && spec.labels.contains_key(STACK_LABEL)
 }
 
 pub fn has_failed(task: &Task) -> bool {
