@@ -92,7 +92,7 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         }
         Command::Context { command } => command::context::run(command, &selection)?,
         Command::Stack { command: command::stack::Command::Config(args) } => {
-            command::stack::run_config(args)?
+            client::block_on(command::stack::run_config(args))?
         }
         Command::Dashboard(args) => {
             let client = ApiClient::for_endpoint(context::endpoint(&selection)?);

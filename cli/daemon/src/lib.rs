@@ -66,6 +66,7 @@ use worker::runtime::files::TaskFiles;
 use worker::runtime::process;
 
 pub use args::Args;
+pub use manager::api::check_stack;
 pub use worker::traffic::process as traffic_process;
 
 use self::api_socket::{ApiSocket, StoredListeners};

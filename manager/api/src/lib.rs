@@ -79,5 +79,6 @@ pub use payload::rules::check_data;
 pub use port_forward::open as connect_to_task;
 pub use process::ProcessTaskServer;
 pub use server::{ApiServer, TaskListener, serve};
+pub use stack::offline::check_stack;
 pub use stack::plan as stack_rules;
 pub use volume::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};

@@ -1,13 +1,19 @@
 //! `swarm stack config`: prints the resolved Compose file of a stack. It does not connect to a daemon.
 
+use std::fmt::Display;
+
+use common::object::AccessRole;
+use common::time::{Clock, SystemClock};
+
 use super::files::FileFlags;
+use super::{grant, project};
 use crate::output::{note, print};
-use crate::stack;
+use crate::stack::{self, ConvertedStack};
 
 /// Print the resolved Compose file
 ///
 /// Merges the files, replaces variables, and resolves `extends`, `include` and profiles. Reports everything in the
-/// files that Swarm does not support, with the position and an alternative.
+/// files that Swarm does not support, with the position and an alternative. Fails if a deployment would refuse the files.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -23,11 +29,21 @@ pub struct Args {
     pub skip_interpolation: bool,
 }
 
-pub fn run(args: Args) -> anyhow::Result<()> {
-    let loaded = args.files.load(!args.skip_interpolation)?;
-    for warning in &loaded.warnings {
-        note(&format!("warning: {warning}"));
-    }
+pub async fn run(args: Args) -> anyhow::Result<()> {
+    let warn = |warning: &dyn Display| note(&format!("warning: {warning}"));
+    let loaded = if args.skip_interpolation {
+        let loaded = args.files.load(false)?;
+        loaded.warnings.iter().for_each(|warning| warn(warning));
+        loaded
+    } else {
+        let (loaded, name, ConvertedStack { mut request, project, warnings, .. }) =
+            args.files.load_and_convert(None)?;
+        warnings.iter().for_each(|warning| warn(warning));
+        grant::apply(&mut request.services, Some(AccessRole::Viewer))?;
+        project::add_files(None, &name, project, &mut request, false).await?;
+        daemon::check_stack(&name, request, SystemClock.now())?;
+        loaded
+    };
     print(&stack::to_yaml(&loaded.file, !args.skip_interpolation))?;
     Ok(())
 }

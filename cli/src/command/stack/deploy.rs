@@ -151,7 +151,7 @@ pub async fn send_converted(
     if !options.dry_run {
         images::check_builds(client, &converted.builds, &missing).await?;
     }
-    project::add_files(client, &stack, converted.project, &mut request, !options.dry_run).await?;
+    project::add_files(Some(client), &stack, converted.project, &mut request, !options.dry_run).await?;
     request.prune = content.prune;
     if content.files.strict {
         request.dry_run = true;

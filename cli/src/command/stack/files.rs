@@ -41,12 +41,20 @@ impl FileFlags {
     /// Loads the Compose files and converts them to the request that deploys them. Also returns the name of the stack:
     /// `name`, or else the name from the files or the current directory.
     pub fn convert(&self, name: Option<String>) -> anyhow::Result<(String, ConvertedStack)> {
+        self.load_and_convert(name).map(|(_, name, converted)| (name, converted))
+    }
+
+    /// Like `convert`, but also returns the loaded files.
+    pub fn load_and_convert(
+        &self,
+        name: Option<String>,
+    ) -> anyhow::Result<(LoadedStack, String, ConvertedStack)> {
         let input = StackInput::open(self, name.as_deref())?;
-        let loaded = input.load(self, true)?;
+        let mut loaded = input.load(self, true)?;
         let name = name.unwrap_or_else(|| name_of(&loaded));
         let mut converted = stack::to_request(&loaded, &name, &|path| input.read(path))?;
-        converted.warnings.splice(0..0, loaded.warnings);
-        Ok((name, converted))
+        converted.warnings.splice(0..0, loaded.warnings.drain(..));
+        Ok((loaded, name, converted))
     }
 
     /// Loads the Compose files with the same variables as `convert` for the stack `name`.

@@ -64,7 +64,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::History(args) => history::run(args, client).await,
         Command::Rollback(args) => rollback::run(args, client).await,
         Command::Rm(args) => rm::run(args, client).await,
-        Command::Config(args) => config::run(args),
+        Command::Config(args) => config::run(args).await,
     }
 }
 

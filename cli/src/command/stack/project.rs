@@ -29,9 +29,9 @@ use crate::stack::{ChosenPath, DeployedStack, LocalContent, Project, ProjectPath
 const PROJECT_BYTES_MAX: usize = 2_500_000;
 
 /// Converts the bind mounts of the request. With `may_write`, uploads large files, and the manager pulls the images on
-/// which a choice depends.
+/// which a choice depends. Without a client, assumes a first deployment, and does not display the choices.
 pub async fn add_files(
-    client: &ApiClient,
+    client: Option<&ApiClient>,
     stack: &str,
     mut project: Project,
     request: &mut StackDeployRequest,
@@ -42,13 +42,17 @@ pub async fn add_files(
     if paths.is_empty() {
         return Ok(());
     }
-    let deployed = deployed_stack(client, stack).await?;
+    let deployed = match client {
+        Some(client) => deployed_stack(client, stack).await?,
+        None => DeployedStack::default(),
+    };
     let mut chosen = Vec::new();
     for path in paths {
         let content = local_content(Path::new(&path.source));
-        let choice = match path.choice(&deployed, content) {
-            Some(choice) => choice,
-            None => choice_of_images(client, &request.services, &path, may_write).await,
+        let choice = match (path.choice(&deployed, content), client) {
+            (Some(choice), _) => choice,
+            (None, Some(client)) => choice_of_images(client, &request.services, &path, may_write).await,
+            (None, None) => MountChoice::Files,
         };
         chosen.push(ChosenPath { path, content, choice });
     }
@@ -75,10 +79,12 @@ pub async fn add_files(
             large = blobs;
             Ok(archive)
         };
-        if let Err(reason) = convert(&project, request, &deployed, current, &hollow, archive) {
-            project.error(path, &reason);
+        match convert(&project, request, &deployed, current, &hollow, archive) {
+            Ok(Some(choice)) if client.is_some() => note(&choice),
+            Ok(_) => {}
+            Err(reason) => project.error(path, &reason),
         }
-        if may_write && !large.is_empty() && project.result().is_ok() {
+        if let Some(client) = client.filter(|_| may_write && !large.is_empty() && project.result().is_ok()) {
             upload(client, &path.shown, large)
                 .await
                 .with_context(|| format!("cannot upload {}", path.shown))?;
@@ -103,7 +109,7 @@ async fn upload(client: &ApiClient, shown: &str, blobs: Vec<Vec<u8>>) -> anyhow:
     Ok(())
 }
 
-/// Converts the mounts of one path, and displays the choice. The error continues a sentence that starts with the path.
+/// Converts the mounts of one path, and describes the choice. The error continues a sentence that starts with the path.
 fn convert(
     project: &Project,
     request: &mut StackDeployRequest,
@@ -111,7 +117,7 @@ fn convert(
     ChosenPath { path, content, choice }: &ChosenPath,
     hollow: &BTreeSet<PathBuf>,
     archive: impl FnOnce() -> Result<Vec<u8>, String>,
-) -> Result<(), String> {
+) -> Result<Option<String>, String> {
     let ProjectPath { shown, name, .. } = path;
     let with_advice = |reason: String| {
         let label = path.label(MountChoice::Host);
@@ -121,9 +127,7 @@ fn convert(
         MountChoice::Host => {
             let source = deployed.host_source(path).unwrap_or(&path.source);
             project.mount_host_path(request, path, source);
-            if path.is_in_project() {
-                note(&format!("{shown}: host path {source}, not copied"));
-            }
+            Ok(path.is_in_project().then(|| format!("{shown}: host path {source}, not copied")))
         }
         MountChoice::Files => {
             let archive = archive().map_err(with_advice)?;
@@ -134,11 +138,11 @@ fn convert(
                 );
             }
             project.mount_files(request, path, &archive);
-            note(&format!("{shown}: project files, copied to the nodes"));
+            Ok(Some(format!("{shown}: project files, copied to the nodes")))
         }
         MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
             let label = path.label(MountChoice::Files);
-            return Err(format!("counts as data, but is not a folder. To mount the file, set {label}"));
+            Err(format!("counts as data, but is not a folder. To mount the file, set {label}"))
         }
         MountChoice::Data => {
             // The content includes the mount points of the data folders inside this folder.
@@ -157,10 +161,9 @@ fn convert(
             }
             let digest = check_ignored_files(deployed, path, hollow);
             project.mount_data(request, path, seed.is_some() || deployed.has_seed(path), digest.as_deref());
-            note(&format!("{shown}: data, kept in the volume {name}"));
+            Ok(Some(format!("{shown}: data, kept in the volume {name}")))
         }
     }
-    Ok(())
 }
 
 /// Displays a warning if a data folder has files in the project that its volume has not received. Returns the digest of

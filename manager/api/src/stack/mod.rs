@@ -11,6 +11,7 @@
 //!   the nodes run. `find_paths`: which nodes have these paths. `shared_folders`: which services share them.
 //! - `writers`: checks what a deployment does to existing data, such as starting a second writer. `manual_changes`: what it
 //!   does to the changes of commands.
+//! - `offline`: checks a stack without a cluster.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;
@@ -22,6 +23,7 @@ mod host_paths;
 mod manual_changes;
 mod members;
 mod objects;
+pub(crate) mod offline;
 pub mod plan;
 mod problems;
 mod project;
