@@ -55,6 +55,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
                     0,
                     "tools_manager\n*tools_worker-pre-start-1",
                 ),
+                eventually("sh $docker network ls --format '{{.Name}}'", 0, "*tools_default*"),
                 eventually("sh $docker ps --format '{{.Names}}'", 0, "*tools_worker.1.*"),
             ])
             .await;
@@ -83,4 +84,24 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
             .await;
         }
     }
+}
+
+#[tokio::test]
+async fn a_task_on_a_worker_loses_its_socket_when_it_begins_to_stop() {
+    let Some((_cluster, mut shell)) = start_session("a_task_on_a_worker_loses_its_socket").await else {
+        return;
+    };
+    shell.set("label", &format!("{TEST_LABEL}={}", run::label()));
+    shell.set("image", IMAGE);
+    let create = "swarm service create -q --name slow --container-label $label --constraint node.role==worker \
+                  --stop-grace-period 15s --update-monitor 100ms --no-resolve-image \
+                  --mount type=bind,source=/run/swarm-api/viewer,target=/docker.sock $image sleep 1000";
+    shell.table([row(create, 0, "*")]).await;
+    let pid = shell.run("docker inspect -f {{.State.Pid}} slow.1").await.unwrap().stdout;
+    let socket = format!("/proc/{}/root/docker.sock", pid.trim());
+    let mut open = tokio::net::UnixStream::connect(&socket).await.unwrap();
+    shell.table([row("swarm service rm slow", 0, "*")]).await;
+    assert_eq!(tokio::io::AsyncReadExt::read(&mut open, &mut [0]).await.unwrap(), 0);
+    let refused = tokio::net::UnixStream::connect(&socket).await.unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused, "the container still runs");
 }

@@ -253,6 +253,9 @@ pub trait TaskRuntime: Send + Sync + 'static {
     /// also sends the signals that it has not sent.
     fn refresh_files<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>>;
 
+    /// Closes the sockets on which a task uses the API, and their connections.
+    fn end_api_access(&self, _task: TaskId) {}
+
     /// Deletes the secrets and configs of a task that has ended or will never start.
     fn delete_files(&self, task: TaskId) -> BoxFuture<'_, Result<(), RunError>>;
 

@@ -30,6 +30,10 @@ impl DesiredTask {
             && self.payloads == other.payloads
     }
 
+    pub fn must_end(&self) -> bool {
+        self.is_unassigned || self.assigned.desired >= TaskState::Shutdown
+    }
+
     /// Returns the desired state of the task, and `true` if the task was unassigned from this node. When either value
     /// changes, a waiting runner decides again which step is next.
     pub fn intent(&self) -> (TaskState, bool) {
@@ -44,8 +48,7 @@ pub async fn intent_changed(orders: &mut watch::Receiver<DesiredTask>, intent: (
 
 /// Waits until the task must be stopped or removed.
 pub async fn end_ordered(orders: &mut watch::Receiver<DesiredTask>) {
-    let must_end = |order: &DesiredTask| order.is_unassigned || order.assigned.desired >= TaskState::Shutdown;
-    let _ = orders.wait_for(must_end).await;
+    let _ = orders.wait_for(DesiredTask::must_end).await;
 }
 
 /// Waits until the task is unassigned, or its desired state differs from `intent`, or its secrets, configs or registry

@@ -140,6 +140,10 @@ impl TaskRunner {
     pub async fn run(mut self) {
         while self.desired_updates.has_changed().is_ok() {
             self.update_desired();
+            // A worker responds to some requests of its tasks without a manager, so it must end their access itself.
+            if let Some(runtime) = self.runtime.as_ref().filter(|_| self.desired.must_end()) {
+                runtime.end_api_access(self.task);
+            }
             if self.status.state.is_final() && !self.are_files_deleted {
                 self.release().await;
             }

@@ -63,7 +63,7 @@ const API_STOP_TIME_MAX: Duration = Duration::from_secs(2);
 pub struct TaskListener {
     pub listener: UnixListener,
     pub grant: TaskGrant,
-    /// Is cancelled when the task has ended.
+    /// Is cancelled when the task begins to stop. This also closes its connections.
     pub closed: CancellationToken,
 }
 
@@ -118,7 +118,7 @@ impl ApiServer {
                 let accepting = accept(
                     listener,
                     SocketScope::Cluster,
-                    Some(grant),
+                    Some((grant, closed.clone())),
                     limit.clone(),
                     router.clone(),
                     tasks.clone(),
@@ -168,7 +168,7 @@ pub async fn serve(
 async fn accept(
     listener: UnixListener,
     scope: SocketScope,
-    grant: Option<TaskGrant>,
+    of_task: Option<(TaskGrant, CancellationToken)>,
     limit: SocketLimit,
     router: Arc<Router>,
     tasks: BackgroundTasks,
@@ -191,12 +191,13 @@ async fn accept(
                 }
             },
         };
-        let caller = match grant {
+        let caller = match of_task.as_ref().map(|(grant, _)| *grant) {
             Some(grant) => ApiCaller { from: path.clone(), who: CallerIdentity::Task { grant, node: None } },
             None => ApiCaller::of_socket(&path, &stream),
         };
         if let Some(admitted) = ApiClientConnection::admit(&permits) {
-            let admitted = ApiClientConnection { scope, ..admitted };
+            let cut = of_task.as_ref().map_or(admitted.cut.clone(), |(_, closed)| closed.child_token());
+            let admitted = ApiClientConnection { scope, cut, ..admitted };
             tasks.spawn(connection(stream, router.clone(), admitted, Arc::new(caller), tasks.clone()));
         } else if let Ok(permit) = refusals.clone().try_acquire_owned() {
             warn!(connections = connections_max, "rejected API connection, too many are open");

@@ -416,6 +416,10 @@ impl TaskRuntime for DockerRuntime {
         })
     }
 
+    fn end_api_access(&self, task: TaskId) {
+        self.api_sockets.close(task);
+    }
+
     fn delete_files(&self, task: TaskId) -> BoxFuture<'_, Result<(), RunError>> {
         Box::pin(async move {
             self.steps.wait_until_finished(task).await;
