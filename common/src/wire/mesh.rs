@@ -17,6 +17,10 @@ use super::codec::{encode, is_default};
 use crate::object::ports::{EndpointMode, PortConfig, PortProtocol};
 use crate::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 
+/// Labels of a `RoutedService` that only managers set: it has privileged settings, or operators control it.
+pub const PRIVILEGED_LABEL: &str = "swarm.mesh.privileged";
+pub const OF_OPERATORS_LABEL: &str = "swarm.mesh.of-operators";
+
 /// A change to the services and endpoints in the routing mesh of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeshUpdate {

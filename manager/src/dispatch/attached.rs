@@ -11,7 +11,7 @@ use common::object::ports::EndpointMode;
 use common::object::service::{NetworkAttachment, RuntimeKind};
 use common::object::{Attachment, NetworkId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
 use common::wire::assignment::{AssignedSpec, AssignedTask};
-use common::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService};
+use common::wire::mesh::{EndpointState, OF_OPERATORS_LABEL, RoutedEndpoint, RoutedService};
 
 use super::mesh::{assigned_networks, routed_network};
 use crate::store::Tables;
@@ -78,7 +78,11 @@ pub fn routed_service(
         mode: EndpointMode::Dnsrr,
         ports: Vec::new(),
         networks: shared,
-        labels: BTreeMap::new(),
+        labels: attachment
+            .controlled_by_operators
+            .then(|| (OF_OPERATORS_LABEL.into(), String::new()))
+            .into_iter()
+            .collect(),
         force_update: 0,
     })
 }

@@ -20,8 +20,8 @@ use common::object::template::{TemplateValues, expand_hostname};
 use common::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use common::wire::assignment::AssignedNetwork;
 use common::wire::mesh::{
-    EndpointState, MeshUpdate, RoutedEndpoint, RoutedService, RoutedServiceNetwork, endpoint_digest,
-    service_digest,
+    EndpointState, MeshUpdate, OF_OPERATORS_LABEL, PRIVILEGED_LABEL, RoutedEndpoint, RoutedService,
+    RoutedServiceNetwork, endpoint_digest, service_digest,
 };
 
 use super::attached;
@@ -254,8 +254,13 @@ fn labels(service: &Service) -> BTreeMap<String, String> {
     let all = service.spec().labels.iter();
     let ours = all.filter(|(label, _)| is_connection_label(label) || *label == FIXED_ADDRESS_LABEL);
     let split = service.rollout.as_ref().and_then(|status| status.active_split());
+    let side = match service.is_privileged() {
+        true => Some(PRIVILEGED_LABEL),
+        false => service.controlled_by_operators.then_some(OF_OPERATORS_LABEL),
+    };
     ours.map(|(label, value)| (label.clone(), value.clone()))
         .chain(split.map(|split| split.to_label()))
+        .chain(side.map(|label| (label.into(), String::new())))
         .collect()
 }
 

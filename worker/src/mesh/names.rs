@@ -19,7 +19,8 @@
 //! An alias refers to a service only on the network for which it is defined. If several services match a name, the
 //! services of the client's own stack have priority, and `web` also matches `stack_web` there. Next come services with
 //! this name, and then services with this alias. An alias can therefore not take over the name of another service, and
-//! a service called `db` cannot take over the `db` of a stack.
+//! a service called `db` cannot take over the `db` of a stack. For a privileged service, the services of admins come before
+//! all others, and operators cannot take over domains outside of the cluster.
 //!
 //! **A service that shares no network with the client does not exist for it**: no response depends on such a service,
 //! not even a response without records. This also applies to published services: they are reachable at any node's
@@ -33,7 +34,9 @@ use std::sync::Arc;
 
 use common::object::ports::{EndpointMode, PortConfig};
 use common::object::{NetworkId, ServiceId, TaskId, TaskSlot};
-use common::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
+use common::wire::mesh::{
+    EndpointState, OF_OPERATORS_LABEL, PRIVILEGED_LABEL, RoutedEndpoint, RoutedService, RoutedServiceNetwork,
+};
 use serde::{Deserialize, Serialize};
 
 use super::table::KnownService;
@@ -149,6 +152,26 @@ enum NameSubject<'a> {
     Ports { port: &'a str, protocol: &'a str },
 }
 
+/// The services among which a name is searched.
+#[derive(Clone, Copy)]
+enum NameScope {
+    All,
+    OfAdmins,
+    /// Excludes the aliases and hostnames of operators that contain a dot.
+    WithoutDomainsOfOperators,
+}
+
+impl NameScope {
+    fn contains(self, service: &RoutedService, name: &str) -> bool {
+        let is_of_admins = || !service.labels.contains_key(OF_OPERATORS_LABEL);
+        match self {
+            Self::All => true,
+            Self::OfAdmins => is_of_admins(),
+            Self::WithoutDomainsOfOperators => is_of_admins() || !name.contains('.'),
+        }
+    }
+}
+
 impl DnsClient {
     fn is_in_stack_of(&self, service: &RoutedService) -> bool {
         self.stack.as_ref().is_some_and(|stack| {
@@ -175,8 +198,15 @@ impl Zone {
         if let Some(address) = reverse(name) {
             return self.answer_reverse(asker, address, wanted);
         }
-        let Some((part, base, seen)) = self.find(asker, name).or_else(|| self.find_hostname(asker, name))
-        else {
+        let find = |scope: &NameScope| {
+            self.find(asker, *scope, name).or_else(|| self.find_hostname(asker, *scope, name))
+        };
+        let own = asker.service.and_then(|id| self.services.get(&id));
+        let scopes: &[_] = match own.is_some_and(|own| own.service.labels.contains_key(PRIVILEGED_LABEL)) {
+            true => &[NameScope::OfAdmins, NameScope::WithoutDomainsOfOperators],
+            false => &[NameScope::All],
+        };
+        let Some((part, base, seen)) = scopes.iter().find_map(find) else {
             // Names without a dot are service names and do not exist on the Internet. They are not forwarded to other
             // DNS servers, because these could return a wrong address while the service is being created.
             let is_ours = !name.is_empty() && !name.contains('.') && wanted != QueryKind::Delegation;
@@ -209,10 +239,11 @@ impl Zone {
     fn find<'a, 'n>(
         &'a self,
         asker: &DnsClient,
+        scope: NameScope,
         name: &'n str,
     ) -> Option<(NameSubject<'n>, &'n str, Vec<VisibleService<'a>>)> {
         let services =
-            |base: &'n str| Some(self.visible_services(asker, base)).filter(|seen| !seen.is_empty());
+            |base: &'n str| Some(self.visible_services(asker, scope, base)).filter(|seen| !seen.is_empty());
         if let Some(seen) = services(name) {
             return Some((NameSubject::Service, name, seen));
         }
@@ -238,11 +269,13 @@ impl Zone {
     fn find_hostname<'a, 'n>(
         &'a self,
         asker: &DnsClient,
+        scope: NameScope,
         name: &'n str,
     ) -> Option<(NameSubject<'n>, &'n str, Vec<VisibleService<'a>>)> {
         let find = |hostname: &'n str, network: Option<&str>| {
             let known = self.by_hostname.get(hostname)?.iter().filter_map(|id| self.services.get(id));
             let seen = known
+                .filter(|known| scope.contains(&known.service, hostname))
                 .map(|known| VisibleService::new(asker, known, shared(asker, &known.service, network, None)));
             let mut seen: Vec<_> = seen.filter(|one| !one.shared.is_empty()).collect();
             // Two stacks on the same network can use the same hostnames. Their members must not mix.
@@ -258,15 +291,23 @@ impl Zone {
 
     /// Returns the services that `base` refers to for this client: `web` on any shared network, or `web.net` on one
     /// network.
-    fn visible_services(&self, asker: &DnsClient, base: &str) -> Vec<VisibleService<'_>> {
-        let everywhere = self.seen_as(asker, base, None);
+    fn visible_services(&self, asker: &DnsClient, scope: NameScope, base: &str) -> Vec<VisibleService<'_>> {
+        let everywhere = self.seen_as(asker, scope, base, None);
         match base.rsplit_once('.') {
-            Some((label, network)) if everywhere.is_empty() => self.seen_as(asker, label, Some(network)),
+            Some((label, network)) if everywhere.is_empty() => {
+                self.seen_as(asker, scope, label, Some(network))
+            }
             _ => everywhere,
         }
     }
 
-    fn seen_as(&self, asker: &DnsClient, label: &str, network: Option<&str>) -> Vec<VisibleService<'_>> {
+    fn seen_as(
+        &self,
+        asker: &DnsClient,
+        scope: NameScope,
+        label: &str,
+        network: Option<&str>,
+    ) -> Vec<VisibleService<'_>> {
         let whole = asker.stack.as_ref().map(|stack| format!("{}_{label}", stack.to_ascii_lowercase()));
         let ids = [Some(label), whole.as_deref()].into_iter().flatten();
         let ids: BTreeSet<ServiceId> =
@@ -285,7 +326,7 @@ impl Zone {
                 (false, true) => 1,
                 (false, false) => 2,
             };
-            if shared.is_empty() || rank > best {
+            if shared.is_empty() || rank > best || !scope.contains(service, label) {
                 continue;
             }
             if rank < best {

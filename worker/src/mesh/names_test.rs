@@ -2,7 +2,7 @@
 
 use common::object::NodeId;
 use common::object::ports::{PortProtocol, PublishMode};
-use common::wire::mesh::EndpointState;
+use common::wire::mesh::{EndpointState, OF_OPERATORS_LABEL};
 use proptest::prelude::*;
 
 use super::*;
@@ -542,4 +542,24 @@ proptest! {
         zone.replace_services(std::iter::empty());
         prop_assert!(zone.services.is_empty() && zone.by_name.is_empty() && zone.by_address.is_empty());
     }
+}
+
+#[test]
+fn operators_cannot_take_the_names_that_a_privileged_service_uses() {
+    let labelled = |label: &str, service: RoutedService| RoutedService {
+        labels: [(label.into(), String::new())].into(),
+        ..service
+    };
+    let aliases = ["db", "shop_db", "db.back", "example.com", "other"];
+    let services = vec![
+        labelled(PRIVILEGED_LABEL, service(1, "shop_app", vec![on(FRONT, "", &[]), on(BACK, "", &[])])),
+        service(2, "shop_db", vec![on(BACK, "10.0.2.2", &["db"])]),
+        labelled(OF_OPERATORS_LABEL, service(3, "shop_evil", vec![on(FRONT, "10.0.1.3", &aliases)])),
+    ];
+    let client = DnsClient { service: Some(ServiceId(1)), ..of_stack(&[FRONT, BACK], "shop") };
+    let (zone, found) =
+        (zone(services, Vec::new()), |text| NameAnswer::Found(vec![RecordData::Address(address(text))]));
+    let expected =
+        [found("10.0.2.2"), found("10.0.2.2"), found("10.0.2.2"), NameAnswer::External, found("10.0.1.3")];
+    assert_eq!(aliases.map(|name| zone.answer(&client, name, QueryKind::A, 0)), expected);
 }
