@@ -9,6 +9,7 @@
 use std::net::IpAddr;
 
 use cluster_state::store::Tables;
+use cluster_state::store::network_sharing::network_of_admins;
 use common::object::container::{
     ContainerExtensions, ContainerSpec, DnsConfig, DriverConfig, Mount, MountKind, Privileges, Seccomp,
 };
@@ -77,7 +78,12 @@ pub fn authorize_connection(role: AccessRole, tables: &Tables, task: &Task) -> R
         return Err(ApiError::not_found(format!("the spec of task {} was removed", task.id)));
     };
     match privileged_setting(&spec.task) {
-        None => Ok(()),
+        None => network_of_admins(tables, &spec.task).map_or(Ok(()), |network| {
+            Err(forbidden(format!(
+                "service {} is on network {}, which operators cannot use, so connections to its ports need the role admin",
+                spec.name, network.spec.name
+            )))
+        }),
         Some(PrivilegedSetting { field, reason }) => Err(forbidden(format!(
             "service {} uses {field}, so connections to its ports need the role admin: {reason}",
             spec.name

@@ -106,8 +106,10 @@ fn check_ports(tables: &Tables, current: Option<&ServiceSpec>, next: &ServiceSpe
         !before.any(|before| (before.protocol, before.published) == (port.protocol, port.published))
     };
     for PortConfig { published, .. } in requested_ports(next).filter(is_new) {
-        let is_of_swarm =
-            SWARM_PORTS.contains(published) || tables.nodes.iter().any(|node| node.status.port == *published);
+        let http = tables.cluster().map(|cluster| &cluster.http.settings);
+        let is_of_swarm = http.is_some_and(|http| [http.http_port, http.https_port].contains(published))
+            || SWARM_PORTS.contains(published)
+            || tables.nodes.iter().any(|node| node.status.port == *published);
         let reason = match *published {
             ..FIRST_UNPRIVILEGED_PORT => "ports below 1024 belong to the programs of the nodes",
             _ if is_of_swarm => "Swarm uses this port",

@@ -6,6 +6,7 @@ use common::object::{Task, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::roles::{RoleFixture, service, volume};
+use crate::access::privileges::authorize_connection;
 
 async fn refusal(fixture: &RoleFixture, role: AccessRole, request: &str, body: Value) -> String {
     fixture.send(role, request, &body).await.expect_err("the request is refused").message
@@ -104,4 +105,40 @@ async fn an_operator_cannot_refresh_the_files_of_a_task_outside_of_the_sandbox()
     task.status.state = TaskState::Shutdown;
     fixture.cluster.apply(vec![ProposedChange::Task(ObjectWrite::update(task))]).expect("no conflict");
     fixture.send(Operator, rotate, &value).await.expect("all tasks are in the sandbox");
+}
+
+#[tokio::test]
+async fn an_operator_cannot_enter_a_network_of_admins_through_a_port() {
+    let fixture = RoleFixture::new();
+    for (name, access, is_allowed) in [("private", "deny", false), ("public", "allow", true)] {
+        let network = json!({"Name": name, "Driver": "overlay", "Labels": {"swarm.operators": access}});
+        fixture.admin("POST networks/create", network).await;
+        let mut proxy = service(name, json!({}));
+        proxy["TaskTemplate"]["Networks"] = json!([{"Target": name}]);
+        fixture.admin("POST services/create", proxy).await;
+        let task = Task::new(
+            TaskId(1),
+            fixture.cluster.service(name).id,
+            TaskSlot::Number(1),
+            1,
+            TaskState::Running,
+        );
+        assert_eq!(authorize_connection(Operator, &fixture.tables(), &task).is_ok(), is_allowed, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn an_operator_cannot_publish_the_ports_of_routes() {
+    let fixture = RoleFixture::new();
+    fixture.admin("POST swarm/x/http", json!({"HttpPort": 8000})).await;
+    let mut spec = service("web", json!({}));
+    spec["EndpointSpec"] = json!({"Ports": [{"TargetPort": 80, "PublishedPort": 8000}]});
+    assert!(refusal(&fixture, Operator, "POST services/create", spec).await.contains("Swarm uses this port"));
+}
+
+#[tokio::test]
+async fn a_variable_that_the_engine_would_quote_to_viewers_is_refused() {
+    let spec = service("web", json!({"Env": ["KEY=hunter2\0"]}));
+    let refused = refusal(&RoleFixture::new(), Admin, "POST services/create", spec).await;
+    assert!(refused.contains("null character") && !refused.contains("hunter2"), "{refused}");
 }

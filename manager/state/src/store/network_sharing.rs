@@ -13,7 +13,7 @@ use std::fmt::{self, Display};
 
 use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
 use common::object::service::ServiceSpecVersion;
-use common::object::{Attachment, Network, NetworkId, Service, ServiceId};
+use common::object::{Attachment, Network, NetworkId, Service, ServiceId, TaskSpec};
 
 use super::Tables;
 use super::change::Rejection;
@@ -76,6 +76,19 @@ pub(super) fn check_labels(tables: &Tables, before: &Network, after: &Network) -
         return Ok(());
     }
     users_of_operators(tables, after.id).try_for_each(|user| check_operators(tables, after, &user))
+}
+
+/// Returns a network of the spec that programs of operators must not use, if there is one.
+pub fn network_of_admins<'a>(tables: &'a Tables, spec: &TaskSpec) -> Option<&'a Network> {
+    let networks = spec.cluster_networks().filter_map(|id| tables.networks.get(id));
+    networks.map(|network| &**network).find(|network| {
+        let is_denied = operator_access(&network.spec.labels) == Some(OperatorAccess::Deny);
+        let is_privileged = |service: &Service| {
+            has_version(tables, service, |version| version.privileged && uses(version, network.id))
+        };
+        !permits_operators(tables, network)
+            && (is_denied || tables.services.iter().any(|service| is_privileged(service)))
+    })
 }
 
 /// Checks whether a service or container that operators control may use a network.

@@ -111,6 +111,9 @@ fn check_task(task: &TaskSpec) -> Result<(), ApiError> {
     if task.container.env.iter().any(|entry| entry.is_empty() || entry.starts_with('=')) {
         return Err(ApiError::invalid("ContainerSpec: an environment variable has no name"));
     }
+    if task.container.env.iter().any(|entry| entry.contains('\0')) {
+        return Err(ApiError::invalid("ContainerSpec: an environment variable contains a null character"));
+    }
     check_templates(task).map_err(|error| ApiError::invalid(error.to_string()))?;
     match task.runtime {
         RuntimeKind::Container => image::check(&task.container.image)?,
