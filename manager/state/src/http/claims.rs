@@ -30,16 +30,6 @@ impl DomainClaims {
         let Some(cluster) = tables.cluster() else { return Self::default() };
         let requested = requested_routes(tables);
         let mut claims = Self::default();
-        for (service, RequestedRoute { route, .. }) in
-            requested.iter().filter(|(_, one)| !one.route.host.is_empty())
-        {
-            let owner = owner_of(service);
-            if cluster.http.owners.get(&route.host) == Some(&owner)
-                || !claims.owners.contains_key(&route.host)
-            {
-                claims.owners.insert(route.host.clone(), owner);
-            }
-        }
         // An operator could otherwise receive the passwords and cookies of a service that has root access.
         let privileged: BTreeSet<String> = requested
             .iter()
@@ -50,23 +40,35 @@ impl DomainClaims {
             privileged.contains(host)
                 || wildcard_of(host).is_some_and(|pattern| privileged.contains(&pattern))
         };
+        let is_reserved = |service: &Service, host: &str| {
+            is_privileged(host) && service.controlled_by_operators && !service.current.privileged
+        };
+        for (service, RequestedRoute { route, .. }) in requested
+            .iter()
+            .filter(|(service, one)| !one.route.host.is_empty() && !is_reserved(service, &one.route.host))
+        {
+            let owner = owner_of(service);
+            if cluster.http.owners.get(&route.host) == Some(&owner)
+                || !claims.owners.contains_key(&route.host)
+            {
+                claims.owners.insert(route.host.clone(), owner);
+            }
+        }
         let mut taken = BTreeSet::new();
         for (service, mut one) in requested {
             let (route, owner) = (&one.route, claims.owners.get(&one.route.host));
             let key = (route.host.clone(), route.path.clone(), route.path_match, route.schemes, one.priority);
             let rejection = match owner {
+                _ if is_reserved(&service, &route.host) => {
+                    Some("a service with privileged settings uses the domain: choose another domain".into())
+                }
                 None => Some("the route has no domain".into()),
                 Some(owner) if *owner != owner_of(&service) => Some(format!(
                     "the domain belongs to {}: remove it there first",
                     owner_name(tables, owner)
                 )),
-                _ if is_privileged(&route.host)
-                    && service.controlled_by_operators
-                    && !service.current.privileged =>
-                {
-                    Some("a service with privileged settings uses the domain: choose another domain".into())
-                }
-                _ if claims.granted.len() >= ROUTES_MAX => {
+                // Without the route of a privileged service, its requests could match the wildcard of an operator.
+                _ if claims.granted.len() >= ROUTES_MAX && !service.current.privileged => {
                     Some(format!("the cluster has {ROUTES_MAX} routes"))
                 }
                 _ if !taken.insert(key) && !route.is_closed => {

@@ -115,6 +115,9 @@ fn first_claim_owns_a_domain_for_its_stack() {
     put(&mut view, 1, "host=*.ops", |service| service.current.privileged = true);
     put(&mut view, 2, "host=login.ops", |service| service.controlled_by_operators = true);
     assert_eq!(routes(&view), "*.ops s1:80");
+    put(&mut view, 1, "host=panel.ops,*.ops", |service| service.controlled_by_operators = true);
+    put(&mut view, 2, "host=panel.ops", |service| service.current.privileged = true);
+    assert!(routes(&view).contains("panel.ops s2:80"), "the earlier claim of an operator does not count");
 }
 
 #[test]
