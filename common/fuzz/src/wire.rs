@@ -151,7 +151,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             network: NetworkId(5),
             service: ServiceId(3),
             caller: TaskId(4),
-            is_task_address: true,
+            accepts_unready: true,
         },
     };
     let seal = opening_key().public();

@@ -125,8 +125,9 @@ pub enum MeshAccess {
         service: ServiceId,
         caller: TaskId,
         /// Set if the client has connected to the requested task's own address, instead of the address of its service.
-        /// No other task can accept such a connection, so this task accepts it until it has ended.
-        is_task_address: bool,
+        /// No other task can accept such a connection, so this task accepts it until it has ended. Also set if the caller is
+        /// a starting task of the same stack, because both can need each other to become ready.
+        accepts_unready: bool,
     },
     /// An API client uses `swarm port-forward`. The sender is a manager, which has checked the role of the client. Every
     /// port of the task can be used.

@@ -10,6 +10,7 @@ use common::wire::http::HttpTable;
 
 use super::AgentHandle;
 use crate::mesh::dns::client_config::dns_client;
+use crate::mesh::names::DnsClient;
 use crate::runtime::TaskAddresses;
 use crate::task::table::TaskEntry;
 use crate::traffic::orders::LocalTask;
@@ -62,7 +63,9 @@ impl AgentHandle {
 fn local_task(entry: &TaskEntry) -> Option<LocalTask> {
     let (order, status) = (entry.desired.borrow(), entry.status.borrow());
     let has_started = matches!(status.state, TaskState::Starting | TaskState::Running);
-    let client = dns_client(&order.spec);
+    let is_ready = status.state == TaskState::Running && status.ready;
+    let is_stopping = order.must_end() || entry.stopping.is_some();
+    let client = DnsClient { is_starting: !is_ready && !is_stopping, ..dns_client(&order.spec) };
     if status.state.is_final() || (!has_started && client.networks.is_empty()) {
         return None;
     }
@@ -71,10 +74,8 @@ fn local_task(entry: &TaskEntry) -> Option<LocalTask> {
     Some(LocalTask {
         service: order.assigned.service,
         has_started,
-        is_ready: status.state == TaskState::Running && status.ready,
-        is_stopping: order.is_unassigned
-            || entry.stopping.is_some()
-            || order.assigned.desired >= TaskState::Shutdown,
+        is_ready,
+        is_stopping,
         published: published.map(|port| (port.protocol, port.target)).collect(),
         proxy_labels: labels.map(|(name, value)| (name.clone(), value.clone())).collect(),
         client,

@@ -13,8 +13,8 @@
 //! 5.0.0.10.in-addr.arpa          PTR: the service or task that has this address
 //! ```
 //!
-//! Names only resolve to ready tasks, except within one service: the members of a database cluster must find each other
-//! before any of them can become ready.
+//! Names only resolve to ready tasks, except within one service, and for the starting tasks of the same stack: the members
+//! of a database cluster must find each other before any of them can become ready.
 //!
 //! An alias refers to a service only on the network for which it is defined. If several services match a name, the
 //! services of the client's own stack have priority, and `web` also matches `stack_web` there. Next come services with
@@ -66,6 +66,9 @@ pub struct DnsClient {
     pub resolvers: Vec<IpAddr>,
     /// `true` if all networks of the task are internal, so that its queries must stay in the cluster.
     pub is_internal: bool,
+    /// `true` while the task is neither ready nor stopping.
+    #[serde(default)]
+    pub is_starting: bool,
 }
 
 /// The type of records that a DNS query requests.
@@ -140,6 +143,8 @@ struct VisibleService<'a> {
     shared: Vec<&'a RoutedServiceNetwork>,
     /// `true` if the client is a task of this service.
     has_client: bool,
+    /// `true` if the client also sees the tasks of this service that are not ready.
+    shows_starting: bool,
 }
 
 /// The part of a service that a name refers to.
@@ -173,6 +178,11 @@ impl NameScope {
 }
 
 impl DnsClient {
+    /// Returns `true` if the task reaches the tasks of `service` before they are ready, as with Docker Compose.
+    pub fn is_starting_peer_of(&self, service: &RoutedService) -> bool {
+        self.is_starting && self.is_in_stack_of(service)
+    }
+
     fn is_in_stack_of(&self, service: &RoutedService) -> bool {
         self.stack.as_ref().is_some_and(|stack| {
             let parts = service.name.split_at_checked(stack.len());
@@ -482,7 +492,14 @@ fn ports(part: &NameSubject, name: &str, base: &str, seen: &[VisibleService], se
 impl<'a> VisibleService<'a> {
     fn new(asker: &DnsClient, known: &'a KnownService, shared: Vec<&'a RoutedServiceNetwork>) -> Self {
         let KnownService { service, endpoints } = known;
-        Self { service, endpoints, shared, has_client: asker.service == Some(service.id) }
+        let has_client = asker.service == Some(service.id);
+        Self {
+            service,
+            endpoints,
+            shared,
+            has_client,
+            shows_starting: has_client || asker.is_starting_peer_of(service),
+        }
     }
 
     /// Returns the visible tasks that `part` refers to. For a service with more than `DNS_ANSWER_RECORDS_MAX` tasks,
@@ -497,7 +514,7 @@ impl<'a> VisibleService<'a> {
         let all = after.iter().chain(before);
         // While a new task starts next to the old task of its slot, their common name still refers to the old task.
         let has_ready = is_one && self.endpoints.iter().any(|one| one.is_serving() && part.is_about(one));
-        let shows_starting = self.has_client && !has_ready;
+        let shows_starting = self.shows_starting && !has_ready;
         all.filter(move |endpoint| is_visible(endpoint, shows_starting) && part.is_about(endpoint)).take(most)
     }
 

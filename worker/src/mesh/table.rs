@@ -12,7 +12,7 @@ use common::object::rollout::TrafficSplit;
 use common::object::{NodeId, ServiceId, TaskId};
 use common::wire::assignment::hash_words;
 use common::wire::mesh::{
-    MeshAccess, MeshUpdate, RoutedEndpoint, RoutedService, endpoint_digest, service_digest,
+    EndpointState, MeshAccess, MeshUpdate, RoutedEndpoint, RoutedService, endpoint_digest, service_digest,
 };
 use serde::{Deserialize, Serialize};
 
@@ -181,7 +181,7 @@ impl MeshTable {
     /// service and `service` are both on this network. Returns `true` for any other kind of connection, which the
     /// caller must check itself.
     pub fn allows(&self, node: NodeId, service: ServiceId, through: MeshAccess) -> bool {
-        let MeshAccess::Network { network, service: callers, caller, is_task_address: _ } = through else {
+        let MeshAccess::Network { network, service: callers, caller, accepts_unready: _ } = through else {
             return true;
         };
         let on = |known: &KnownService| known.service.networks.iter().any(|there| there.network == network);
@@ -196,7 +196,8 @@ impl MeshTable {
     /// During a rollout, first chooses between the old and the new tasks. The other tasks only get the connection if none
     /// of the chosen ones can be reached.
     ///
-    /// If the client has connected to the address of one task, only this task is selected, in any state.
+    /// If the client has connected to the address of one task, only this task is selected, in any state. A starting
+    /// task of the same stack also gets tasks that are not ready, after all ready ones.
     pub fn pick(
         &self,
         (way, client): (MeshRoute, IpAddr),
@@ -209,7 +210,11 @@ impl MeshTable {
         if let Some(task) = way.task {
             return known.endpoint(task).filter(|_| !tried.contains(&task));
         }
-        let serving = known.endpoints.iter().filter(|one| one.is_serving() && !tried.contains(&one.task));
+        let accepts_unready = matches!(way.through, MeshAccess::Network { accepts_unready: true, .. });
+        let is_usable = |one: &RoutedEndpoint| {
+            one.is_serving() || (accepts_unready && one.state == EndpointState::Starting)
+        };
+        let serving = known.endpoints.iter().filter(|one| is_usable(one) && !tried.contains(&one.task));
         let policy = self.connection_policy(way);
         let chance = |node| match (policy.balance, chance(node)) {
             (Balance::Any, Reachability::Local) => Reachability::Available,
@@ -222,7 +227,7 @@ impl MeshTable {
         let rank = |endpoint: &RoutedEndpoint| {
             let chance = chance(endpoint.node);
             let is_other = split.is_some_and(|(split, number)| !split.selects(number, endpoint.version));
-            (chance == Reachability::Doubtful, is_other, chance)
+            (chance == Reachability::Doubtful, endpoint.state != EndpointState::Serving, is_other, chance)
         };
         let mut candidates: Vec<_> = serving.map(|endpoint| (rank(endpoint), endpoint)).collect();
         let best = candidates.iter().map(|(chance, _)| *chance).min()?;

@@ -135,7 +135,7 @@ fn a_network_is_for_nodes_with_a_task_on_it() {
             network: NetworkId(network),
             service: ServiceId(callers),
             caller: TaskId(caller),
-            is_task_address: false,
+            accepts_unready: false,
         };
         let found = table.allows(NodeId(node), ServiceId(called), through);
         assert_eq!(found, allowed, "{node} {through:?} {called}");

@@ -133,11 +133,14 @@ pub(super) async fn redirected(
     };
     let own = fixed_address_of(inner, calling.service, place.network)
         .or_else(|| address_of(inner, calling.service, caller, |network| network == place.network));
+    let table = inner.table.borrow().clone();
+    let is_starting_peer =
+        table.service(place.service).is_some_and(|known| calling.client.is_starting_peer_of(&known.service));
     let through = MeshAccess::Network {
         network: place.network,
         service: calling.service,
         caller,
-        is_task_address: place.task.is_some(),
+        accepts_unready: place.task.is_some() || is_starting_peer,
     };
     let way =
         MeshRoute { service: place.service, task: place.task, through, target: wanted.port(), protocol };

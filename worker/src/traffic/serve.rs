@@ -152,7 +152,7 @@ pub(super) async fn dial(
     // Register the connection at the task's gate before dialing. A task that is about to stop then waits until this
     // connection has finished.
     let pass = inner.gates.enter(request.task);
-    if pass.is_none() && !is_to_task_address(request) {
+    if pass.is_none() && !accepts_unready(request) {
         return Err(leaving().into());
     }
     let addresses = inner.locations.addresses(request.task).await?;
@@ -255,7 +255,7 @@ fn refusal(request: &MeshRequest, seen: Option<&DialTarget>) -> Option<String> {
             MeshAccess::Network { .. } => "the task and the caller share no known network".into(),
             MeshAccess::Manager => "only managers can connect to ports that are not published".into(),
         }),
-        Some(seen) if is_to_task_address(request) => {
+        Some(seen) if accepts_unready(request) => {
             (!seen.has_started).then(|| "the task is not running".into())
         }
         Some(seen) if seen.is_stopping => Some(leaving()),
@@ -264,10 +264,9 @@ fn refusal(request: &MeshRequest, seen: Option<&DialTarget>) -> Option<String> {
     }
 }
 
-/// Returns `true` if the client has connected to the task's own address. Other tasks cannot accept this connection, so it
-/// does not matter whether the task is ready or stopping.
-fn is_to_task_address(request: &MeshRequest) -> bool {
-    matches!(request.access, MeshAccess::Network { is_task_address: true, .. })
+/// Returns `true` if it does not matter whether the task is ready or stopping.
+fn accepts_unready(request: &MeshRequest) -> bool {
+    matches!(request.access, MeshAccess::Network { accepts_unready: true, .. })
 }
 
 fn not_here() -> String {
@@ -334,12 +333,12 @@ mod tests {
             (target(false, false, true),  Some("the task is not running"), Some("the task is about to stop")),
         ];
         for (seen, at_task, at_service) in cases {
-            for (is_task_address, expected) in [(true, at_task), (false, at_service)] {
+            for (accepts_unready, expected) in [(true, at_task), (false, at_service)] {
                 let access = MeshAccess::Network {
                     network: NetworkId(1),
                     service: ServiceId(2),
                     caller: TaskId(2),
-                    is_task_address,
+                    accepts_unready,
                 };
                 let request = MeshRequest {
                     service: ServiceId(1),

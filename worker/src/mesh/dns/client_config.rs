@@ -55,6 +55,7 @@ pub fn dns_client(spec: &AssignedSpec) -> DnsClient {
         stack: spec.service_labels.get(STACK_LABEL).filter(|stack| !stack.is_empty()).cloned(),
         resolvers: dns.flat_map(|dns| &dns.nameservers).filter_map(|address| address.parse().ok()).collect(),
         is_internal: !spec.networks.is_empty() && spec.networks.iter().all(|network| network.internal),
+        is_starting: false,
     }
 }
 
