@@ -103,6 +103,7 @@ pub struct AgentState {
     mesh: watch::Sender<Arc<MeshTable>>,
     /// The routes by domain, with their keys. They are never written to the journal.
     pub(crate) http: watch::Sender<Arc<HttpTable>>,
+    pub(crate) is_engine_dead: watch::Sender<bool>,
     /// Notified when a task has changed, so that the traffic process receives the change.
     mesh_tasks: Notify,
     traffic: TrafficRelays,
@@ -140,6 +141,7 @@ impl Agent {
             whole_sets: watch::Sender::new(0),
             mesh: watch::Sender::default(),
             http: watch::Sender::default(),
+            is_engine_dead: watch::Sender::default(),
             mesh_tasks: Notify::new(),
             traffic: TrafficRelays::default(),
             port_owners: PortOwners::default(),

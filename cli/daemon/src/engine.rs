@@ -13,10 +13,16 @@ use common::object::node::EngineDescription;
 use manager::api::{EngineInfo, describe_engine, ping_engine};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 /// Pause before a node queries a Docker Engine again that did not respond.
 const ENGINE_DESCRIBE_RETRY: Duration = Duration::from_secs(1);
+
+/// Pause between two pings of an engine that responds.
+const ENGINE_PING_PERIOD: Duration = Duration::from_secs(5);
+/// An engine that has not responded for this time counts as dead. An orderly restart is faster.
+const ENGINE_DEAD_AFTER: Duration = Duration::from_secs(30);
 
 /// Monitors the Docker Engine at a socket. The state is kept when this node leaves a cluster and joins another one.
 #[derive(Debug)]
@@ -29,6 +35,9 @@ pub struct EngineWatch {
 pub struct EngineState {
     /// Result of the last ping, with the reason if the ping failed. `None` before the first ping.
     ping: Option<Result<(), String>>,
+    /// Time of the first ping in the current series of failures.
+    silent_since: Option<Instant>,
+    pub is_dead: bool,
     pub description: Option<EngineDescription>,
     /// Folder with the engine's images, containers and volumes.
     pub data_folder: Option<PathBuf>,
@@ -76,8 +85,19 @@ impl EngineWatch {
     /// Queries the state of the Docker Engine periodically, and more often after a failure.
     pub async fn follow(self: Arc<Self>) {
         loop {
-            let is_complete = self.query().await;
-            tokio::time::sleep(if is_complete { DESCRIBE_PERIOD } else { ENGINE_DESCRIBE_RETRY }).await;
+            match self.query().await {
+                true => drop(tokio::time::timeout(DESCRIBE_PERIOD, self.wait_for_failed_ping()).await),
+                false => tokio::time::sleep(ENGINE_DESCRIBE_RETRY).await,
+            }
+        }
+    }
+
+    async fn wait_for_failed_ping(&self) {
+        loop {
+            tokio::time::sleep(ENGINE_PING_PERIOD).await;
+            if ping_engine(&self.socket).await.is_err() {
+                return;
+            }
         }
     }
 
@@ -119,8 +139,11 @@ impl EngineWatch {
                 }
                 Some(_) | None => {}
             }
-            let is_changed = state.ping != ping;
-            state.ping = ping;
+            let has_failed = matches!(ping, Some(Err(_)));
+            state.silent_since = has_failed.then(|| state.silent_since.unwrap_or_else(Instant::now));
+            let is_dead = state.silent_since.is_some_and(|since| since.elapsed() >= ENGINE_DEAD_AFTER);
+            let is_changed = state.ping != ping || state.is_dead != is_dead;
+            (state.ping, state.is_dead) = (ping, is_dead);
             is_changed
         });
     }
@@ -172,7 +195,7 @@ mod tests {
         tasks.spawn_until_stopped(engine.clone().follow());
         while !requests.recv().await.unwrap().ends_with("/info") {}
         let expected =
-            EngineState { ping: Some(Ok(())), description: Some(known.clone()), data_folder: None };
+            EngineState { ping: Some(Ok(())), description: Some(known.clone()), ..EngineState::default() };
         assert_eq!(*engine.state().borrow(), expected);
         assert!(expected.is_available() && expected.problem().is_none());
         tasks.stop().await;
@@ -197,7 +220,7 @@ mod tests {
             (None,                   described,         true),
         ];
         for (ping, description, is_known) in cases {
-            let state = EngineState { ping, description, data_folder: None };
+            let state = EngineState { ping, description, ..EngineState::default() };
             assert_eq!(state.is_known(), is_known, "{state:?}");
         }
     }

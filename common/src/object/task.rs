@@ -206,6 +206,9 @@ pub struct TaskStatus {
     /// `true` as soon as the container has listened on a TCP port that a route or a published port leads to.
     #[serde(default, skip_serializing_if = "is_default")]
     pub listens: bool,
+    /// `true` while the Docker Engine of the node is dead. The container may still run, but cannot resolve names.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_impaired: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub container: Option<Box<ContainerStatus>>,
     /// Ports of the node that lead to the task, for ports that are published in host mode.

@@ -90,12 +90,14 @@ pub enum EndpointState {
     Serving,
     /// The task is about to stop. It finishes its open connections and accepts no new ones.
     Leaving,
+    /// The task may not work, because the engine of its node is dead. It only gets connections that no other task accepts.
+    Impaired,
 }
 
 impl RoutedEndpoint {
     /// Returns `true` if the task accepts new connections.
     pub fn is_serving(&self) -> bool {
-        self.state == EndpointState::Serving
+        matches!(self.state, EndpointState::Serving | EndpointState::Impaired)
     }
 }
 

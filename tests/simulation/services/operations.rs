@@ -92,6 +92,12 @@ impl ServiceWorld {
         }
     }
 
+    pub fn set_engine_dead(&mut self, name: &str, is_dead: bool) {
+        self.workers.entry(self.nodes[name]).or_default().set_engine_dead(is_dead);
+        let runtimes = if is_dead { Vec::new() } else { vec!["docker".into()] };
+        self.edit_node(name, |node| node.description.get_or_insert_default().runtimes = runtimes);
+    }
+
     pub fn crash_node(&mut self, name: &str) {
         if let Some(worker) = self.workers.get_mut(&self.nodes[name]) {
             worker.crash();

@@ -109,6 +109,7 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "up" => world.edit_node(name()?, |node| node.status.state = NodeState::Ready),
         "leave" => world.remove_node(name()?),
         "kill" => kill(world, name()?)?,
+        "engine-dies" | "engine-returns" => world.set_engine_dead(name()?, verb == "engine-dies"),
         "leader" => world.new_leader(),
         "volumes" => return Ok(Some(show::volumes(world))),
         "move" | "clone" => return volumes::start(world, &rest),

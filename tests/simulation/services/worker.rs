@@ -57,6 +57,7 @@ struct SimulatedTaskRun {
 #[derive(Clone, Debug, Default)]
 pub struct SimulatedWorker {
     runs: BTreeMap<TaskId, SimulatedTaskRun>,
+    is_engine_dead: bool,
 }
 
 impl SimulatedWorker {
@@ -73,7 +74,10 @@ impl SimulatedWorker {
             stopping: None,
         });
         let mut next_at = None;
-        while let Some((at, status)) = run.next(task.desired, behaviour, now) {
+        run.status.is_impaired = self.is_engine_dead && !run.status.state.is_final();
+        while !self.is_engine_dead
+            && let Some((at, status)) = run.next(task.desired, behaviour, now)
+        {
             if at > now {
                 next_at = Some(at);
                 break;
@@ -86,7 +90,8 @@ impl SimulatedWorker {
         }
         let news = run.status.state != task.status.state
             || run.status.ready != task.status.ready
-            || run.status.listens != task.status.listens;
+            || run.status.listens != task.status.listens
+            || run.status.is_impaired != task.status.is_impaired;
         (news.then(|| run.status.clone()), next_at)
     }
 
@@ -95,6 +100,10 @@ impl SimulatedWorker {
         if let Some(run) = self.runs.get_mut(&task) {
             run.status = exited(137, now);
         }
+    }
+
+    pub fn set_engine_dead(&mut self, is_dead: bool) {
+        self.is_engine_dead = is_dead;
     }
 
     /// Removes all tasks that the managers no longer know.

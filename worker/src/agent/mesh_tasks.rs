@@ -27,6 +27,11 @@ impl AgentHandle {
         changed.into_iter().map(|task| (task, table.entries.get(&task).and_then(local_task))).collect()
     }
 
+    /// Marks all containers of this node as impaired, or removes the mark.
+    pub fn set_engine_dead(&self, is_dead: bool) {
+        self.shared.is_engine_dead.send_if_modified(|known| std::mem::replace(known, is_dead) != is_dead);
+    }
+
     pub(crate) fn set_routes(&self, table: HttpTable) {
         let is_leaving = self.shared.table().is_leaving;
         if !is_leaving && **self.shared.http.borrow() != table {

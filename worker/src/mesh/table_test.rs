@@ -309,3 +309,30 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn tasks_that_may_not_work_only_get_connections_that_no_other_task_accepts() {
+    use EndpointState::{Impaired, Leaving, Serving, Starting};
+    #[rustfmt::skip]
+    let cases = [ // states of the tasks 1 and 2, the caller is a starting task of the stack, selected task
+        ([Starting, Serving],  true,  Some(2)),
+        ([Starting, Leaving],  true,  Some(1)),
+        ([Starting, Leaving],  false, None),
+        ([Impaired, Serving],  false, Some(2)),
+        ([Impaired, Starting], false, Some(1)),
+    ];
+    for (states, accepts_unready, expected) in cases {
+        let endpoints = [1, 2]
+            .map(|task| RoutedEndpoint { state: states[task as usize - 1], ..endpoint(task, 1, 1, false) });
+        let through = MeshAccess::Network {
+            network: NetworkId(1),
+            service: ServiceId(2),
+            caller: TaskId(3),
+            accepts_unready,
+        };
+        let (table, call) =
+            (table(&[service(1, 8080)], &endpoints), (MeshRoute { through, ..published(1) }, client(1)));
+        let picked = table.pick(call, &BTreeSet::new(), all_good, |_| 0, || 0);
+        assert_eq!(picked.map(|endpoint| endpoint.task.0), expected, "{states:?}");
+    }
+}

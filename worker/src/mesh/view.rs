@@ -62,6 +62,7 @@ pub fn state_name(state: EndpointState) -> &'static str {
         EndpointState::Starting => "starting",
         EndpointState::Serving => "serving",
         EndpointState::Leaving => "leaving",
+        EndpointState::Impaired => "impaired",
     }
 }
 

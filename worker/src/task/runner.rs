@@ -147,6 +147,11 @@ impl TaskRunner {
             if self.status.state.is_final() && !self.are_files_deleted {
                 self.release().await;
             }
+            let is_impaired =
+                self.is_container() && !self.status.state.is_final() && *self.shared.is_engine_dead.borrow();
+            if std::mem::replace(&mut self.status.is_impaired, is_impaired) != is_impaired {
+                self.publish();
+            }
             let step = next_step(&self.facts());
             match &step {
                 TaskStep::Forget => {
@@ -214,6 +219,10 @@ impl TaskRunner {
                 Err(error) => self.failed(&step, kind, error).await,
             }
         }
+    }
+
+    fn is_container(&self) -> bool {
+        self.desired.spec.task.runtime == RuntimeKind::Container
     }
 
     fn facts(&self) -> StepInput<'_> {
@@ -462,6 +471,7 @@ impl TaskRunner {
         let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
         let mut changed = runtime.wait_until_changed(self.task, &seen);
         let mut compared = self.watch_files(&*runtime);
+        let (mut engine, was_impaired) = (self.shared.is_engine_dead.subscribe(), self.status.is_impaired);
         let mut listening = std::pin::pin!(self.wait_for_listener());
         loop {
             tokio::select! {
@@ -480,6 +490,7 @@ impl TaskRunner {
                     self.status.changed_files = Some(changes);
                     return self.publish();
                 }
+                () = async { drop(engine.wait_for(|is_dead| *is_dead != was_impaired).await) }, if self.is_container() => return,
                 () = &mut listening => {
                     self.status.listens = true;
                     return self.publish();

@@ -31,7 +31,7 @@ impl TaskCounter {
         } else {
             return;
         }
-        if state == TaskState::Running && !is_lost {
+        if state == TaskState::Running && !is_lost && !task.status.is_impaired {
             let count = if task.should_run() { &mut self.running } else { &mut self.stopping };
             *count += 1;
         }

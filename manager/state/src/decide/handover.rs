@@ -6,8 +6,9 @@
 //!
 //! Not here: which order a service has (`update_order`), and which slots are replaced (`update`).
 
-use common::object::policy::UpdateOrder;
+use common::object::policy::{RestartCondition, UpdateOrder};
 use common::object::ports::{PortProtocol, PublishMode};
+use common::object::slot_order::SlotOrder;
 use common::object::{Service, Task, TaskSlot, TaskState};
 
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
@@ -55,6 +56,18 @@ pub(super) fn waits_for_stop(pass: &PlanningPass, context: &ServiceContext, task
         && (task.takes_place_of_predecessor || !starts_first(pass, context))
 }
 
+/// Returns `true` if a successor on another node replaces the task, because the engine of its node is dead. Nothing can stop
+/// the task, so both must be allowed to run at the same time.
+pub(super) fn leaves_dead_engine(pass: &PlanningPass, task: &Task) -> bool {
+    let service = pass.tables().services.get(task.service).filter(|_| task.status.is_impaired);
+    service.is_some_and(|service| {
+        let spec = service.spec();
+        !place::has_data(pass.tables(), service)
+            && SlotOrder::of(spec).is_none()
+            && spec.task.restart.as_ref().is_none_or(|policy| policy.condition() != RestartCondition::None)
+    })
+}
+
 pub(super) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> bool {
     OrderReason::of(pass.tables(), &context.service).order() == UpdateOrder::StartFirst
 }
@@ -88,7 +101,9 @@ fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task,
 /// Handles a successor that gets no node or no address. Returns `true` if the old task must stop although its successor is
 /// not prepared.
 fn make_room(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
-    if OrderReason::of(pass.tables(), &context.service) == OrderReason::Configured(UpdateOrder::StartFirst) {
+    let is_explicit =
+        OrderReason::of(pass.tables(), &context.service) == OrderReason::Configured(UpdateOrder::StartFirst);
+    if is_explicit || (old.status.is_impaired && pass.node_state(old) != TaskNodeState::Draining) {
         return false;
     }
     if new.status.state == TaskState::New {

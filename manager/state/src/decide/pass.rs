@@ -205,7 +205,7 @@ impl<'a> PlanningPass<'a> {
 
     /// Returns `true` if the task has not ended and its node can still report the end.
     pub fn is_alive(&self, task: &Task) -> bool {
-        !task.status.state.is_final() && self.node_state(task).can_report()
+        !task.status.state.is_final() && self.node_state(task).can_report() && !task.status.is_impaired
     }
 
     pub fn create(&mut self, context: &ServiceContext, slot: TaskSlot, beginning: NewTask) {

@@ -116,6 +116,8 @@ impl PendingReports {
             {
                 pass.started.push(id);
             }
+            let impaired = task.as_ref().filter(|task| task.status.is_impaired != next.is_impaired);
+            pass.whole_services.extend(impaired.map(|task| task.service));
             if let Some(task) = task.filter(|task| next.state.is_final() || is_followed(task.service)) {
                 concerned.insert((task.service, task.slot));
             }

@@ -12,7 +12,7 @@ use common::time::Timestamp;
 use super::mode::{self, NodeEligibility};
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget};
 use super::up_to_date::{ServiceContext, SpecComparison};
-use super::update;
+use super::{handover, update};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotProgress {
@@ -287,5 +287,8 @@ pub(super) fn is_misplaced(pass: &PlanningPass, task: &Task, marks: &PendingMove
     // While an update is paused, the replacement of an outdated task gets the old spec again, including the old
     // placement constraints. An outdated task therefore only moves if its node is draining.
     let marked = current && (marks.unsuitable_node.contains(&task.id) || marks.rebalance.contains(&task.id));
-    movable && (marked || pass.node_state(task) == TaskNodeState::Draining)
+    movable
+        && (marked
+            || handover::leaves_dead_engine(pass, task)
+            || pass.node_state(task) == TaskNodeState::Draining)
 }

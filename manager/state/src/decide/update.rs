@@ -212,6 +212,9 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
     wanted.iter().filter(|task| Some(task.id) != kept).for_each(|task| pass.stop(task.id));
     let alive = tasks.iter().any(|task| pass.is_alive(task));
     let starts_first = kept.is_some() && handover::starts_first(pass, context);
+    // If a task has data, its successor waits for it, even if its node cannot stop it.
+    let alive =
+        alive || kept.is_some() && !wanted.iter().any(|task| handover::leaves_dead_engine(pass, task));
     let hold =
         if alive && !starts_first { StartCondition::AfterPredecessor } else { StartCondition::Immediately };
     let old = wanted.first().filter(|_| context.is_paused()).map(|task| task.spec);

@@ -126,6 +126,7 @@ mod tests {
             })
         };
         let expected = DnsClient {
+            is_starting: false,
             networks: vec![NetworkId(9), NetworkId(3)],
             service: Some(ServiceId(1)),
             stack: Some("shop".into()),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use common::object::TaskState;
 use common::object::ports::{PortProtocol, PublishMode};
-use common::object::service::RuntimeKind;
 
 use super::TaskRunner;
 use crate::mesh::socket_table;
@@ -20,9 +19,7 @@ impl TaskRunner {
     /// Returns when the task begins to listen. Never returns if this is already known, or if the task has no such port.
     pub(super) fn wait_for_listener(&self) -> impl Future<Output = ()> + use<> {
         let (status, spec) = (&self.status, &self.desired.spec);
-        let is_due = !status.listens
-            && status.state == TaskState::Running
-            && spec.task.runtime == RuntimeKind::Container;
+        let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
         let process = status.container.as_ref().map(|container| container.pid).filter(|_| is_due);
         let is_published = |mode, protocol| (mode, protocol) == (PublishMode::Ingress, PortProtocol::Tcp);
         let published = spec.ports.iter().filter(|port| is_published(port.mode, port.protocol));

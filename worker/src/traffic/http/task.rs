@@ -14,7 +14,7 @@ use common::object::ports::PortProtocol;
 use common::object::rollout::TrafficSplit;
 use common::wire::assignment::hash_words;
 use common::wire::http::HttpRoute;
-use common::wire::mesh::{MeshAccess, RoutedEndpoint};
+use common::wire::mesh::{EndpointState, MeshAccess, RoutedEndpoint};
 use hyper::body::{Body, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
@@ -151,7 +151,9 @@ fn sticky_endpoint(inner: &TrafficState, way: MeshRoute, cookie: &str) -> Option
     let endpoint = known.endpoints.iter().find(|one| cookie_value(one.task.0) == cookie)?;
     let has_share = TrafficSplit::from_labels(&known.service.labels)
         .is_none_or(|split| split.has_share(endpoint.version));
-    (endpoint.is_serving() && has_share && inner.reachability(endpoint.node) != Reachability::Doubtful)
+    (endpoint.state == EndpointState::Serving
+        && has_share
+        && inner.reachability(endpoint.node) != Reachability::Doubtful)
         .then(|| endpoint.clone())
 }
 
