@@ -298,8 +298,8 @@ pub const DNS_ANSWER_BYTES_MAX: usize = 65_535;
 /// Maximum number of open TCP connections from one task to the DNS server of its node.
 pub const DNS_CONNECTIONS_PER_SOURCE_MAX: usize = 32;
 /// How long a DNS query from an unknown address waits until the address is known to belong to a task. A container can
-/// send queries before the Docker Engine has reported its address.
-pub const DNS_UNKNOWN_CLIENT_WAIT: Duration = Duration::from_secs(1);
+/// send queries before the Docker Engine has reported its address. The engine's resolver waits 4 s for a response.
+pub const DNS_UNKNOWN_CLIENT_WAIT: Duration = Duration::from_secs(3);
 /// How long `docker run` waits for the attachment of its container to a cluster network. Docker uses the same
 /// value.
 pub const ATTACH_WAIT: Duration = Duration::from_secs(20);

@@ -157,7 +157,13 @@ impl TaskContainers {
     }
 
     /// Starts the container of a task. `gateway` is the node's address on its bridge, if the task is on cluster networks.
-    pub async fn start(&self, task: TaskId, gateway: Option<IpAddr>) -> Result<(), RunError> {
+    /// `register` then gets the address of the container before its first command.
+    pub async fn start(
+        &self,
+        task: TaskId,
+        gateway: Option<IpAddr>,
+        register: impl FnOnce(IpAddr),
+    ) -> Result<(), RunError> {
         let Some(found) = self.find(task).await? else {
             return Err(RunError::Fatal("the container was removed before it was started".into()));
         };
@@ -176,7 +182,7 @@ impl TaskContainers {
             started.map_err(|error| start_error(error, failed_before))
         };
         match addresses {
-            Some(addresses) => addresses.add_during(&self.engine, start).await,
+            Some(addresses) => addresses.add_during(&self.engine, start, register).await,
             None => start.await,
         }
     }

@@ -37,6 +37,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
 
+pub(crate) use self::address::container_processes;
 pub use self::api_sockets::TaskApiSockets;
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
@@ -311,7 +312,9 @@ impl TaskRuntime for DockerRuntime {
                 // Create the secrets and configs again, because they are stored in memory. After a restart of the
                 // machine, the container still exists, but these files do not.
                 files.write_files(&setup, FileConsumer::Engine).await?;
-                containers.start(setup.task, gateway).await
+                containers
+                    .start(setup.task, gateway, |address| names.set_addresses(setup.task, [address]))
+                    .await
             });
             match started.await {
                 Err(RunError::Fatal(error)) => {

@@ -24,7 +24,8 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::warn;
 
-use self::process::ContainerProcess;
+pub use self::process::container_processes;
+use self::process::{ContainerProcess, Suspension};
 use self::scripts::BridgeLink;
 use super::engine::{EngineCallKind, EngineClient};
 use super::names;
@@ -37,6 +38,8 @@ pub mod sources;
 /// Interval at which a starting container is checked for its network. The engine runs the first command some tens of
 /// milliseconds after it has connected the network, and has no way to wait there.
 const START_POLL_PERIOD: Duration = Duration::from_millis(2);
+/// How long the engine can take to write the address of a container into its `/etc/hosts`.
+const HOSTS_ENTRY_WAIT: Duration = Duration::from_secs(2);
 /// A larger `/etc/hosts` stays unchanged. Containers can write to this file.
 const HOSTS_BYTES_MAX: u64 = 1 << 20;
 
@@ -57,11 +60,13 @@ impl ContainerAddresses {
         Some(Self { container: found.id.clone()?, addresses, gateway })
     }
 
-    /// Runs `start`, which starts the container, and adds the addresses before the container's first command.
+    /// Runs `start`, which starts the container, and adds the addresses before the container's first command. `register`
+    /// gets the bridge address at the same time.
     pub async fn add_during(
         &self,
         engine: &EngineClient,
         start: impl Future<Output = Result<(), RunError>>,
+        register: impl FnOnce(IpAddr),
     ) -> Result<(), RunError> {
         // The engine does not describe a container during its start, and has not selected this path before.
         let hosts = engine_folder(engine).await?.join("containers").join(&self.container).join("hosts");
@@ -70,21 +75,23 @@ impl ContainerAddresses {
             let _starting = starting;
             start.await
         };
+        let suspension = Suspension::prepare();
         let add = async {
             while timeout(START_POLL_PERIOD, &mut has_ended).await.is_err() {
                 if let Some(process) = ContainerProcess::find(&self.container, None, self.gateway) {
-                    let _suspension = process.suspend();
-                    return self.add(&process, &hosts).await;
+                    let _suspension = suspension.and_then(|suspension| suspension.begin(&process));
+                    return self.add(&process, &hosts, register).await;
                 }
             }
         };
         tokio::join!(start, add).0
     }
 
-    async fn add(&self, process: &ContainerProcess, hosts: &Path) {
+    async fn add(&self, process: &ContainerProcess, hosts: &Path, register: impl FnOnce(IpAddr)) {
         let add = async {
             let routes = process.run(&["ip", "-json", "-4", "route"], "").await?;
             let link = BridgeLink::parse(&routes, self.gateway).ok_or("no route to the node")?;
+            register(link.address.into());
             if let Err(error) = sources::restrict(process, &link).await {
                 warn!(
                     container.id = self.container,
@@ -95,8 +102,16 @@ impl ContainerAddresses {
             // The rules come first, because the node ignores packets from cluster addresses.
             process.run(&["nft", "-f", "-"], &scripts::rules(&link, &self.addresses)).await?;
             process.run(&["ip", "-batch", "-"], &scripts::commands(&link, &self.addresses)).await?;
-            replace_host_address(hosts, link.address, first.address)
-                .map_err(|error| format!("cannot change {}: {error}", hosts.display()))
+            // The engine can be writing the file at this moment.
+            let replace = async {
+                while !replace_host_address(hosts, link.address, first.address)? {
+                    tokio::time::sleep(START_POLL_PERIOD).await;
+                }
+                Ok(())
+            };
+            let replaced: io::Result<()> =
+                timeout(HOSTS_ENTRY_WAIT, replace).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            replaced.map_err(|error| format!("cannot change {}: {error}", hosts.display()))
         };
         if let Err(error) = add.await {
             warn!(container.id = self.container, error, "could not add cluster addresses to container");
@@ -114,7 +129,7 @@ pub async fn add_missing(found: &ContainerInspectResponse, network: &str) {
         (!process.has_cluster_routes).then_some((wanted, process))
     };
     if let Some((wanted, process)) = missing() {
-        wanted.add(&process, Path::new(found.hosts_path.as_deref().unwrap_or_default())).await;
+        wanted.add(&process, Path::new(found.hosts_path.as_deref().unwrap_or_default()), drop).await;
     }
 }
 
@@ -129,16 +144,25 @@ async fn engine_folder(engine: &EngineClient) -> Result<&PathBuf, RunError> {
 }
 
 /// Changes the address of the container's hostname. Writes in place, because the file is mounted into the container.
-fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Result<()> {
+/// Returns `false` if the file has no entry for the container yet.
+fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Result<bool> {
     let file = match File::options().read(true).write(true).open(hosts) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()), // the user has mounted another file
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true), // the user has mounted another file
         file => file?,
     };
     let text = io::read_to_string((&file).take(HOSTS_BYTES_MAX))?;
     if text.len() as u64 == HOSTS_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    let text = text.replace(&format!("\n{old}\t"), &format!("\n{new}\t"));
+    let (old, new) = (format!("\n{old}\t"), format!("\n{new}\t"));
+    if !text.contains(&old) {
+        return Ok(text.contains(&new));
+    }
+    // Since version 26, the engine writes the file again just before the first command. Give it a copy for this.
+    let copy = hosts.with_extension("copy");
+    std::fs::copy(hosts, &copy)?;
+    std::fs::rename(copy, hosts)?;
+    let text = text.replace(&old, &new);
     file.write_all_at(text.as_bytes(), 0)?;
-    file.set_len(text.len() as u64)
+    file.set_len(text.len() as u64).map(|()| true)
 }

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
+use std::path::Path;
 use std::process::Stdio;
 
 use nix::sys::signal::{Signal, kill};
@@ -28,24 +29,53 @@ pub struct ContainerProcess {
 
 /// Keeps a process suspended until this value is dropped, or until the daemon exits.
 pub struct Suspension {
-    /// A shell that resumes the process at the end of its input. It also does so if the daemon is killed.
-    _resumer: Child,
+    /// A shell that reads the ID of a process, and resumes it at the end of its input. It also does so if the daemon is killed.
+    resumer: Child,
+}
+
+impl Suspension {
+    /// Starts the shell in advance, because a container would run its first command while a busy machine starts it.
+    pub fn prepare() -> Option<Self> {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "read pid || exit; read end; kill -CONT $pid"]).process_group(0);
+        let resumer = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
+        Some(Self { resumer })
+    }
+
+    /// Returns `None` if the process cannot be suspended.
+    pub fn begin(self, process: &ContainerProcess) -> Option<Self> {
+        nix::unistd::write(self.resumer.stdin.as_ref()?, format!("{}\n", process.pid).as_bytes()).ok()?;
+        kill(Pid::from_raw(process.pid), Signal::SIGSTOP).ok()?;
+        Some(self)
+    }
+}
+
+/// Returns the IDs of the processes of a container. `reported` is the ID according to the engine.
+pub fn container_processes(container: &str, reported: Option<i64>) -> Vec<i32> {
+    let reported = reported.filter(|pid| read(format!("/proc/{pid}/cgroup")).contains(container));
+    if let Some(pid) = reported.and_then(|pid| i32::try_from(pid).ok()) {
+        return vec![pid];
+    }
+    // The engine can have any parent for its control groups.
+    let parents = HIERARCHIES.iter().filter_map(|root| fs::read_dir(root).ok()).flatten().flatten();
+    let parents = parents.filter(|parent| parent.file_type().is_ok_and(|kind| kind.is_dir()));
+    let groups = parents.flat_map(|parent| {
+        [container.to_owned(), format!("docker-{container}.scope")].map(|name| parent.path().join(name))
+    });
+    let members: String = groups.map(|group| read(group.join("cgroup.procs"))).collect();
+    members.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0).collect()
+}
+
+fn read(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(path).unwrap_or_default()
 }
 
 impl ContainerProcess {
     /// Returns `None` until the engine has connected the container to the bridge with the address `gateway`. `reported`
     /// is the process ID according to the engine, which is needed if the control group has an unusual parent.
     pub fn find(container: &str, reported: Option<i64>, gateway: Ipv4Addr) -> Option<Self> {
-        let read = |path: String| fs::read_to_string(path).unwrap_or_default();
-        let groups = [format!("docker/{container}"), format!("system.slice/docker-{container}.scope")];
-        let lists = HIERARCHIES.iter().flat_map(|root| groups.iter().map(move |group| (root, group)));
-        let members: String =
-            lists.map(|(root, group)| read(format!("{root}/{group}/cgroup.procs"))).collect();
-        let reported = reported.filter(|pid| read(format!("/proc/{pid}/cgroup")).contains(container));
-        let reported = reported.and_then(|pid| i32::try_from(pid).ok());
-        let pids = reported.into_iter().chain(members.lines().filter_map(|pid| pid.parse().ok()));
         // The first processes in the control group still use the network of the node.
-        pids.filter(|pid| *pid > 0).find_map(|pid| {
+        container_processes(container, reported).into_iter().find_map(|pid| {
             let routes = read(format!("/proc/{pid}/net/route"));
             let destinations = destinations_behind(&routes, gateway);
             if !destinations.contains(&Ipv4Addr::UNSPECIFIED) {
@@ -54,15 +84,6 @@ impl ContainerProcess {
             let namespace = File::open(format!("/proc/{pid}/ns/net")).ok()?;
             Some(Self { pid, namespace, has_cluster_routes: destinations.len() > 1 })
         })
-    }
-
-    /// Returns `None` if the process cannot be suspended.
-    pub fn suspend(&self) -> Option<Suspension> {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", "read line; kill -CONT $0", &self.pid.to_string()]).process_group(0);
-        let resumer = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok()?;
-        kill(Pid::from_raw(self.pid), Signal::SIGSTOP).ok()?;
-        Some(Suspension { _resumer: resumer })
     }
 
     /// Runs a program of the node in the container's network namespace. The program continues if this future is
