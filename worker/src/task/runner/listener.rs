@@ -11,6 +11,7 @@ use common::object::ports::{PortProtocol, PublishMode};
 use super::TaskRunner;
 use crate::mesh::socket_table;
 use crate::ready;
+use crate::runtime::docker::container_processes;
 
 /// Maximum pause between two checks. Some programs never open their ports.
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -20,14 +21,14 @@ impl TaskRunner {
     pub(super) fn wait_for_listener(&self) -> impl Future<Output = ()> + use<> {
         let (status, spec) = (&self.status, &self.desired.spec);
         let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
-        let process = status.container.as_ref().map(|container| container.pid).filter(|_| is_due);
+        let container = status.container.clone().filter(|_| is_due);
         let is_published = |mode, protocol| (mode, protocol) == (PublishMode::Ingress, PortProtocol::Tcp);
         let published = spec.ports.iter().filter(|port| is_published(port.mode, port.protocol));
         let published: Vec<u16> = published.map(|port| port.target).collect();
         let (service, since) = (self.desired.assigned.service, self.running_since);
         let mut http = self.shared.http.subscribe();
         async move {
-            let Some(process) = process else { return std::future::pending().await };
+            let Some(container) = container else { return std::future::pending().await };
             loop {
                 let mut ports = published.clone();
                 let table = http.borrow_and_update().clone();
@@ -41,7 +42,11 @@ impl TaskRunner {
                     }
                     continue;
                 }
-                let check = tokio::task::spawn_blocking(move || socket_table::listens(process, &ports));
+                let (id, pid) = (container.id.clone(), container.pid);
+                let check = tokio::task::spawn_blocking(move || {
+                    let processes = container_processes(&id, Some(pid));
+                    processes.first().is_some_and(|process| socket_table::listens((*process).into(), &ports))
+                });
                 if check.await.unwrap_or_default() {
                     return;
                 }
