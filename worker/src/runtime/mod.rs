@@ -120,6 +120,8 @@ pub enum TaskHealth {
     /// container, until the user starts this container.
     Starting,
     Healthy,
+    /// The program has exited, but the runtime does not know its result yet.
+    Exited,
     Unhealthy {
         reason: String,
     },

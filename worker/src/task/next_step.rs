@@ -250,6 +250,10 @@ fn running(
         })
     };
     match health {
+        TaskHealth::Exited if facts.status.ready => {
+            TaskStep::report(StatusChange::to_state(facts.status.state))
+        }
+        TaskHealth::Exited => TaskStep::Watch,
         TaskHealth::Unhealthy { reason } => stop(facts, TaskStopReason::Unhealthy { reason: reason.clone() }),
         TaskHealth::Starting if known(TaskState::Starting) && facts.refresh_due => TaskStep::Refresh,
         TaskHealth::Unchecked | TaskHealth::Healthy if known(TaskState::Running) && facts.refresh_due => {

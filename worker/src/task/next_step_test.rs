@@ -396,3 +396,15 @@ proptest! {
         prop_assert!(starts <= 1, "started {starts} times");
     }
 }
+
+#[test]
+fn a_task_whose_program_has_exited_is_not_ready_while_its_result_is_unknown() {
+    let exited = running_with(TaskHealth::Exited);
+    assert_eq!(next_step(&facts(Running, &status(Starting), Some(&exited))), TaskStep::Watch);
+    let serving = TaskStatus { ready: true, ..status(Running) };
+    let step = next_step(&facts(Running, &serving, Some(&exited)));
+    assert!(
+        matches!(&step, TaskStep::Report(change) if !change.ready && change.state == Running),
+        "{step:?}"
+    );
+}

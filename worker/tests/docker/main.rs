@@ -117,7 +117,15 @@ async fn end_is_reported_with_its_reason() {
     let task = node.task(ContainerSpec::default());
     let running = node.run(&task).await;
     let ObservedTask::Running { container, .. } = &running else { panic!("expected a running task") };
-    let changed = node.runtime.wait_until_changed(task.task, &running);
+    let changed = async {
+        match node.runtime.wait_until_changed(task.task, &running).await? {
+            // The process can disappear before the engine reports the end.
+            exited @ ObservedTask::Running { health: TaskHealth::Exited, .. } => {
+                node.runtime.wait_until_changed(task.task, &exited).await
+            }
+            seen => Ok(seen),
+        }
+    };
     let killed = async {
         let id = container.id.clone();
         tokio::task::spawn_blocking(move || id).await.map(|id| node.docker(&["kill", &id])).unwrap();

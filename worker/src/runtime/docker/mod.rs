@@ -12,7 +12,7 @@
 //! - `leftovers`: removes the containers of a node whose daemon will not start again.
 //! - `bridge`: the network for containers on cluster networks. `isolation`: isolates these containers from each other.
 //!   `engine`: calls to the engine, with their limits and errors. `watch`: receives the engine's events and notifies
-//!   the waiters of the tasks.
+//!   the waiters of the tasks. `early_exit`: notices exits before the engine reports them.
 //!
 //! Several daemons can share one engine. Each daemon only sees the containers that are labelled with the ID of its
 //! node.
@@ -74,6 +74,7 @@ mod container_state;
 mod container_test;
 mod containers;
 mod data_check;
+mod early_exit;
 mod engine;
 mod frames;
 mod host;
@@ -356,7 +357,8 @@ impl TaskRuntime for DockerRuntime {
                 address::add_missing(found, &network).await;
             }
             self.names.set_addresses(task, address);
-            found.as_ref().map_or(Ok(ObservedTask::Absent), container_state::observed_task)
+            let Some(found) = found else { return Ok(ObservedTask::Absent) };
+            Ok(early_exit::check(&found, container_state::observed_task(&found)?))
         })
     }
 
@@ -373,7 +375,10 @@ impl TaskRuntime for DockerRuntime {
                     Ok(seen) if seen != *before => return Ok(seen),
                     Ok(_) => {
                         pause = ENGINE_RETRY_MIN;
-                        waiter.changed().await;
+                        tokio::select! {
+                            () = waiter.changed() => {}
+                            () = early_exit::wait(before) => {}
+                        }
                     }
                     Err(RunError::Temporary(_)) => {
                         // If the engine was unavailable, the waiter is notified as soon as the engine is available

@@ -157,6 +157,7 @@ mod tests {
                 TaskHealth::Unchecked => "unchecked",
                 TaskHealth::Starting => "starting",
                 TaskHealth::Healthy => "healthy",
+                TaskHealth::Exited => "exited",
                 TaskHealth::Unhealthy { .. } => "unhealthy",
             };
             assert_eq!(found, expected, "{start_period} {results:?}");

@@ -171,7 +171,7 @@ impl ProcessTaskWatcher {
 
     async fn save_health(&self, health: &TaskHealth) {
         let record = match health {
-            TaskHealth::Unchecked | TaskHealth::Starting => return,
+            TaskHealth::Unchecked | TaskHealth::Starting | TaskHealth::Exited => return,
             TaskHealth::Healthy => HealthRecord { unhealthy: None },
             TaskHealth::Unhealthy { reason } => HealthRecord { unhealthy: Some(reason.clone()) },
         };
