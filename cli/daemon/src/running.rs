@@ -353,7 +353,15 @@ impl RunningNode {
         let folders = [Some(self.setup.folder.path().to_owned()), engine_data];
         let disks =
             disk_space::problems(folders.into_iter().flatten(), &self.about.borrow().description.problems);
-        engine.into_iter().chain(disks).chain(self.mesh.problems().borrow().reported()).collect()
+        // Without root privileges, the programs would not help.
+        let programs = worker::mesh::missing_network_programs(&std::env::var_os("PATH").unwrap_or_default())
+            .filter(|_| nix::unistd::geteuid().is_root());
+        engine
+            .into_iter()
+            .chain(programs)
+            .chain(disks)
+            .chain(self.mesh.problems().borrow().reported())
+            .collect()
     }
 
     /// Starts the manager on this node, which is the member `raft_id` of the Raft group. Does not create the group: for

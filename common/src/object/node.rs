@@ -243,6 +243,8 @@ pub enum NodeProblemKind {
     Disk,
     /// The manager on this node has stopped because of an error.
     Manager,
+    /// A program that cluster networks need is not installed. The node gets no tasks with such networks.
+    NetworkPrograms,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -56,6 +56,7 @@ pub use self::attach::{Bridge, LocalTasks, remove_process_rules};
 use self::dns::TaskDirectory;
 use self::listeners::Listeners;
 use self::problems::{MeshProblems, ProblemTracker};
+pub use self::redirect::program::missing_network_programs;
 use self::table::MeshTable;
 use self::traffic::MeshTraffic;
 use crate::agent::AgentHandle;

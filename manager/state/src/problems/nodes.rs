@@ -229,6 +229,7 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
             NodeProblemKind::Traffic => ("mesh-failing", ProblemSeverity::Error),
             NodeProblemKind::MeshFallback => ("tcp-blocked", ProblemSeverity::Warning),
             NodeProblemKind::Engine => ("engine-down", ProblemSeverity::Error),
+            NodeProblemKind::NetworkPrograms => ("package-missing", ProblemSeverity::Warning),
             NodeProblemKind::Disk => ("disk-nearly-full", ProblemSeverity::Warning),
             NodeProblemKind::Manager => ("manager-stopped", ProblemSeverity::Error),
         };

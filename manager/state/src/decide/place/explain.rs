@@ -85,6 +85,7 @@ pub fn describe_rejection(filter: NodeFilter, nodes: u32) -> String {
         NodeFilter::Runtime => format!("missing runtime on {nodes}"),
         NodeFilter::Level => format!("version of Swarm too old on {nodes}"),
         NodeFilter::Resources => format!("insufficient resources on {nodes}"),
+        NodeFilter::Packages => format!("nftables, iproute2 or util-linux is not installed on {nodes}"),
         NodeFilter::Plugins => format!("missing plugin on {nodes}"),
         NodeFilter::Constraints => format!("scheduling constraints not satisfied on {nodes}"),
         NodeFilter::Platform => format!("unsupported platform on {nodes}"),

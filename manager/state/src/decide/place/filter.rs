@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use common::object::node::NodeProblemKind;
 use common::object::service::RuntimeKind;
 use common::object::{Node, NodeAvailability, NodeState};
 
@@ -20,6 +21,7 @@ pub enum NodeFilter {
     Level,
     Resources,
     Plugins,
+    Packages,
     Constraints,
     Platform,
     HostPorts,
@@ -28,12 +30,13 @@ pub enum NodeFilter {
 }
 
 impl NodeFilter {
-    pub const ALL: [NodeFilter; 10] = [
+    pub const ALL: [NodeFilter; 11] = [
         NodeFilter::Ready,
         NodeFilter::Runtime,
         NodeFilter::Level,
         NodeFilter::Resources,
         NodeFilter::Plugins,
+        NodeFilter::Packages,
         NodeFilter::Constraints,
         NodeFilter::Platform,
         NodeFilter::HostPorts,
@@ -49,6 +52,7 @@ impl NodeFilter {
             NodeFilter::Level => "feature-level",
             NodeFilter::Resources => "resources",
             NodeFilter::Plugins => "plugins",
+            NodeFilter::Packages => "packages",
             NodeFilter::Constraints => "constraints",
             NodeFilter::Platform => "platform",
             NodeFilter::HostPorts => "host-ports",
@@ -73,6 +77,7 @@ impl fmt::Display for FilterFailure {
             NodeFilter::Level => "version of Swarm too old",
             NodeFilter::Resources => "insufficient resources",
             NodeFilter::Plugins => "missing plugin",
+            NodeFilter::Packages => "missing package",
             NodeFilter::Constraints => "scheduling constraints not satisfied",
             NodeFilter::Platform => "unsupported platform",
             NodeFilter::HostPorts => "host-mode port already in use",
@@ -91,6 +96,7 @@ pub fn static_failure(needs: &Needs, node: &Node) -> Option<NodeFilter> {
         (NodeFilter::Runtime, has_runtime(needs.runtime, node)),
         (NodeFilter::Level, node.level() >= needs.level),
         (NodeFilter::Plugins, needs.plugins.iter().all(|plugin| has_plugin(plugin, node))),
+        (NodeFilter::Packages, !needs.has_cluster_networks || missing_packages(node).is_none()),
     ];
     let first = failing.into_iter().find(|(_, passes)| !passes).map(|(filter, _)| filter);
     first.or_else(|| unfit(needs, node))
@@ -141,6 +147,13 @@ fn is_ready(node: &Node) -> bool {
     node.status.state == NodeState::Ready && node.spec.availability == NodeAvailability::Active
 }
 
+fn missing_packages(node: &Node) -> Option<&str> {
+    let mut problems = node.description.iter().flat_map(|described| &described.problems);
+    problems
+        .find(|problem| problem.kind == NodeProblemKind::NetworkPrograms)
+        .map(|problem| problem.text.as_str())
+}
+
 fn has_runtime(runtime: RuntimeKind, node: &Node) -> bool {
     let offered = node.description.iter().flat_map(|described| &described.runtimes);
     offered.into_iter().any(|offered| offered == runtime.node_runtime())
@@ -181,6 +194,7 @@ pub fn explain_failure(
         | NodeFilter::Runtime
         | NodeFilter::Level
         | NodeFilter::Plugins
+        | NodeFilter::Packages
         | NodeFilter::Constraints
         | NodeFilter::Platform
         | NodeFilter::Volumes => failure_detail(filter, needs, node),
@@ -202,6 +216,7 @@ pub fn failure_detail(filter: NodeFilter, needs: &Needs, node: &Node) -> String 
             let missing = needs.plugins.iter().filter(|plugin| !has_plugin(plugin, node));
             joined(missing.map(|plugin| format!("{} {}", plugin.kind, plugin.name)))
         }
+        NodeFilter::Packages => missing_packages(node).unwrap_or_default().into(),
         NodeFilter::Constraints => {
             let failing = needs.constraints.iter().filter_map(|constraint| match constraint {
                 Some(constraint) => (!constraint.matches(node)).then(|| constraint.to_string()),

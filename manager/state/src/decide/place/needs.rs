@@ -17,6 +17,7 @@ pub struct Needs {
     pub runtime: RuntimeKind,
     /// `true` if the task has the role `admin` on its socket.
     pub admin_access: bool,
+    pub has_cluster_networks: bool,
     /// Feature level that the node must use.
     pub level: FeatureLevel,
     /// Reserved CPU time in billionths of a CPU, or 0 for no reservation.
@@ -64,6 +65,8 @@ impl Needs {
         Self {
             runtime: task.runtime,
             admin_access: task.container.granted_role() == Some(AccessRole::Admin),
+            has_cluster_networks: task.runtime != RuntimeKind::Fake
+                && task.cluster_networks().next().is_some(),
             level: task.feature().map(|feature| feature.level).unwrap_or_default(),
             nano_cpus: reserved.nano_cpus.max(0),
             memory_bytes: reserved.memory_bytes.max(0),

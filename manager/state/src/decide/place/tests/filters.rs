@@ -2,7 +2,9 @@
 
 use common::object::container::{DriverConfig, Mount, MountKind, VolumeOptions};
 use common::object::node::Platform;
+use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::ports::{EndpointSpec, PortConfig, PortProtocol, PublishMode};
+use common::object::service::NetworkAttachment;
 
 use super::*;
 
@@ -14,11 +16,18 @@ fn with_unfit_node(spec: impl FnOnce(&mut ServiceSpec), change: impl FnOnce(&mut
     world
 }
 
+fn on_network() -> NetworkAttachment {
+    NetworkAttachment { target: common::object::NetworkId(1).to_string(), ..NetworkAttachment::default() }
+}
+
 type SpecChange = fn(&mut ServiceSpec);
 type NodeChange = fn(&mut Node);
 
 #[rustfmt::skip]
-const CASES: [(&str, SpecChange, NodeChange, &str); 21] = [
+const CASES: [(&str, SpecChange, NodeChange, &str); 22] = [
+    ("a missing package", |spec| { spec.task.runtime = RuntimeKind::Container; spec.task.networks = vec![on_network()]; },
+        |node| described(node).problems = vec![NodeProblem { kind: NodeProblemKind::NetworkPrograms, text: String::new() }],
+        "nftables, iproute2 or util-linux is not installed on 1 node"),
     ("a node that is down", |_| {}, |node| node.status.state = NodeState::Down, "1 node not available for new tasks"),
     ("a node in state unknown", |_| {}, |node| node.status.state = NodeState::Unknown, "1 node not available for new tasks"),
     ("a drained node", |_| {}, |node| node.spec.availability = NodeAvailability::Drain, "1 node not available for new tasks"),
