@@ -158,6 +158,9 @@ impl NodeNetwork {
                 error, "could not renew the rules for the addresses of containers"
             );
         }
+        if let Err(error) = isolation::open_firewall(&bridge.interface).await {
+            debug!(interface = bridge.interface, error, "could not open the firewall for the mesh");
+        }
         if let Err(error) = caller::add_route(&bridge.interface).await {
             debug!(interface = bridge.interface, error, "could not add route for the addresses of callers");
         }
@@ -203,6 +206,7 @@ impl NodeNetwork {
             Err(error) => return Err(error),
         }
         isolation::remove(&name).await;
+        isolation::close_firewall(&interface(self.node)).await;
         sources::remove(&interface(self.node)).await;
         self.set_bridge(None);
         Ok(())

@@ -11,13 +11,36 @@
 //! The rules exist as long as the network, not as long as the daemon, because the containers keep running without a
 //! daemon.
 
-use crate::mesh::redirect::nft;
+use tokio::process::Command;
+
+use crate::mesh::redirect::{nft, program};
 
 /// Creates or replaces the nftables tables `table` with the rules for the containers at the bridge `interface`. The error
 /// message is intended for users.
 pub async fn apply(table: &str, interface: &str) -> Result<(), String> {
     nft::apply(&rules_for_strangers(table, interface)).await?;
     nft::apply(&rules_for_neighbours(table, interface)).await
+}
+
+/// Lets the connections that the mesh redirects pass a firewall such as ufw. This needs a rule in the firewall's own chain,
+/// because no other table can prevent a drop. firewalld needs no rule: the engine adds its bridges to a trusted zone.
+pub async fn open_firewall(interface: &str) -> Result<(), String> {
+    match iptables("--check", interface).await {
+        Ok(()) => Ok(()),
+        Err(_) => iptables("--insert", interface).await,
+    }
+}
+
+pub async fn close_firewall(interface: &str) {
+    let _ = iptables("--delete", interface).await; // the rule has no effect without its interface
+}
+
+async fn iptables(action: &str, interface: &str) -> Result<(), String> {
+    let rule = ["--in-interface", interface, "--match", "conntrack", "--ctstate", "DNAT", "--jump", "ACCEPT"];
+    let mut command = Command::new("iptables");
+    program::run(command.args(["--wait", action, "INPUT"]).args(rule).kill_on_drop(true), "iptables", "")
+        .await
+        .map(drop)
 }
 
 /// Removes the tables `table`, including the one in which the mesh redirects connections of the containers.
