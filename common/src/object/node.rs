@@ -245,6 +245,8 @@ pub enum NodeProblemKind {
     Manager,
     /// A program that cluster networks need is not installed. The node gets no tasks with such networks.
     NetworkPrograms,
+    /// A firewall of the node blocks a published port.
+    ClosedPort(PortProtocol, u16),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

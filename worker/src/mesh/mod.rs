@@ -8,6 +8,7 @@
 //!   connections of tasks to these listeners.
 //! - `task_port`: connects to a port of a task. `port_owner`: checks that the port belongs to the task. `survey`: finds
 //!   the ports in advance. `holder`: finds the process that has a port open. `socket_table`: lists sockets.
+//! - `firewall`: checks whether a firewall blocks published ports or tasks.
 //! - `view`, `metrics`: present the statistics to users and to Prometheus. `traffic`: the numbers for the load reports.
 //! - `names`: resolves service names. `dns`: the DNS server for tasks.
 //!
@@ -17,6 +18,7 @@
 mod attach;
 pub mod dns;
 mod feed;
+mod firewall;
 pub(crate) mod foreign_ports;
 pub mod holder;
 mod listeners;
@@ -170,6 +172,8 @@ impl Mesh {
             let adopted = inner.listeners.subscribe().borrow().clone();
             inner.tasks.spawn_until_stopped(ports::open_node_port(inner.clone(), node_address));
             inner.tasks.spawn_until_stopped(ports::follow_published_ports(inner.clone()));
+            let bridge = local_tasks.bridge.clone();
+            inner.tasks.spawn_until_stopped(firewall::follow(inner.clone(), node_address.ip(), bridge));
             inner.tasks.spawn_until_stopped(attach::serve_tasks(inner.clone(), local_tasks));
             inner.tasks.spawn_until_stopped(survey::follow(inner.clone()));
             inner.tasks.spawn_until_stopped(supervisor::check(inner.clone()));

@@ -20,6 +20,7 @@ pub struct MeshProblems {
     /// Published ports on which this node cannot listen, each with the reason.
     ports: BTreeMap<PublishedPort, String>,
     tasks: Vec<String>,
+    firewall: Vec<NodeProblem>,
     /// Problems with the traffic process and its connections to other nodes.
     traffic: BTreeMap<TrafficProblem, String>,
 }
@@ -49,7 +50,12 @@ impl MeshProblems {
             };
             NodeProblem { kind, text: text.clone() }
         });
-        traffic.chain(ports).chain(tasks).take(MESH_PROBLEMS_MAX).collect()
+        traffic
+            .chain(ports)
+            .chain(tasks)
+            .chain(self.firewall.iter().cloned())
+            .take(MESH_PROBLEMS_MAX)
+            .collect()
     }
 
     /// Returns the texts of the problems, at most `MESH_PROBLEMS_MAX`.
@@ -76,6 +82,15 @@ impl ProblemTracker {
                 None => info!(port, %protocol, "resolved a problem with a published port"),
             }
             true
+        });
+    }
+
+    pub fn set_firewall(&self, problems: Vec<NodeProblem>) {
+        self.0.send_if_modified(|known| {
+            for problem in problems.iter().filter(|problem| !known.firewall.contains(problem)) {
+                warn!(problem = problem.text, "a firewall blocks traffic");
+            }
+            std::mem::replace(&mut known.firewall, problems.clone()) != problems
         });
     }
 

@@ -82,7 +82,10 @@ impl<'a> ConvergenceWait<'a> {
                     // progress.
                     if let Some(result) = self.check.result(&observed, self.flags.timeout.is_some()) {
                         match &result {
-                            Ok(()) => report_pause(&observed.seen),
+                            Ok(()) => {
+                                observed.print_warnings();
+                                report_pause(&observed.seen);
+                            }
                             Err(failure) => failure.print_log(self.client, &observed.service).await,
                         }
                         return Ok(result.map_err(CommandFailure::from)?);

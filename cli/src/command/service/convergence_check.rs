@@ -29,6 +29,16 @@ pub struct ServiceObservation {
     pub seen: Explanation,
 }
 
+impl ServiceObservation {
+    /// Prints the problems that do not keep the service from converging, such as a port that a firewall blocks.
+    pub fn print_warnings(&self) {
+        self.service
+            .warnings
+            .iter()
+            .for_each(|warning| note(&format!("warning: {}", problem::printable(warning))));
+    }
+}
+
 pub struct ConvergenceCheck {
     purpose: WaitPurpose,
     /// The last observation without its times, and the time since which it has not changed.

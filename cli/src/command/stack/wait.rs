@@ -216,6 +216,7 @@ impl<'a> StackWait<'a> {
                 is_progressing
             }
             Some(Ok(())) => {
+                observed.print_warnings();
                 self.converged.extend(self.failures.is_empty().then_some(awaited));
                 false
             }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::decide::OrderReason;
 use cluster_state::decide::place::FreeResources;
-use cluster_state::problems::PortWarnings;
+use cluster_state::problems::{PortWarnings, closed_ports};
 use cluster_state::store::ObjectWrite;
 use cluster_state::store::{ProposedChange, Tables};
 use common::engine_api::convert::{
@@ -68,6 +68,7 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let found = lookup::service(&view.tables, name)?;
     let mut service = shown(&view.tables, &found, call.role());
     service.warnings = PortWarnings::of(&view.tables).about(&found);
+    service.warnings.extend(closed_ports(&view.tables, &found));
     if with_defaults {
         insert_defaults(&mut service.spec, OrderReason::without_setting(&view.tables, &found).order());
         service.endpoint.spec = service.spec.endpoint_spec.clone().unwrap_or_default();

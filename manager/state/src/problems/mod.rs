@@ -39,7 +39,7 @@ use common::engine_api::system::RaftStatus;
 use common::object::NodeId;
 use common::time::Timestamp;
 
-pub use ports::PortWarnings;
+pub use ports::{PortWarnings, closed_ports};
 pub use verdict::ServiceJudge;
 
 use crate::store::Tables;

@@ -10,6 +10,7 @@ use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::ports::{PortProtocol, PublishMode};
 use common::object::{Node, NodeState, Service};
 
+use crate::http::is_routed;
 use crate::store::Tables;
 
 /// Maximum number of warnings that are shown for one service because nodes cannot serve its published ports.
@@ -56,6 +57,30 @@ impl PortWarnings {
         }
         warnings
     }
+}
+
+/// Returns a warning for each port of a service or of its routes that a firewall blocks, with the affected nodes.
+pub fn closed_ports(tables: &Tables, service: &Service) -> Vec<String> {
+    let published = service.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
+    let http = tables.cluster().filter(|_| is_routed(tables, service)).map(|cluster| &cluster.http.settings);
+    let of_routes = http
+        .into_iter()
+        .flat_map(|http| [http.http_port, http.https_port])
+        .map(|port| (PortProtocol::Tcp, port));
+    let ports = published.map(|port| (port.protocol, port.published)).chain(of_routes);
+    let kinds: Vec<_> = ports.map(|(protocol, port)| NodeProblemKind::ClosedPort(protocol, port)).collect();
+    let mut by_text: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for node in tables.nodes.iter().filter(|node| !kinds.is_empty() && node.status.state != NodeState::Down) {
+        let problems = node.description.iter().flat_map(|description| &description.problems);
+        for problem in problems.filter(|problem| kinds.contains(&problem.kind)) {
+            by_text.entry(&problem.text).or_default().push(node.hostname_or_id());
+        }
+    }
+    let describe = |(text, nodes): (&str, Vec<String>)| match nodes.len() {
+        ..=SERVICE_WARNINGS_MAX => format!("{}: {text}", nodes.join(", ")),
+        count => format!("{count} nodes: {text}"),
+    };
+    by_text.into_iter().map(describe).take(SERVICE_WARNINGS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -1,0 +1,134 @@
+//! Finds out with real packets whether a firewall of this node blocks published ports or the tasks, whichever program
+//! manages it.
+//!
+//! - `ports`: sends packets to the published ports from outside. `tasks`: sends a DNS query from a container.
+//!
+//! Not here: the rule that lets tasks pass (`runtime::docker::isolation`). Published ports follow the firewall.
+
+mod ports;
+mod tasks;
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use common::object::node::{NodeProblem, NodeProblemKind};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tracing::debug;
+
+use self::ports::PortProbe;
+use super::listeners::ListenerFiles;
+use super::table::PublishedPort;
+use super::{Bridge, MeshState};
+use crate::traffic::orders::ListenerId;
+
+/// Pause between two checks, unless the listeners change.
+const CHECK_PERIOD: Duration = Duration::from_secs(20);
+/// Minimum pause between two checks.
+const CHECK_PAUSE_MIN: Duration = Duration::from_millis(300);
+
+/// Checks the firewall until the mesh stops. `address` is the address at which other nodes reach this one.
+pub(super) async fn follow(inner: Arc<MeshState>, address: IpAddr, bridge: watch::Receiver<Option<Bridge>>) {
+    // A node at a loopback address belongs to a lab, and has no clients on other machines.
+    if !nix::unistd::geteuid().is_root() || address.is_loopback() {
+        return;
+    }
+    let (mut listeners, mut probe) = (inner.listeners.subscribe(), None);
+    loop {
+        let published = published_ports(&listeners.borrow_and_update());
+        let closed = closed_ports(&inner, &mut probe, address, &published).await.unwrap_or_else(|error| {
+            debug!(error, "could not check the firewall for published ports");
+            Vec::new()
+        });
+        let firewall = KnownFirewall::detect();
+        let mut problems: Vec<_> = closed.into_iter().map(|port| firewall.closed_port(port)).collect();
+        let bridge = bridge.borrow().clone();
+        if let Some(bridge) = bridge
+            && tasks::are_blocked(&inner, &bridge).await
+        {
+            let text = format!(
+                "tasks cannot reach services, because a firewall blocks them. Permit all input from the interface {}",
+                bridge.interface
+            );
+            problems.insert(0, NodeProblem { kind: NodeProblemKind::Mesh, text });
+        }
+        inner.problems.set_firewall(problems);
+        sleep(CHECK_PAUSE_MIN).await;
+        let _ = timeout(CHECK_PERIOD, listeners.changed()).await; // check again even without a change
+    }
+}
+
+fn published_ports(listeners: &ListenerFiles) -> BTreeSet<PublishedPort> {
+    let published = listeners.keys().filter_map(|id| match id {
+        ListenerId::Published(port) => Some(*port),
+        ListenerId::Control | ListenerId::Nodes(_) | ListenerId::Redirected(_) | ListenerId::Dns(_) => None,
+    });
+    published
+        .filter(|port| port.address.is_none_or(|address| address.is_ipv4() && !address.is_loopback()))
+        .collect()
+}
+
+/// Keeps the probe only while there are published ports.
+async fn closed_ports(
+    inner: &MeshState,
+    probe: &mut Option<PortProbe>,
+    address: IpAddr,
+    published: &BTreeSet<PublishedPort>,
+) -> Result<Vec<PublishedPort>, String> {
+    let kept = probe.take();
+    if published.is_empty() {
+        return Ok(Vec::new());
+    }
+    let open = match kept {
+        Some(open) => open,
+        None => PortProbe::create(inner.node).await?,
+    };
+    let closed = open.closed_ports(address, published).await?;
+    *probe = Some(open);
+    Ok(closed)
+}
+
+/// Runs `work` in a new thread, which can enter another network namespace without affecting other work.
+async fn in_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().spawn(move || drop(sender.send(work())))?;
+    result.await.map_err(io::Error::other)?
+}
+
+#[derive(Clone, Copy)]
+enum KnownFirewall {
+    Ufw,
+    Firewalld,
+    Other,
+}
+
+impl KnownFirewall {
+    fn detect() -> Self {
+        let ufw = std::fs::read_to_string("/etc/ufw/ufw.conf").unwrap_or_default();
+        match () {
+            () if ufw.lines().any(|line| line == "ENABLED=yes") => Self::Ufw,
+            () if Path::new("/run/firewalld").exists() => Self::Firewalld,
+            () => Self::Other,
+        }
+    }
+
+    fn closed_port(self, PublishedPort { protocol, port, .. }: PublishedPort) -> NodeProblem {
+        let remedy = match self {
+            Self::Ufw => format!("Open it there with `ufw allow {port}/{protocol}`"),
+            Self::Firewalld => {
+                format!(
+                    "Open it there with `firewall-cmd --permanent --add-port={port}/{protocol} && firewall-cmd --reload`"
+                )
+            }
+            Self::Other => "Find the rule there with `nft list ruleset`, and permit the port".into(),
+        };
+        let text = format!("the firewall of the node blocks the published port {port}/{protocol}. {remedy}");
+        NodeProblem { kind: NodeProblemKind::ClosedPort(protocol, port), text }
+    }
+}
