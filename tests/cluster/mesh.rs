@@ -4,6 +4,7 @@
 //! daemons and traffic processes. `scaling` scales services by their load, and `rollouts` tries new versions.
 
 mod changes;
+mod defaults;
 pub(super) mod load;
 mod options;
 mod rollouts;

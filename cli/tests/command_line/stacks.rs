@@ -70,6 +70,24 @@ fn stack_config_reads_standard_input() {
     assert!(output.stderr.starts_with("warning: STDIN:4:5: "), "{}", output.stderr);
 }
 
+#[test]
+fn stack_config_refuses_what_a_deployment_would_refuse() {
+    let folder = tempfile::tempdir().expect("temporary folder");
+    for (service, expected) in [
+        ("{image: a, deploy: {labels: {swarm.http.hots: a}}}", "swarm.http.hots"),
+        ("{image: a, deploy: {placement: {constraints: [nonsense]}}}", "constraint expected"),
+    ] {
+        std::fs::write(
+            folder.path().join("compose.yaml"),
+            format!("name: shop\nservices: {{web: {service}}}"),
+        )
+        .expect("a file");
+        let output = swarm(&["stack", "config"]).current_dir(folder.path()).output().expect("swarm runs");
+        let output = CommandOutput::from(output);
+        assert!(output.code == 1 && output.stderr.contains(expected), "{service}: {}", output.stderr);
+    }
+}
+
 const SHOP: &str = "services:\n  web:\n    image: nginx:1\n";
 
 fn change(kind: &str, name: &str, action: &str) -> Value {

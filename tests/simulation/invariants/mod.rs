@@ -17,4 +17,4 @@ pub mod the_mesh_is_known;
 pub mod time_goes_forward;
 pub mod update_keeps_enough;
 
-pub use one_task_per_slot::may_start_first;
+pub use one_task_per_slot::{has_started, may_start_first};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use common::object::policy::UpdateOrder;
-use common::object::{Service, ServiceId, TaskState};
+use common::object::{Service, ServiceId, Task, TaskState};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Collects the services that can have two tasks per slot. A service remains in the set after its update order has
@@ -29,7 +29,7 @@ impl OneTaskPerSlot {
             // A completed task of a job keeps its desired state, so it must not be counted.
             let wanted: Vec<_> =
                 in_slot.filter(|task| task.should_run() && !task.status.state.is_final()).collect();
-            let started = wanted.iter().filter(|task| task.desired > TaskState::Ready).count();
+            let started = wanted.iter().filter(|task| has_started(task)).count();
             if started > most || wanted.len() > 2 {
                 return Err(format!(
                     "{} tasks should run in slot {} of {}",
@@ -41,6 +41,11 @@ impl OneTaskPerSlot {
         }
         Ok(())
     }
+}
+
+/// An impaired task does not count: its engine is dead, so it cannot be stopped before another task replaces it.
+pub fn has_started(task: &Task) -> bool {
+    task.desired > TaskState::Ready && !task.status.is_impaired
 }
 
 pub fn may_start_first(service: &Service) -> bool {

@@ -19,7 +19,7 @@ use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Reject
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::addresses_are_given_once;
 use crate::invariants::data_stays::DataNodes;
-use crate::invariants::may_start_first;
+use crate::invariants::{has_started, may_start_first};
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
 
 const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);
@@ -208,7 +208,7 @@ impl ServiceWorld {
             let in_slot = tables.tasks_of_slot(service.id, task.slot);
             let wanted: Vec<_> = in_slot.filter(|task| should_still_run(task) && is_rival(task)).collect();
             let has_pairs = may_start_first(service) || service.spec().labels.contains_key(CANARY_LABEL);
-            let started = wanted.iter().filter(|task| task.desired > TaskState::Ready).count();
+            let started = wanted.iter().filter(|task| has_started(task)).count();
             assert!(
                 wanted.len() <= 2 && (started <= 1 || has_pairs),
                 "{} tasks should run in {} {}",

@@ -156,4 +156,8 @@ fn program_that_exits_successfully_does_not_work() {
         let found = ended(count, state).verdict();
         assert!(found.starts_with(&format!("{expected}{reason}")), "{found}");
     }
+    // Docker Compose would not restart such a service, so its first exit ends the deployment.
+    let in_stack =
+        |spec: &mut ServiceSpec| drop(spec.labels.insert(stack::STACK_LABEL.into(), "shop".into()));
+    assert!(ended(1, TaskState::Ready).spec(in_stack).verdict().starts_with("failing! "));
 }

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod deploy;
+mod manual_changes;
 mod project;
 mod random;
 mod rollback;

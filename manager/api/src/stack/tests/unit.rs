@@ -1,5 +1,6 @@
 //! A deployment fails as a unit. The real planner decides, and the test reports the states of tasks.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::decide::{Ctx, Planner};
@@ -18,6 +19,16 @@ fn stack(tag: &str, other: &Value) -> Value {
 }
 
 impl StackFixture {
+    fn with_node() -> Self {
+        let fixture = Self::new();
+        let mut node = Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active);
+        node.description =
+            Some(NodeDescription { runtimes: vec!["docker".into()], ..NodeDescription::default() });
+        node.status.state = NodeState::Ready;
+        fixture.write(vec![ProposedChange::Node(ObjectWrite::create(node))]);
+        fixture
+    }
+
     /// Lets the planner and the node work. Tasks of `shop_web` with a new image fail after all others have started.
     fn settle(&mut self) {
         for round in 0..30 {
@@ -58,12 +69,7 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         (json!({ "Mode": { "ReplicatedJob": {} } }),                   false),
     ];
     for (other, is_rolled_back) in cases {
-        let mut fixture = StackFixture::new();
-        let mut node = Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active);
-        node.description =
-            Some(NodeDescription { runtimes: vec!["docker".into()], ..NodeDescription::default() });
-        node.status.state = NodeState::Ready;
-        fixture.write(vec![ProposedChange::Node(ObjectWrite::create(node))]);
+        let mut fixture = StackFixture::with_node();
         for tag in ["1", "2"] {
             fixture.deploy(stack(tag, &other)).unwrap();
             fixture.settle();
@@ -96,5 +102,43 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         assert_eq!(rows.iter().map(|row| row.failed).collect::<Vec<_>>(), [false, true, false]);
         fixture.roll_back(None).unwrap();
         assert_eq!(image(&fixture, "shop_web"), "web:1");
+    }
+}
+
+#[test]
+fn rollbacks_skip_a_canary_that_was_never_promoted_and_have_no_steps() {
+    let with_canary = |tag: &str| {
+        let mut request = stack(tag, &json!({}));
+        let labels = &mut request["Services"][0]["Spec"]["Labels"];
+        (labels["swarm.rollout.canary"], labels["swarm.rollout.hold"]) = ("1".into(), "manual".into());
+        request
+    };
+    let images = |fixture: &StackFixture| {
+        let tables = fixture.store.snapshot();
+        let running = tables.tasks.iter().filter(|task| task.should_run());
+        let specs = running.filter_map(|task| tables.services.get(task.service)?.spec_at(task.spec));
+        specs.map(|spec| spec.task.container.image.clone()).collect::<BTreeSet<_>>()
+    };
+    let first = BTreeSet::from(["other:1".to_owned(), "web:1".to_owned()]);
+    // The tasks of version 3 fail.
+    for (last, is_manual) in [("3", false), ("6", true)] {
+        let mut fixture = StackFixture::with_node();
+        for tag in ["1", "5", last] {
+            fixture.deploy(with_canary(tag)).unwrap();
+            (0..3).for_each(|_| fixture.settle());
+        }
+        if is_manual {
+            fixture.roll_back(None).unwrap();
+            fixture.settle();
+        }
+        assert_eq!(images(&fixture), first, "{last}");
+        let asked = fixture.roll_back(Some(2)).unwrap().questions;
+        assert_eq!(asked, ["revision 2 has never worked completely"]);
+        fixture.settle();
+        assert_eq!(
+            images(&fixture),
+            ["other:5".to_owned(), "web:5".to_owned()].into(),
+            "no canary step waits"
+        );
     }
 }

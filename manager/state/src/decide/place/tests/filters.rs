@@ -1,8 +1,8 @@
 //! Tests of the filters: which nodes they reject, and the resulting messages.
 
 use common::object::container::{DriverConfig, Mount, MountKind, VolumeOptions};
-use common::object::node::Platform;
-use common::object::node::{NodeProblem, NodeProblemKind};
+use common::object::network::NetworkSpec;
+use common::object::node::{NodeProblem, NodeProblemKind, Platform};
 use common::object::ports::{EndpointSpec, PortConfig, PortProtocol, PublishMode};
 use common::object::service::NetworkAttachment;
 
@@ -11,13 +11,19 @@ use super::*;
 /// Creates a service with this spec, a node n1 that `change` makes unsuitable, and a node n2 with default properties.
 fn with_unfit_node(spec: impl FnOnce(&mut ServiceSpec), change: impl FnOnce(&mut Node)) -> PlacementWorld {
     let mut world = PlacementWorld::with_nodes(2);
+    let network = NetworkSpec { name: "front".into(), ..NetworkSpec::default() };
+    world.write(ProposedChange::Network(ObjectWrite::create(Network::new(
+        NetworkId(1),
+        network,
+        Vec::new(),
+    ))));
     world.node(1, change);
     world.service(1, spec);
     world
 }
 
 fn on_network() -> NetworkAttachment {
-    NetworkAttachment { target: common::object::NetworkId(1).to_string(), ..NetworkAttachment::default() }
+    NetworkAttachment { target: NetworkId(1).to_string(), ..NetworkAttachment::default() }
 }
 
 type SpecChange = fn(&mut ServiceSpec);
