@@ -186,7 +186,7 @@ async fn outdated_leader_uses_the_current_state() {
     );
     let again = api.post("/services/create", &spec("web", "nginx").to_string()).await.error();
     assert_eq!(again.0, 409, "{}", again.1);
-    assert_eq!(api.post("/services/create", &spec("db", "redis").to_string()).await.status, 201);
+    assert_eq!(api.post("/services/create", &spec("my-db", "redis").to_string()).await.status, 201);
 
     // The outdated manager has this version, but the cluster has a newer one.
     let version = first.version.0;
@@ -196,9 +196,10 @@ async fn outdated_leader_uses_the_current_state() {
         api.post(&target, &spec("web", "nginx").to_string()).await
     };
     assert_eq!(stale.error(), (500, "update out of sequence".into()));
-    assert_eq!(api.send("DELETE", "/services/db", "").await.status, 200);
+    assert_eq!(api.send("DELETE", "/services/my-db", "").await.status, 200);
     *cluster.outdated.lock().unwrap() = None;
-    assert_eq!(api.get("/services/db").await.status, 404);
+    // Unlike `db`, this name cannot be the beginning of the random ID of another service.
+    assert_eq!(api.get("/services/my-db").await.status, 404);
 }
 
 #[tokio::test]
