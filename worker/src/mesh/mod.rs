@@ -23,6 +23,8 @@ pub(crate) mod foreign_ports;
 pub mod holder;
 mod listeners;
 mod metrics;
+mod name_parts;
+mod name_scope;
 pub mod names;
 pub mod port_owner;
 mod ports;

@@ -29,16 +29,18 @@
 //! Not here: encoding of DNS messages, identification of the client, and names outside of the cluster (`dns`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use common::object::ports::{EndpointMode, PortConfig};
 use common::object::{NetworkId, ServiceId, TaskId, TaskSlot};
 use common::wire::mesh::{
-    EndpointState, OF_OPERATORS_LABEL, PRIVILEGED_LABEL, RoutedEndpoint, RoutedService, RoutedServiceNetwork,
+    EndpointState, PRIVILEGED_LABEL, RoutedEndpoint, RoutedService, RoutedServiceNetwork,
 };
 use serde::{Deserialize, Serialize};
 
+use super::name_parts::{reverse, slot};
+use super::name_scope::NameScope;
 use super::table::KnownService;
 
 /// Maximum number of records in a DNS response. For a service with more tasks, each response contains a different
@@ -155,26 +157,6 @@ enum NameSubject<'a> {
     Task(TaskId),
     Hostname(&'a str),
     Ports { port: &'a str, protocol: &'a str },
-}
-
-/// The services among which a name is searched.
-#[derive(Clone, Copy)]
-enum NameScope {
-    All,
-    OfAdmins,
-    /// Excludes the aliases and hostnames of operators that contain a dot.
-    WithoutDomainsOfOperators,
-}
-
-impl NameScope {
-    fn contains(self, service: &RoutedService, name: &str) -> bool {
-        let is_of_admins = || !service.labels.contains_key(OF_OPERATORS_LABEL);
-        match self {
-            Self::All => true,
-            Self::OfAdmins => is_of_admins(),
-            Self::WithoutDomainsOfOperators => is_of_admins() || !name.contains('.'),
-        }
-    }
 }
 
 impl DnsClient {
@@ -597,28 +579,6 @@ fn take_out<K: std::hash::Hash + Eq, V: Ord>(sets: &mut HashMap<K, BTreeSet<V>>,
             sets.remove(key);
         }
     }
-}
-
-/// Parses the slot in a DNS label: a number, or the ID of a node.
-fn slot(label: &str) -> Option<TaskSlot> {
-    let number = label.parse().ok().map(TaskSlot::Number).filter(|slot| slot.to_string() == label);
-    number.or_else(|| label.parse().ok().map(TaskSlot::Node))
-}
-
-/// Parses the address in a reverse DNS name such as `5.0.0.10.in-addr.arpa`. Returns `None` for any other name, and for
-/// a reverse name that stands for a range of addresses.
-fn reverse(name: &str) -> Option<IpAddr> {
-    if let Some(octets) = name.strip_suffix(".in-addr.arpa") {
-        let octets: Vec<&str> = octets.rsplit('.').collect();
-        return octets.join(".").parse::<Ipv4Addr>().ok().map(IpAddr::V4);
-    }
-    let digits: Vec<&str> = name.strip_suffix(".ip6.arpa")?.rsplit('.').collect();
-    let is_digit = |digit: &&str| digit.len() == 1 && digit.bytes().all(|byte| byte.is_ascii_hexdigit());
-    if digits.len() != 32 || !digits.iter().all(is_digit) {
-        return None;
-    }
-    let bits = u128::from_str_radix(&digits.concat(), 16).ok()?;
-    Some(IpAddr::V6(Ipv6Addr::from_bits(bits)))
 }
 
 #[cfg(test)]
