@@ -36,6 +36,7 @@ use crate::http::response::{self, ApiResult};
 use crate::lookup;
 use crate::network::rules::{self, PREDEFINED_LABEL};
 use crate::service::rules::NODE_NETWORKS;
+use crate::worker_access::{forward_to_manager, has_access};
 
 /// Maximum number of reasons that `docker network inspect` shows for tasks that wait for an IP address on the network.
 const NETWORK_REASONS_MAX: usize = 16;
@@ -49,8 +50,16 @@ async fn forward(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 async fn respond_without_manager(context: &ApiContext, call: ApiCall) -> ApiResult {
-    check_engine_access(&call)?;
-    super::worker::respond(context, call).await
+    match check_engine_access(&call) {
+        Ok(()) => super::worker::respond(context, call).await,
+        // A task that may not use the engine of its worker can still read the networks of the cluster.
+        Err(_)
+            if call.method() == Method::GET && call.caller.is_task() && has_access(context, &call.caller) =>
+        {
+            forward_to_manager(context, call).await
+        }
+        Err(refusal) => Err(refusal),
+    }
 }
 
 /// To create services, operators must be able to inspect networks of the engine. Everything else requires an admin.
