@@ -78,24 +78,28 @@ async fn unresponsive_engine_is_reported_and_recovers() {
     let client = cluster.client(0);
     engine.signal(Signal::SIGSTOP).unwrap();
     client.scale("web", 3).await.unwrap();
-    let docker = DockerCommand::at(&cluster.nodes[0].socket(), TEST)
-        .expect("the `docker` command was available before");
-    cluster
-        .wait_until("`service ps` shows that the task waits for the engine", LATER, async || {
-            let arguments =
-                ["service", "ps", "--no-trunc", "--format", "{{.Name}} {{.CurrentState}} {{.Error}}", "web"];
-            let output = docker.run_successfully(&arguments).await.map_err(|error| format!("{error:#}"))?;
-            let new = output.lines().find(|line| line.starts_with("web.3")).unwrap_or_default();
-            if new.contains("Docker Engine of this node") { Ok(()) } else { Err(output) }
-        })
-        .await
-        .unwrap();
+    cluster.tasks_until("the third task exists", "web", SOON, |tasks| tasks.len() == 3).await.unwrap();
     engine.signal(Signal::SIGCONT).unwrap();
     let after = cluster.wait_for_running("web", 3, LATER).await.unwrap();
     assert!(
         before.iter().all(|task| after.contains(task)),
-        "running tasks should stay: {before:?} {after:?}"
+        "running tasks should stay after a short pause: {before:?} {after:?}"
     );
+
+    // After 30 seconds, the engine counts as dead. The successors of its tasks wait, because there is no other node.
+    engine.signal(Signal::SIGSTOP).unwrap();
+    let docker = DockerCommand::at(&cluster.nodes[0].socket(), TEST)
+        .expect("the `docker` command was available before");
+    cluster
+        .wait_until("`service ps` shows that a task waits for an engine", LATER, async || {
+            let arguments = ["service", "ps", "--no-trunc", "--format", "{{.Name}} {{.Error}}", "web"];
+            let output = docker.run_successfully(&arguments).await.map_err(|error| format!("{error:#}"))?;
+            if output.contains("missing runtime") { Ok(()) } else { Err(output) }
+        })
+        .await
+        .unwrap();
+    engine.signal(Signal::SIGCONT).unwrap();
+    cluster.wait_for_running("web", 3, LATER).await.unwrap();
     client.change_service("web", |spec| spec.with("TaskTemplate.ForceUpdate", json!(1))).await.unwrap();
     cluster.wait_for_update_state("web", &["completed"], LATER).await.unwrap();
     client.remove_service("web").await.unwrap();
