@@ -320,8 +320,11 @@ async fn run_session(stream: TransportStream, had: &mut SimulatedNodeTasks) -> a
             if under_way.is_none() && !new.is_empty() {
                 last_number += 1;
                 let reports: Vec<TaskReport> = std::mem::take(&mut new);
-                let runs =
-                    |report: &TaskReport| if report.status.state == TaskState::Running { 1 } else { -1 };
+                let runs = |report: &TaskReport| match report.status.state {
+                    TaskState::Ready => 0,
+                    TaskState::Running => 1,
+                    _ => -1,
+                };
                 under_way = Some(reports.iter().map(runs).sum());
                 write_message(&mut send, &NodeMessage::Reports { number: last_number, reports }).await?;
             }
@@ -336,7 +339,11 @@ async fn run_session(stream: TransportStream, had: &mut SimulatedNodeTasks) -> a
 impl SimulatedNodeTasks {
     /// Moves a task to its desired state immediately. Returns a report if the state has changed.
     fn apply_assignment(&mut self, task: &AssignedTask) -> Option<TaskReport> {
-        let wanted = if task.desired > TaskState::Running { TaskState::Shutdown } else { TaskState::Running };
+        let wanted = match task.desired {
+            TaskState::Ready => TaskState::Ready,
+            desired if desired > TaskState::Running => TaskState::Shutdown,
+            _ => TaskState::Running,
+        };
         if self.tasks.insert(task.id, wanted) == Some(wanted) {
             return None;
         }
