@@ -107,7 +107,7 @@ async fn changes_during_outage_are_detected() {
     let running = [node.run(&ends).await, node.run(&stays).await];
     let ObservedTask::Running { container, .. } = &running[0] else { panic!("expected a running task") };
 
-    let changed = node.runtime.wait_until_changed(ends.task, &running[0]);
+    let changed = node.first_change(&ends, &running[0]);
     let trouble = async {
         gate.is(ConnectionFault::Cut);
         assert!(matches!(node.runtime.look(ends.task).await, Err(RunError::Temporary(_))));
@@ -117,7 +117,7 @@ async fn changes_during_outage_are_detected() {
         gate.is(ConnectionFault::Open);
     };
     let (seen, ()) = timeout(SOON / 2, async { tokio::join!(changed, trouble) }).await.unwrap();
-    assert!(matches!(seen, Ok(ObservedTask::Ended(exit)) if exit.code == 137));
+    assert!(matches!(seen, ObservedTask::Ended(exit) if exit.code == 137));
     assert_eq!(node.look(&stays).await, running[1]);
 }
 
@@ -162,7 +162,7 @@ async fn waiters_share_one_event_stream() {
     let task = node.task(ContainerSpec::default());
     let running = node.run(&task).await;
     let before = gate.taken();
-    let waits = (0..200).map(|_| node.runtime.wait_until_changed(task.task, &running));
+    let waits = (0..200).map(|_| node.first_change(&task, &running));
     let mut all = futures_util::future::join_all(waits);
     let looked_once = async {
         while gate.taken() < before + 200 {
@@ -178,7 +178,7 @@ async fn waiters_share_one_event_stream() {
     }
     let stop = async { node.runtime.stop(&node.task_like(&task, Duration::ZERO)).await.unwrap() };
     let (ends, ()) = timeout(SOON, async { tokio::join!(all, stop) }).await.unwrap();
-    assert!(ends.iter().all(|seen| matches!(seen, Ok(ObservedTask::Ended(_)))));
+    assert!(ends.iter().all(|seen| matches!(seen, ObservedTask::Ended(_))), "{ends:?}");
 }
 
 #[tokio::test]

@@ -117,15 +117,7 @@ async fn end_is_reported_with_its_reason() {
     let task = node.task(ContainerSpec::default());
     let running = node.run(&task).await;
     let ObservedTask::Running { container, .. } = &running else { panic!("expected a running task") };
-    let changed = async {
-        match node.runtime.wait_until_changed(task.task, &running).await? {
-            // The process can disappear before the engine reports the end.
-            exited @ ObservedTask::Running { health: TaskHealth::Exited, .. } => {
-                node.runtime.wait_until_changed(task.task, &exited).await
-            }
-            seen => Ok(seen),
-        }
-    };
+    let changed = node.first_change(&task, &running);
     let killed = async {
         let id = container.id.clone();
         tokio::task::spawn_blocking(move || id).await.map(|id| node.docker(&["kill", &id])).unwrap();
@@ -133,7 +125,7 @@ async fn end_is_reported_with_its_reason() {
     // This is much shorter than the interval at which all containers are listed, so an event must have reported the
     // change.
     let (seen, ()) = timeout(SOON / 2, async { tokio::join!(changed, killed) }).await.unwrap();
-    let Ok(ObservedTask::Ended(exit)) = seen else { panic!("expected an ended task: {seen:?}") };
+    let ObservedTask::Ended(exit) = seen else { panic!("expected an ended task: {seen:?}") };
     assert_eq!(exit.code, 137);
 
     // Another program removes the container.

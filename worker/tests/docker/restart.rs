@@ -128,8 +128,8 @@ async fn containers_end_with_engine() {
         engine.restart();
         engine
     });
-    let changed = timeout(SOON, node.runtime.wait_until_changed(task.task, &running)).await.unwrap();
-    assert!(matches!(changed, Ok(ObservedTask::Ended(_))), "{changed:?}");
+    let changed = timeout(SOON, node.first_change(&task, &running)).await.unwrap();
+    assert!(matches!(changed, ObservedTask::Ended(_)), "{changed:?}");
     let _engine = restarted.await.unwrap();
     assert!(matches!(node.look(&task).await, ObservedTask::Ended(_)));
     // A task that was only prepared can still start.
@@ -146,8 +146,8 @@ async fn containers_survive_engine_restart() {
     let running = node.run(&task).await;
     let ObservedTask::Running { container, .. } = &running else { panic!("expected a running task") };
     let follow = async {
-        let changed = node.runtime.wait_until_changed(task.task, &running).await;
-        assert!(matches!(changed, Ok(ObservedTask::Ended(_))), "{changed:?}");
+        let changed = node.first_change(&task, &running).await;
+        assert!(matches!(changed, ObservedTask::Ended(_)), "{changed:?}");
     };
     let restart = async {
         let engine = tokio::task::spawn_blocking(move || {

@@ -20,7 +20,7 @@ use worker::mesh::Bridge;
 use worker::mesh::dns::TaskDirectory;
 use worker::runtime::docker::{DockerRuntime, DockerSettings, ImageExchange};
 use worker::runtime::files::TaskFiles;
-use worker::runtime::{LogOptions, ObservedTask, Predecessor, RunError, TaskRuntime, TaskSetup};
+use worker::runtime::{LogOptions, ObservedTask, Predecessor, RunError, TaskHealth, TaskRuntime, TaskSetup};
 
 /// Time limit for each wait. It is sufficient for an engine on a busy machine, and every wait ends as soon as its
 /// condition is fulfilled.
@@ -179,6 +179,17 @@ impl DockerTestNode {
         timeout(SOON, follow)
             .await
             .unwrap_or_else(|_| panic!("{} did not reach the expected state", setup.name))
+    }
+
+    /// Waits for the first change of a running task. Skips the short state in which the program has exited, but the engine
+    /// has not reported this yet.
+    pub async fn first_change(&self, setup: &TaskSetup, running: &ObservedTask) -> ObservedTask {
+        match self.runtime.wait_until_changed(setup.task, running).await.unwrap() {
+            exited @ ObservedTask::Running { health: TaskHealth::Exited, .. } => {
+                self.runtime.wait_until_changed(setup.task, &exited).await.unwrap()
+            }
+            seen => seen,
+        }
     }
 
     pub async fn ended(&self, setup: &TaskSetup) -> worker::runtime::TaskExit {
