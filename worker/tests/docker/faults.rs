@@ -9,7 +9,7 @@ use common::shutdown::BackgroundTasks;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use worker::runtime::{ObservedTask, RunError};
+use worker::runtime::{ObservedTask, RunError, TaskHealth};
 
 use crate::support::{DockerTestNode, SOON, engine, shell};
 
@@ -179,6 +179,26 @@ async fn waiters_share_one_event_stream() {
     let stop = async { node.runtime.stop(&node.task_like(&task, Duration::ZERO)).await.unwrap() };
     let (ends, ()) = timeout(SOON, async { tokio::join!(all, stop) }).await.unwrap();
     assert!(ends.iter().all(|seen| matches!(seen, ObservedTask::Ended(_))), "{ends:?}");
+}
+
+#[tokio::test]
+async fn exit_is_noticed_before_the_engine_reports_it() {
+    let Some(node) = DockerTestNode::of("exit_is_noticed_before_the_engine_reports_it") else { return };
+    let task = node.task(ContainerSpec::default());
+    let running = node.run(&task).await;
+    let ObservedTask::Running { container, .. } = &running else { panic!("expected a running task") };
+    // The parent of a container reports its exit to the engine.
+    let status = std::fs::read_to_string(format!("/proc/{}/status", container.pid)).unwrap();
+    let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).unwrap().trim();
+    let signal = |name: &str, process: &str| {
+        assert!(std::process::Command::new("kill").args([name, process]).status().unwrap().success());
+    };
+    signal("-STOP", parent);
+    signal("-KILL", &container.pid.to_string());
+    let seen = timeout(SOON, node.runtime.wait_until_changed(task.task, &running)).await;
+    signal("-CONT", parent);
+    assert!(matches!(seen, Ok(Ok(ObservedTask::Running { health: TaskHealth::Exited, .. }))), "{seen:?}");
+    assert_eq!(node.ended(&task).await.code, 137);
 }
 
 #[tokio::test]

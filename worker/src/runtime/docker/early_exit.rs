@@ -16,7 +16,8 @@ const CHECKS_MAX: u32 = 10;
 /// `true` as soon as the processes of one container were found. A daemon in a container cannot see any.
 static SEES_PROCESSES: AtomicBool = AtomicBool::new(false);
 
-/// Marks a running task whose container has no process any more.
+/// Sets the health of a running task to `Exited` if its container has no process any more. Changes nothing if the daemon
+/// could overlook the processes: before it has found any, or if the control group has a custom parent.
 pub fn check(found: &ContainerInspectResponse, mut observed: ObservedTask) -> ObservedTask {
     let parent = found.host_config.as_ref().and_then(|host| host.cgroup_parent.as_deref());
     if let ObservedTask::Running { container, health, .. } = &mut observed {
@@ -30,7 +31,7 @@ pub fn check(found: &ContainerInspectResponse, mut observed: ObservedTask) -> Ob
     observed
 }
 
-/// Returns when the processes of a running task disappear soon. Otherwise, never returns.
+/// Returns if the processes of a running task disappear within `CHECKS_MAX` checks. Otherwise, never returns.
 pub async fn wait(observed: &ObservedTask) {
     if let ObservedTask::Running { container, .. } = observed {
         let has_process = || !container_processes(&container.id, Some(container.pid)).is_empty();

@@ -52,7 +52,11 @@ impl Suspension {
 
 /// Returns the IDs of the processes of a container. `reported` is the ID according to the engine.
 pub fn container_processes(container: &str, reported: Option<i64>) -> Vec<i32> {
-    let reported = reported.filter(|pid| read(format!("/proc/{pid}/cgroup")).contains(container));
+    let reported = reported.filter(|pid| {
+        // A process that has exited names its control group until its parent collects the exit code.
+        read(format!("/proc/{pid}/cgroup")).contains(container)
+            && !read(format!("/proc/{pid}/status")).contains("\nState:\tZ")
+    });
     if let Some(pid) = reported.and_then(|pid| i32::try_from(pid).ok()) {
         return vec![pid];
     }
