@@ -97,7 +97,7 @@ async fn services_are_created_listed_inspected_and_removed() {
                  Resources:
                  Endpoint Mode: vip",
             ),
-            row("docker service inspect nope", 1, "[]\n*no such service: nope"),
+            row("docker service inspect nope", 1, "[]\n*no such service: nope*"),
             row("docker service scale --detach web=1 idle=nope", 1, "*invalid replicas value nope*"),
             row("docker service scale web", 1, "invalid scale specifier 'web'.*"),
             row(

@@ -115,8 +115,6 @@ fn expected_container() -> Vec<(&'static str, Value)> {
         ("/HostConfig/Mounts/0/TmpfsOptions/SizeBytes", json!(1 << 20)),
         ("/HostConfig/LogConfig/Type", json!("json-file")),
         ("/HostConfig/LogConfig/Config/max-size", json!("1m")),
-        // The Docker Engine must not restart containers, because the cluster replaces failed tasks.
-        ("/HostConfig/RestartPolicy/Name", json!("")),
     ]
 }
 
@@ -139,6 +137,10 @@ async fn flags_of_service_create_are_stored_and_applied() {
             assert_eq!(output[0].pointer(path), Some(&value), "{path}");
         }
     }
+    // The Docker Engine must not restart containers, because the cluster replaces failed tasks.
+    let line = "sh docker inspect --format 'policy={{.HostConfig.RestartPolicy.Name}}' $($containers)";
+    let policy = shell.run(line).await.unwrap().stdout;
+    assert!(matches!(policy.trim(), "policy=" | "policy=no"), "{policy}");
     shell
         .table([
             eventually("sh docker inspect --format '{{.State.Health.Status}}' $($containers)", 0, "healthy"),
@@ -245,7 +247,7 @@ async fn swarm_commands_match_their_documentation() {
             row("swarm service inspect --format '{{.UpdateStatus.State}}' web", 0, "rollback_completed"),
             row("swarm service wait -q web", 2, "service web: Update failed and was rolled back: *"),
             row("swarm service update -q --env-add A=2 web", 0, "web\n*old tasks stop first*"),
-            row("swarm service rollback -q web", 0, "web*"),
+            row("swarm service rollback -q web", 0, "web\nservice web: *old tasks stop first*"),
             row("swarm service wait -q web", 0, ""),
             row("swarm service ps nope", 4, "*no such service: nope"),
             row("swarm service rm nope", 4, "Error response from daemon: service nope not found"),

@@ -326,7 +326,7 @@ async fn container_matches_its_spec() {
         ("pwd", "/tmp"),
         ("id -u; id -g; id -G", "12\n34\n34 56"),
         ("grep -c -e '10.1.2.3.far.example' -e '10.1.2.3.away' /etc/hosts", "2"),
-        ("cat /etc/resolv.conf | grep nameserver", "nameserver 10.9.9.9"),
+        ("grep ^nameserver /etc/resolv.conf", "nameserver 10.9.9.9"),
         // Do not use `ulimit -n`, because commands in a running container sometimes get the hard limit
         // (opencontainers/runc#4195).
         ("awk '/open files/ {print $4, $5}' /proc/1/limits", "77 88"),

@@ -262,7 +262,7 @@ async fn docker_info_and_version() {
     let version = docker_stdout(&api, &["version"]).await;
     let version = version.split_whitespace().collect::<Vec<_>>().join(" ");
     for words in [
-        "API version: 1.50 Go",
+        "API version: 1.50 (minimum version 1.24)",
         "Server: Swarm 0.1.0 Swarm: Version: 0.1.0 ApiVersion: 1.50",
         "MinAPIVersion: 1.24",
     ] {
