@@ -103,7 +103,8 @@ async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
     let place = format!("--listen-addr {listen} --advertise-addr {advertise}");
     test.swarm(0, &format!("restore {place} --passphrase-file FOLDER/passphrase FOLDER/backup"), true).await;
     assert_eq!(test.files(0, "blobs").len(), all);
-    test.swarm(0, "stack rollback --detach shop", true).await;
+    // The first rollback may have come before the second revision counted as working.
+    test.swarm(0, "stack rollback --detach --to 2 --yes shop", true).await;
     test.wait_for_content("/model.bin", &second).await;
 
     // The only manager with the files cannot be demoted. A file in the place of its folder keeps the new manager empty.
