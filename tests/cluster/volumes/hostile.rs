@@ -17,14 +17,16 @@ async fn deeply_nested_folders_only_fail_their_job() {
     test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
     let data = test.folder(node, "data");
     nest(&data);
-    let failed = test.swarm("volume clone data other", false).await;
-    assert!(failed.contains("nested too deeply"), "{failed}");
+    test.add_folder_target(node).await;
+    for command in ["volume clone data other", "volume backup data"] {
+        let failed = test.swarm(command, false).await;
+        assert!(failed.contains("nested too deeply"), "{command}: {failed}");
+    }
 
     // A restore leaves the previous content in this folder, and the next job deletes it.
     let incoming = data.with_file_name("swarm-incoming");
     fs::create_dir(&incoming).unwrap();
     fs::rename(data.join("d"), incoming.join("d")).unwrap();
-    test.add_folder_target(node).await;
     test.swarm("volume backup data", true).await;
     assert!(!incoming.join("d").exists());
 }

@@ -57,6 +57,12 @@ fn has_own_rule(node: &DockerTestNode) -> bool {
         .is_ok_and(|output| output.status.success())
 }
 
+/// Returns `true` if the chain in which ufw drops packets has a rule that accepts connections to the mesh.
+fn passes_firewall(interface: &str) -> bool {
+    let rules = Command::new("iptables").args(["--wait", "--list-rules", "INPUT"]).output().unwrap().stdout;
+    String::from_utf8_lossy(&rules).contains(&format!("-i {interface} -m conntrack --ctstate DNAT -j ACCEPT"))
+}
+
 fn accept(action: &str, packets: &[String]) -> bool {
     let mut command = Command::new("iptables");
     command.args(["-w", action, "FORWARD"]).args(packets).args(["-j", "ACCEPT"]);
@@ -134,6 +140,8 @@ async fn network_exists_as_long_as_its_containers() {
     assert_eq!(node.networks(), [name.as_str()]);
     let bridge = node.bridge.borrow().clone().unwrap();
     assert!(bridge.interface.starts_with("sw"), "{bridge:?}");
+    let interface = bridge.interface.clone();
+    assert!(passes_firewall(&interface));
 
     // A restarted daemon finds the existing network.
     let again = node.again();
@@ -153,6 +161,7 @@ async fn network_exists_as_long_as_its_containers() {
     }
     node.runtime.remove(late.task).await.unwrap();
     assert!(node.networks().is_empty() && node.bridge.borrow().is_none());
+    assert!(!passes_firewall(&interface));
 }
 
 #[tokio::test]

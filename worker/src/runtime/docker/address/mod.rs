@@ -38,7 +38,7 @@ pub mod sources;
 /// Interval at which a starting container is checked for its network. The engine runs the first command some tens of
 /// milliseconds after it has connected the network, and has no way to wait there.
 const START_POLL_PERIOD: Duration = Duration::from_millis(2);
-/// How long the engine can take to write the address of a container into its `/etc/hosts`.
+/// Maximum time to wait until the engine has written the bridge address of a container into its `/etc/hosts`.
 const HOSTS_ENTRY_WAIT: Duration = Duration::from_secs(2);
 /// A larger `/etc/hosts` stays unchanged. Containers can write to this file.
 const HOSTS_BYTES_MAX: u64 = 1 << 20;
@@ -158,11 +158,33 @@ fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Resul
     if !text.contains(&old) {
         return Ok(text.contains(&new));
     }
-    // Since version 26, the engine writes the file again just before the first command. Give it a copy for this.
+    // Since version 26, the engine writes to this path again just before the first command. Put a copy at the path, so that
+    // the mounted file keeps the new address.
     let copy = hosts.with_extension("copy");
     std::fs::copy(hosts, &copy)?;
     std::fs::rename(copy, hosts)?;
     let text = text.replace(&old, &new);
     file.write_all_at(text.as_bytes(), 0)?;
     file.set_len(text.len() as u64).map(|()| true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mounted_hosts_file_keeps_the_cluster_address_if_the_engine_writes_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let (hosts, mounted) = (folder.path().join("hosts"), folder.path().join("mounted"));
+        let replace = || replace_host_address(&hosts, [172, 18, 0, 20].into(), [10, 0, 0, 3].into()).unwrap();
+        std::fs::write(&hosts, "127.0.0.1\tlocalhost\n").unwrap();
+        std::fs::hard_link(&hosts, &mounted).unwrap();
+        assert!(!replace(), "the engine has not written the entry yet");
+
+        let of_engine = "127.0.0.1\tlocalhost\n172.18.0.20\tweb\n";
+        std::fs::write(&hosts, of_engine).unwrap();
+        assert!(replace());
+        std::fs::write(&hosts, of_engine).unwrap();
+        assert_eq!(std::fs::read_to_string(mounted).unwrap(), "127.0.0.1\tlocalhost\n10.0.0.3\tweb\n");
+    }
 }
