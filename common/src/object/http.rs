@@ -31,6 +31,13 @@ pub struct HttpSettings {
     pub acme: Option<AcmeAccount>,
 }
 
+impl HttpSettings {
+    /// Returns the TCP ports on which nodes listen for routes.
+    pub fn ports(&self) -> [u16; 2] {
+        [self.http_port, self.https_port]
+    }
+}
+
 impl Default for HttpSettings {
     fn default() -> Self {
         Self {

@@ -34,6 +34,12 @@ pub struct PortConfig {
     pub mode: PublishMode,
 }
 
+impl PortConfig {
+    pub fn is_ingress_tcp(&self) -> bool {
+        (self.mode, self.protocol) == (PublishMode::Ingress, PortProtocol::Tcp)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PortProtocol {
     #[default]

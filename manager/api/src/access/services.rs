@@ -107,7 +107,7 @@ fn check_ports(tables: &Tables, current: Option<&ServiceSpec>, next: &ServiceSpe
     };
     for PortConfig { published, .. } in requested_ports(next).filter(is_new) {
         let http = tables.cluster().map(|cluster| &cluster.http.settings);
-        let is_of_swarm = http.is_some_and(|http| [http.http_port, http.https_port].contains(published))
+        let is_of_swarm = http.is_some_and(|http| http.ports().contains(published))
             || SWARM_PORTS.contains(published)
             || tables.nodes.iter().any(|node| node.status.port == *published);
         let reason = match *published {

@@ -7,7 +7,7 @@
 //! Not here: which order a service has (`update_order`), and which slots are replaced (`update`).
 
 use common::object::policy::{RestartCondition, UpdateOrder};
-use common::object::ports::{PortProtocol, PublishMode};
+use common::object::ports::PortConfig;
 use common::object::slot_order::SlotOrder;
 use common::object::{Service, Task, TaskSlot, TaskState};
 
@@ -75,10 +75,9 @@ pub(super) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> boo
 /// Returns `true` if the old task listens on a port of the service, and the new task does not. Some programs never open
 /// their ports, so only the old task shows what to expect.
 pub fn lacks_listener(tables: &Tables, service: &Service, new: &Task, old: &Task) -> bool {
-    let ports = service.ports.iter();
-    let mut published =
-        ports.filter(|port| (port.mode, port.protocol) == (PublishMode::Ingress, PortProtocol::Tcp));
-    old.status.listens && !new.status.listens && (published.next().is_some() || is_routed(tables, service))
+    old.status.listens
+        && !new.status.listens
+        && (service.ports.iter().any(PortConfig::is_ingress_tcp) || is_routed(tables, service))
 }
 
 fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
@@ -98,8 +97,8 @@ fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task,
     due.is_some_and(|due| due <= pass.now)
 }
 
-/// Handles a successor that gets no node or no address. Returns `true` if the old task must stop although its successor is
-/// not prepared.
+/// Returns `true` if the old task must stop at once, because its successor gets no node or no address while it runs. If
+/// the successor would fit on the old task's node, assigns it there instead, so that this node can prepare it first.
 fn make_room(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
     let is_explicit =
         OrderReason::of(pass.tables(), &context.service) == OrderReason::Configured(UpdateOrder::StartFirst);

@@ -81,9 +81,9 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
             before.as_ref().map(|cluster| &cluster.http) != after.as_ref().map(|cluster| &cluster.http)
         }
         AppliedChange::Service { before, after } => {
-            let HttpSettings { http_port, https_port, .. } = settings(tables);
+            let ports = settings(tables).ports();
             let matters = |service: &Arc<Service>| {
-                has_labels(service) || publishes(service, http_port) || publishes(service, https_port)
+                has_labels(service) || ports.iter().any(|port| publishes(service, *port))
             };
             before.iter().chain(after).any(matters)
         }
@@ -100,8 +100,7 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
 
 /// Returns `true` if nodes listen on this TCP port for the routes of a service other than `except`.
 pub fn uses_port(tables: &Tables, port: u16, except: Option<ServiceId>) -> bool {
-    let HttpSettings { http_port, https_port, .. } = settings(tables);
-    [http_port, https_port].contains(&port)
+    settings(tables).ports().contains(&port)
         && publisher(tables, port).is_none()
         && tables.services.iter().any(|service| Some(service.id) != except && is_routed(tables, service))
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use common::object::http::HttpSettings;
 use common::object::node::{NodeProblem, NodeProblemKind};
 use common::object::ports::{PortProtocol, PublishMode};
 use common::object::{Node, NodeState, Service};
@@ -63,10 +64,7 @@ impl PortWarnings {
 pub fn closed_ports(tables: &Tables, service: &Service) -> Vec<String> {
     let published = service.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
     let http = tables.cluster().filter(|_| is_routed(tables, service)).map(|cluster| &cluster.http.settings);
-    let of_routes = http
-        .into_iter()
-        .flat_map(|http| [http.http_port, http.https_port])
-        .map(|port| (PortProtocol::Tcp, port));
+    let of_routes = http.into_iter().flat_map(HttpSettings::ports).map(|port| (PortProtocol::Tcp, port));
     let ports = published.map(|port| (port.protocol, port.published)).chain(of_routes);
     let kinds: Vec<_> = ports.map(|(protocol, port)| NodeProblemKind::ClosedPort(protocol, port)).collect();
     let mut by_text: BTreeMap<&str, Vec<String>> = BTreeMap::new();

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use common::object::TaskState;
-use common::object::ports::{PortProtocol, PublishMode};
 
 use super::TaskRunner;
 use crate::mesh::socket_table;
@@ -22,8 +21,7 @@ impl TaskRunner {
         let (status, spec) = (&self.status, &self.desired.spec);
         let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
         let container = status.container.clone().filter(|_| is_due);
-        let is_published = |mode, protocol| (mode, protocol) == (PublishMode::Ingress, PortProtocol::Tcp);
-        let published = spec.ports.iter().filter(|port| is_published(port.mode, port.protocol));
+        let published = spec.ports.iter().filter(|port| port.is_ingress_tcp());
         let published: Vec<u16> = published.map(|port| port.target).collect();
         let (service, since) = (self.desired.assigned.service, self.running_since);
         let mut http = self.shared.http.subscribe();
