@@ -85,7 +85,7 @@ impl<'a> CauseFinder<'a> {
             faulty.extend(slots.iter().map(|slot| slot.slot));
         }
         for slot in others.into_iter().filter(|slot| !updates::explains(service, slot)) {
-            if let Some(fault) = fault_of(slot, self.now) {
+            if let Some(fault) = fault_of(service, slot, self.now) {
                 faulty.extend(fault.is_lasting.then_some(slot.slot));
                 by_fault.entry(fault.fault).or_default().push(fault);
             }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use common::limits::{CONVERGE_BLOCKED_MAX, RESTART_DELAY_RESET};
 use common::object::task_error::TaskCause;
-use common::object::{Task, TaskState};
+use common::object::{Service, Task, TaskState};
 use common::time::Timestamp;
 
-use super::slots::{ServiceSlot, has_failed};
+use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
 
 /// How long a task may wait for a node or for its runtime. During an update or a drain, resources are free only after
 /// the old tasks have stopped, which takes up to 10 s with Docker's default grace period.
@@ -50,14 +50,18 @@ pub(super) struct SlotFault<'a> {
 }
 
 /// Returns the problem of a slot, or `None` if its task works or is starting without an error.
-pub(super) fn fault_of<'a>(slot: &ServiceSlot<'a>, now: Timestamp) -> Option<SlotFault<'a>> {
+pub(super) fn fault_of<'a>(
+    service: &Service,
+    slot: &ServiceSlot<'a>,
+    now: Timestamp,
+) -> Option<SlotFault<'a>> {
     let Some(task) = slot.wanted else { return not_restarted(slot) };
     if task.status.state == TaskState::Complete {
         return None; // earlier failures no longer matter
     }
     let faults = [
         pending(task, now),
-        repeated_end(slot, task, now),
+        repeated_end(service, slot, task, now),
         not_ready(task, now),
         not_listening(slot, task, now),
     ];
@@ -98,7 +102,12 @@ fn pending(task: &Task, now: Timestamp) -> Option<SlotFault<'_>> {
 /// Returns a problem if the current task, `task`, replaces one that has ended, and has not run long enough to count as
 /// working. While `task` is not running yet, one failure with a known cause is a lasting problem, because another attempt
 /// rarely helps.
-fn repeated_end<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> Option<SlotFault<'a>> {
+fn repeated_end<'a>(
+    service: &Service,
+    slot: &ServiceSlot<'a>,
+    task: &'a Task,
+    now: Timestamp,
+) -> Option<SlotFault<'a>> {
     if has_failed(task) {
         // The managers have not replaced the task yet. If its node has rejected the task during the restart delay, they
         // wait until the end of the delay.
@@ -117,7 +126,7 @@ fn repeated_end<'a>(slot: &ServiceSlot<'a>, task: &'a Task, now: Timestamp) -> O
     let Some(series) = restarts.failures else {
         // A program that always exits with code 0 has no failures, but the tasks of a service must keep running.
         let ended = slot.last_end.filter(|task| task.status.state == TaskState::Complete)?;
-        let is_loop = restarts.count >= u64::from(CRASH_LOOP_FAILURES) || slot.may_be_meant_as_job;
+        let is_loop = restarts.count >= u64::from(CRASH_LOOP_FAILURES) || may_be_meant_as_job(service);
         let is_quick = ended.status.applied_at.since(ended.meta.created_at) < RESTART_DELAY_RESET;
         let works = task.is_serving() && (!is_loop || now.since(task.state_since()) >= RESTART_DELAY_RESET);
         return (is_quick && !works).then_some(SlotFault {

@@ -14,8 +14,6 @@ pub struct ServiceSlot<'a> {
     pub wanted: Option<&'a Task>,
     /// `true` if an older task keeps running, because `wanted` does not accept connections.
     pub lacks_listener: bool,
-    /// `true` if the service comes from a Compose file without `restart`. Docker Compose would not restart its tasks.
-    pub may_be_meant_as_job: bool,
     /// `true` if a task of the slot is running, or has completed as intended.
     pub runs: bool,
     /// The newest task that has failed, was rejected or has completed.
@@ -25,7 +23,6 @@ pub struct ServiceSlot<'a> {
 impl<'a> ServiceSlot<'a> {
     pub fn all(tables: &'a Tables, service: &Service) -> Vec<Self> {
         let run = service.job.map(|job| job.iteration);
-        let may_be_meant_as_job = may_be_meant_as_job(service);
         let mut slots: Vec<Self> = Vec::new();
         // The tasks are ordered by slot.
         for task in tables.tasks_of_service(service.id).filter(|task| task.job_iteration == run) {
@@ -37,7 +34,6 @@ impl<'a> ServiceSlot<'a> {
                         newest: task,
                         wanted: None,
                         lacks_listener: false,
-                        may_be_meant_as_job,
                         runs: false,
                         last_end: None,
                     };
@@ -78,6 +74,7 @@ impl<'a> ServiceSlot<'a> {
     }
 }
 
+/// Returns `true` if the service comes from a Compose file without `restart`. Docker Compose would not restart its tasks.
 pub fn may_be_meant_as_job(service: &Service) -> bool {
     let spec = service.spec();
     service.job.is_none() && spec.task.restart.is_none() && spec.labels.contains_key(STACK_LABEL)
