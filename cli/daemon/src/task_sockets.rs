@@ -19,7 +19,8 @@ use worker::runtime::docker::TaskApiSockets;
 
 use crate::api_socket::{ApiSocket, StoredListeners};
 
-/// Maximum number of sockets for the tasks of a node. Further tasks fail. `deploy/swarm.service` can store this number.
+/// Maximum number of sockets for the tasks of a node. A task that needs a further socket fails. systemd keeps the sockets
+/// open while the daemon restarts, so `FileDescriptorStoreMax` in `deploy/swarm.service` must be higher.
 const TASK_SOCKETS_MAX: usize = 1000;
 
 #[derive(Debug)]

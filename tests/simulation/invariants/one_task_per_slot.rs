@@ -43,7 +43,8 @@ impl OneTaskPerSlot {
     }
 }
 
-/// An impaired task does not count: its engine is dead, so it cannot be stopped before another task replaces it.
+/// Returns `true` if the task was allowed to start. Excludes a task whose engine is dead, because nothing can stop such a
+/// task before its successor starts.
 pub fn has_started(task: &Task) -> bool {
     task.desired > TaskState::Ready && !task.status.is_impaired
 }

@@ -24,7 +24,8 @@ impl StackDraft<'_> {
     }
 }
 
-/// Returns the labels of a service that no revision has set. Returns none if another client has deployed the service.
+/// Returns the labels that commands have set: those whose value is in no revision of the stack. A service without any
+/// revision was deployed by another client, such as `docker`. The origin of its labels is unknown, so the result is empty.
 fn labels_of_commands<'a>(
     tables: &Tables,
     stack: &str,
