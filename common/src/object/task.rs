@@ -203,7 +203,10 @@ pub struct TaskStatus {
     /// `true` if the task can accept connections. Without a ready check, a running task is always ready.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ready: bool,
-    /// `true` as soon as the container has listened on a TCP port that a route or a published port leads to.
+    /// On how many of the TCP ports that routes and published ports lead to the container has listened.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub open_ports: u16,
+    /// `true` as soon as the container has listened on all of these ports.
     #[serde(default, skip_serializing_if = "is_default")]
     pub listens: bool,
     /// `true` while the Docker Engine of the node is dead. The container may still run, but cannot resolve names.

@@ -185,6 +185,7 @@ fn behaviour(settings: &[&str]) -> Result<TaskBehaviour> {
             None if *setting == "rejected" => behaviour.rejected = true,
             Some(("edits", folder)) => behaviour.edits = Some(folder.to_owned().leak()),
             None if *setting == "declares-volume" => behaviour.declares_volume = true,
+            None if *setting == "omits-port" => behaviour.omits_port = true,
             None if *setting == "never-ready" => behaviour.ready = None,
             Some(("start", value)) => behaviour.start = duration(value)?,
             Some(("stop", value)) => behaviour.stop = duration(value)?,

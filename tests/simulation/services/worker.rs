@@ -20,6 +20,8 @@ pub struct TaskBehaviour {
     pub ready: Option<Duration>,
     /// Time from `running` until the task opens its port, or `None` if it never does.
     pub listens: Option<Duration>,
+    /// `true` if the task only opens one of two ports.
+    pub omits_port: bool,
     /// Time from `running` until the task ends, and its exit code. `None` if it runs until it is stopped.
     pub end: Option<(Duration, i64)>,
     /// If `true`, the worker rejects the task before it starts.
@@ -38,6 +40,7 @@ impl Default for TaskBehaviour {
             stop: short,
             ready: Some(Duration::ZERO),
             listens: None,
+            omits_port: false,
             end: None,
             rejected: false,
             edits: None,
@@ -90,7 +93,7 @@ impl SimulatedWorker {
         }
         let news = run.status.state != task.status.state
             || run.status.ready != task.status.ready
-            || run.status.listens != task.status.listens
+            || run.status.open_ports != task.status.open_ports
             || run.status.is_impaired != task.status.is_impaired;
         (news.then(|| run.status.clone()), next_at)
     }
@@ -163,9 +166,10 @@ impl SimulatedTaskRun {
                     let at = self.since.plus(life);
                     (at, exited(code, at))
                 });
-                let listens = behaviour.listens.filter(|_| self.status.ready && !self.status.listens);
+                let listens = behaviour.listens.filter(|_| self.status.ready && self.status.open_ports == 0);
                 let listens = listens.map(|pause| {
-                    (self.since.plus(pause), TaskStatus { listens: true, ..self.status.clone() })
+                    let (open_ports, listens) = if behaviour.omits_port { (1, false) } else { (2, true) };
+                    (self.since.plus(pause), TaskStatus { open_ports, listens, ..self.status.clone() })
                 });
                 ready.into_iter().chain(listens).chain(end).min_by_key(|(at, _)| *at)
             }

@@ -177,13 +177,14 @@ fn read_tables(protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
         .collect()
 }
 
-/// Returns `true` if the network namespace of a process accepts TCP connections from outside on one of the ports.
-pub fn listens(process: i64, ports: &[u16]) -> bool {
-    let tables =
-        ["tcp", "tcp6"].into_iter().filter_map(|name| read_table(&format!("/proc/{process}/net/{name}")));
-    let mut sockets =
-        tables.flat_map(|table| ports.iter().flat_map(move |port| listed(&table, PortProtocol::Tcp, *port)));
-    sockets.any(|socket| !socket.address.is_loopback())
+/// Counts the ports on which the network namespace of a process accepts TCP connections from outside.
+pub fn count_listeners(process: i64, ports: &[u16]) -> usize {
+    let tables = ["tcp", "tcp6"].map(|name| read_table(&format!("/proc/{process}/net/{name}")));
+    let is_open = |port: &&u16| {
+        let mut sockets = tables.iter().flatten().flat_map(|table| listed(table, PortProtocol::Tcp, **port));
+        sockets.any(|socket| !socket.address.is_loopback())
+    };
+    ports.iter().filter(is_open).count()
 }
 
 fn read_table(path: &str) -> Option<String> {
@@ -238,10 +239,10 @@ mod tests {
 
     #[test]
     fn only_a_listener_for_other_machines_counts() {
-        for (address, expected) in [("0.0.0.0:0", true), ("127.0.0.1:0", false)] {
+        for (address, expected) in [("0.0.0.0:0", 1), ("127.0.0.1:0", 0)] {
             let listener = std::net::TcpListener::bind(address).unwrap();
             let port = listener.local_addr().unwrap().port();
-            assert_eq!(listens(std::process::id().into(), &[1, port]), expected, "{address}");
+            assert_eq!(count_listeners(std::process::id().into(), &[1, port]), expected, "{address}");
         }
     }
 

@@ -491,8 +491,8 @@ impl TaskRunner {
                     return self.publish();
                 }
                 () = async { drop(engine.wait_for(|is_dead| *is_dead != was_impaired).await) }, if self.is_container() => return,
-                () = &mut listening => {
-                    self.status.listens = true;
+                open = &mut listening => {
+                    (self.status.open_ports, self.status.listens) = (open.count, open.is_complete);
                     return self.publish();
                 }
                 verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, check.as_ref(), self.next_check) => {

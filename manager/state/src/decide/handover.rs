@@ -72,10 +72,10 @@ pub(super) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> boo
     OrderReason::of(pass.tables(), &context.service).order() == UpdateOrder::StartFirst
 }
 
-/// Returns `true` if the old task listens on a port of the service, and the new task does not. Some programs never open
-/// their ports, so only the old task shows what to expect.
+/// Returns `true` if the new task has opened fewer ports of the service than the old task, and not all of them. Some
+/// programs never open their ports, so only the old task shows what to expect.
 pub fn lacks_listener(tables: &Tables, service: &Service, new: &Task, old: &Task) -> bool {
-    old.status.listens
+    new.status.open_ports < old.status.open_ports
         && !new.status.listens
         && (service.ports.iter().any(PortConfig::is_ingress_tcp) || is_routed(tables, service))
 }

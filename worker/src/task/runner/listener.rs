@@ -1,4 +1,4 @@
-//! Detects when a container opens a port that a route or a published port leads to. Until then, its predecessor keeps
+//! Detects when a container opens the ports that routes and published ports lead to. Until then, its predecessor keeps
 //! running.
 //!
 //! Reads the socket table of the container instead of connecting, so that the program notices nothing.
@@ -15,15 +15,20 @@ use crate::runtime::docker::container_processes;
 /// Maximum pause between two checks. Some programs never open their ports.
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
 
+pub(super) struct OpenPorts {
+    pub count: u16,
+    pub is_complete: bool,
+}
+
 impl TaskRunner {
-    /// Returns when the task begins to listen. Never returns if this is already known, or if the task has no such port.
-    pub(super) fn wait_for_listener(&self) -> impl Future<Output = ()> + use<> {
+    /// Returns when the task listens on further ports. Never returns if all ports are open, or if the task has none.
+    pub(super) fn wait_for_listener(&self) -> impl Future<Output = OpenPorts> + use<> {
         let (status, spec) = (&self.status, &self.desired.spec);
         let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
         let container = status.container.clone().filter(|_| is_due);
         let published = spec.ports.iter().filter(|port| port.is_ingress_tcp());
         let published: Vec<u16> = published.map(|port| port.target).collect();
-        let (service, since) = (self.desired.assigned.service, self.running_since);
+        let (service, since, known) = (self.desired.assigned.service, self.running_since, status.open_ports);
         let mut http = self.shared.http.subscribe();
         async move {
             let Some(container) = container else { return std::future::pending().await };
@@ -40,13 +45,21 @@ impl TaskRunner {
                     }
                     continue;
                 }
-                let (id, pid) = (container.id.clone(), container.pid);
+                ports.sort_unstable();
+                ports.dedup();
+                let (id, pid, wanted) = (container.id.clone(), container.pid, ports.len());
                 let check = tokio::task::spawn_blocking(move || {
                     let processes = container_processes(&id, Some(pid));
-                    processes.first().is_some_and(|process| socket_table::listens((*process).into(), &ports))
+                    processes
+                        .first()
+                        .map_or(0, |process| socket_table::count_listeners((*process).into(), &ports))
                 });
-                if check.await.unwrap_or_default() {
-                    return;
+                let count = check.await.unwrap_or_default();
+                if count > known.into() || count == wanted {
+                    return OpenPorts {
+                        count: count.try_into().unwrap_or(u16::MAX),
+                        is_complete: count == wanted,
+                    };
                 }
                 tokio::time::sleep(ready::first_pause(since.elapsed()).min(CHECK_PAUSE_MAX)).await;
             }
