@@ -6,6 +6,9 @@
 //!
 //! Not here: which order a service has (`update_order`), and which slots are replaced (`update`).
 
+use std::cmp::Reverse;
+use std::sync::Arc;
+
 use common::object::policy::{RestartCondition, UpdateOrder};
 use common::object::ports::PortConfig;
 use common::object::slot_order::SlotOrder;
@@ -19,6 +22,19 @@ use super::{place, rollout, slot_order, update};
 use crate::http::is_routed;
 use crate::store::Tables;
 
+/// How well a running task serves clients. A greater value is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TaskUsefulness {
+    pub is_ready: bool,
+    pub open_ports: u16,
+}
+
+impl TaskUsefulness {
+    pub fn of(task: &Task) -> Self {
+        Self { is_ready: task.status.ready, open_ports: task.status.open_ports }
+    }
+}
+
 /// Stops the older tasks of a slot, except for one running task whose successor cannot take over yet.
 pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
     if rollout::keeps_old_tasks(context) {
@@ -28,7 +44,7 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
     let mut wanted =
         pass.tasks_of_slot(context.service.id, slot).into_iter().filter(|task| task.should_run());
     let (Some(new), others) = (wanted.next(), wanted.collect::<Vec<_>>()) else { return };
-    let old = others.iter().find(|task| task.status.state == TaskState::Running);
+    let old = most_useful(&others);
     let stays = old.filter(|old| !takes_over(pass, context, &new, old)).map(|old| old.id);
     for other in others.iter().filter(|other| Some(other.id) != stays) {
         pass.stop(other.id);
@@ -46,6 +62,14 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
         let now = pass.now;
         pass.draft.edit_task(new.id, |task| task.start_at = task.start_at.map(|at| at.max(now)));
     }
+}
+
+/// Returns the running task that serves clients best, and the first one among equals. A successor that runs but does not
+/// work must never displace the task before it.
+pub(super) fn most_useful<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Option<&'a Arc<Task>> {
+    let running =
+        tasks.into_iter().filter(|task| task.should_run() && task.status.state == TaskState::Running);
+    running.min_by_key(|task| Reverse(TaskUsefulness::of(task)))
 }
 
 /// Returns `true` if the task must not start while an older task of its slot should run.

@@ -13,7 +13,7 @@ use common::limits::MOVES_SHARE_PERCENT;
 use common::object::policy::{FailureAction, RestartCondition, UpdateConfig};
 use common::object::rollout_policy::RolloutPolicy;
 use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
-use common::object::{Service, ServiceId, Task, TaskSlot, TaskState};
+use common::object::{Service, ServiceId, Task, TaskSlot};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::place;
@@ -206,7 +206,7 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
         wanted.iter().for_each(|task| pass.stop(task.id));
         return;
     }
-    let running = wanted.iter().find(|task| task.status.state == TaskState::Running).map(|task| task.id);
+    let running = handover::most_useful(&tasks).map(|task| task.id);
     // A new task with data can only start on the node of the old task, which must be free before a drain ends.
     let kept = running.filter(|_| !(moves && place::has_data(pass.tables(), &context.service)));
     wanted.iter().filter(|task| Some(task.id) != kept).for_each(|task| pass.stop(task.id));
