@@ -129,12 +129,19 @@ fn make_room(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, 
     if is_explicit || (old.status.is_impaired && pass.node_state(old) != TaskNodeState::Draining) {
         return false;
     }
+    if !context.is_paused() && !is_current(pass, context, new) {
+        return false; // a rollback or a further update replaces the successor
+    }
     if new.status.state == TaskState::New {
         // Unless the service waits for another one, the task needs the address of its predecessor.
         return context.service.waiting.is_none();
     }
-    if pass.node_state(old) == TaskNodeState::Draining || is_current(pass, context, old) {
+    if is_current(pass, context, old) {
         return true; // the old task must leave its node
+    }
+    if pass.node_state(old) == TaskNodeState::Draining {
+        // The new spec may be the reason why no node fits. The drain then waits for a correction.
+        return !starts_first(pass, context);
     }
     if let Some(placement) = place::in_place_of(pass.tables(), &context.service, new, old) {
         let now = pass.now;
