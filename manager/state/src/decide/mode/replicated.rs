@@ -5,12 +5,14 @@
 //!
 //! Not here: single tasks that have ended (`slot`).
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot, TaskState};
+use common::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::{ModeProgress, ModeRules};
+use crate::decide::handover::{TaskUsefulness, most_useful};
 use crate::decide::pass::{NewTask, PlanningPass, newest_first};
 use crate::decide::up_to_date::ServiceContext;
 use crate::decide::{place, reap, rollout, slot};
@@ -44,7 +46,8 @@ impl ModeRules for Replicated {
 /// A slot that counts as a replica, with the properties by which slots are selected for removal.
 struct Filled {
     slot: TaskSlot,
-    runs: bool,
+    /// `None` if no task of the slot runs.
+    usefulness: Option<TaskUsefulness>,
     /// Node of the slot's task. `None` if the task has no node yet or if several tasks of the slot should run.
     node: Option<NodeId>,
 }
@@ -75,10 +78,10 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
     for tasks in slots(&tasks) {
         let slot = tasks[0].slot;
         if slot::counts(pass, context, tasks) {
-            let runs = tasks.iter().any(|task| task.should_run() && task.status.state == TaskState::Running);
+            let usefulness = most_useful(tasks).filter(|_| !is_ordered).map(|task| TaskUsefulness::of(task));
             let mut wanted = tasks.iter().filter(|task| task.should_run());
             let node = wanted.next().and_then(|task| task.node).filter(|_| wanted.next().is_none());
-            filled.push(Filled { slot, runs: runs || is_ordered, node: node.filter(|_| !is_ordered) });
+            filled.push(Filled { slot, usefulness, node: node.filter(|_| !is_ordered) });
         } else {
             dead.insert(slot);
         }
@@ -140,26 +143,20 @@ pub(super) fn slots(tasks: &[Arc<Task>]) -> impl Iterator<Item = &[Arc<Task>]> {
     tasks.chunk_by(|a, b| a.slot == b.slot)
 }
 
-/// Returns the slots to remove so that `kept` slots remain. Slots without a node or with several tasks are removed
-/// first, then slots on the nodes with the most tasks of the service. Among equal slots, those that are not running and
-/// those with higher numbers are removed first.
+/// Returns the slots to remove so that `kept` slots remain. The slots that serve clients worst are removed first. Among
+/// equal slots, those without a node or with several tasks come first, then those on the nodes with the most tasks of the
+/// service, and then those with higher numbers.
 fn superfluous(mut filled: Vec<Filled>, kept: usize) -> Vec<TaskSlot> {
-    filled.sort_by_key(|filled| (!filled.runs, filled.slot));
+    filled.sort_by_key(|filled| (Reverse(filled.usefulness), filled.slot));
     let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
-    let mut ranked: Vec<(usize, TaskSlot)> = filled
-        .iter()
-        .map(|filled| match filled.node {
-            None => (usize::MAX, filled.slot),
-            Some(node) => {
-                let copy = copies.entry(node).or_default();
-                *copy += 1;
-                (*copy, filled.slot)
-            }
-        })
-        .collect();
-    // The sort is stable: slots with the same rank remain sorted by whether they run, then by number.
-    ranked.sort_by_key(|(copy, _)| *copy);
-    ranked.into_iter().skip(kept).map(|(_, slot)| slot).collect()
+    let mut ranked = Vec::new();
+    for Filled { slot, usefulness, node } in filled {
+        let copy =
+            node.map_or(usize::MAX, |node| *copies.entry(node).and_modify(|copy| *copy += 1).or_insert(1));
+        ranked.push((Reverse(usefulness), copy, slot));
+    }
+    ranked.sort();
+    ranked.into_iter().skip(kept).map(|(_, _, slot)| slot).collect()
 }
 
 #[cfg(test)]
@@ -169,7 +166,8 @@ mod tests {
     type SlotCases = Vec<(u64, u128, bool)>;
 
     fn filled(slot: u64, node: u128, runs: bool) -> Filled {
-        Filled { slot: TaskSlot::Number(slot), runs, node: (node > 0).then_some(NodeId(node)) }
+        let usefulness = runs.then_some(TaskUsefulness { is_ready: true, open_ports: 0 });
+        Filled { slot: TaskSlot::Number(slot), usefulness, node: (node > 0).then_some(NodeId(node)) }
     }
 
     #[test]
