@@ -19,7 +19,7 @@ use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::place;
 use super::retired_secrets::keep_rotated_secrets;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
-use super::up_to_date::{ServiceContext, SpecComparison, compare};
+use super::up_to_date::{ServiceContext, SpecComparison, compare, has_same_tasks};
 use super::update_order::{configured, is_rolling_back};
 use super::{deployment, handover, rollout, slot, slot_order};
 use crate::store::Tables;
@@ -374,7 +374,15 @@ pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64>
             && check_spec(tables, Some(service), service, version).is_ok()
     };
     let before_deployment = deployment::first_undone_spec(tables, service).and_then(|first| {
-        service.last_working_version_if(|version| version.number < first && is_allowed(version))
+        let is_candidate = |version: &ServiceSpecVersion| version.number < first && is_allowed(version);
+        let working = service.last_working_version_if(is_candidate);
+        // A spec that has replaced no task had no update that could mark it as working.
+        let is_alike = |version: &ServiceSpecVersion| {
+            working.is_none_or(|working| has_same_tasks(&version.spec, &working.spec))
+        };
+        let candidates =
+            service.earlier.values().filter(|version| is_candidate(version) && is_alike(version));
+        candidates.max_by_key(|version| version.at)
     });
     let previous = || service.earlier.get(&service.previous?).filter(|version| is_allowed(version));
     let working = before_deployment.or_else(|| service.last_working_version_if(is_allowed));

@@ -1,6 +1,7 @@
 //! Tests of stacks. They send requests in the API's format, and write each plan to a store that checks it.
 
 mod addresses;
+mod automatic_rollback;
 mod deploy;
 mod manual_changes;
 mod project;
@@ -58,7 +59,7 @@ impl StackFixture {
     fn write(&self, changes: Vec<ProposedChange>) {
         let index = self.store.snapshot().version.0 + 1;
         self.store
-            .apply(index, Proposal { id: index, at: NOW, changes })
+            .apply(index, Proposal { id: index, at: self.now, changes })
             .expect("the store accepts the changes");
     }
 

@@ -9,7 +9,7 @@ use common::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, 
 
 use super::*;
 
-fn stack(tag: &str, other: &Value) -> Value {
+pub(super) fn stack(tag: &str, other: &Value) -> Value {
     let mut services =
         [service("shop_web", &format!("web:{tag}")), service("shop_other", &format!("other:{tag}"))];
     services[0]["Spec"]["UpdateConfig"] = json!({ "Parallelism": 1, "FailureAction": "rollback" });
@@ -19,7 +19,7 @@ fn stack(tag: &str, other: &Value) -> Value {
 }
 
 impl StackFixture {
-    fn with_node() -> Self {
+    pub(super) fn with_node() -> Self {
         let fixture = Self::new();
         let mut node = Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active);
         node.description =
@@ -30,7 +30,7 @@ impl StackFixture {
     }
 
     /// Lets the planner and the node work. Tasks of `shop_web` with a new image fail after all others have started.
-    fn settle(&mut self) {
+    pub(super) fn settle(&mut self) {
         for round in 0..30 {
             self.now = self.now.plus(Duration::from_millis(100));
             let (tables, mut context) =
