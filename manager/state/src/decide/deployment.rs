@@ -1,13 +1,13 @@
 //! Rolls back the services of one deployment of a stack together.
 //!
 //! Pure. Each service is written in a proposal of its own, so the other services derive their rollback from the stored
-//! state of the failed one. A service leaves the deployment as soon as it gets another spec. A deployment that
-//! has replaced an unfinished one includes it.
+//! state of the failed one. A service leaves the deployment as soon as it gets another spec, unless it was only scaled.
+//! A deployment that has replaced an unfinished one includes it.
 
 use std::sync::Arc;
 
 use common::object::container::MountKind;
-use common::object::service::UpdateCause;
+use common::object::service::{ServiceSpecVersion, UpdateCause};
 use common::object::stack::{DeployedSpec, STACK_LABEL};
 use common::object::task::TaskMilestone;
 use common::object::volume::{LostDataPolicy, lost_data_policy};
@@ -84,16 +84,32 @@ fn revisions_of<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Arc<StackR
     let stack = service.spec().labels.get(STACK_LABEL);
     let undone = stack.map(|stack| undone_revisions(tables, stack)).unwrap_or_default();
     let mut deployed = undone.iter().flat_map(|revision| &revision.deployed);
-    let is_member =
-        deployed.any(|deployed| deployed.service == service.id && is_version(&service.current, deployed));
-    if is_member { undone } else { Vec::new() }
+    let has_set_spec =
+        deployed.any(|deployed| deployed.service == service.id && is_member(service, deployed));
+    if has_set_spec { undone } else { Vec::new() }
 }
 
 /// Returns the services that still have their spec from this deployment.
 fn members<'a>(tables: &'a Tables, revision: &'a StackRevision) -> impl Iterator<Item = &'a Arc<Service>> {
     revision.deployed.iter().filter_map(|deployed| {
         let member = tables.services.get(deployed.service);
-        member.filter(|member| !member.removed && is_version(&member.current, deployed))
+        member.filter(|member| !member.removed && is_member(member, deployed))
+    })
+}
+
+fn is_member(service: &Service, deployed: &DeployedSpec) -> bool {
+    let was_rolled_back = || {
+        service.earlier.values().any(|version| version.number < deployed.number && version.at > deployed.at)
+    };
+    is_version(&service.current, deployed)
+        || is_scaled(service, &service.current, deployed) && !was_rolled_back()
+}
+
+/// Returns `true` if `version` follows the deployed spec, and only has another number of replicas.
+fn is_scaled(service: &Service, version: &ServiceSpecVersion, deployed: &DeployedSpec) -> bool {
+    let original = service.version_at(deployed.number).filter(|original| is_version(original, deployed));
+    original.filter(|_| version.number > deployed.number).is_some_and(|original| {
+        *version.spec == ServiceSpec { mode: version.spec.mode, ..ServiceSpec::clone(&original.spec) }
     })
 }
 
@@ -106,7 +122,11 @@ fn failed_service<'a>(tables: &'a Tables, deployed: &DeployedSpec) -> Option<&'a
         Some(UpdateCause::FailedTask { .. } | UpdateCause::NoProgress { .. } | UpdateCause::Rollout(_))
     );
     let is_last = service.current.number < deployed.number
-        && service.earlier.values().next_back().is_some_and(|newest| is_version(newest, deployed));
+        && service
+            .earlier
+            .values()
+            .next_back()
+            .is_some_and(|newest| is_version(newest, deployed) || is_scaled(service, newest, deployed));
     (has_failed && is_last && service.previous.is_none()).then_some(service)
 }
 
