@@ -395,10 +395,9 @@ pub struct UpdateStatus {
     /// `true` if the update was started by the rotation of a secret or config. If such an update fails, it is rolled
     /// back, whatever the failure action is.
     pub started_by_rotation: bool,
-    /// Services of the same deployment whose new version may have changed data, so that the update was paused instead of
-    /// rolled back.
+    /// Why the update was paused instead of rolled back. Continues a sentence after "because".
     #[serde(default, skip_serializing_if = "is_default")]
-    pub irreversible: Vec<String>,
+    pub rollback_obstacle: Option<String>,
 }
 
 impl UpdateStatus {
@@ -414,7 +413,7 @@ impl UpdateStatus {
             failed: 0,
             progress_at: now,
             started_by_rotation: false,
-            irreversible: Vec::new(),
+            rollback_obstacle: None,
         }
     }
 

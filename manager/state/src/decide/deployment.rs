@@ -40,12 +40,19 @@ pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> V
 
 /// Makes the planner check the other services of the deployment, because `service` is being rolled back.
 pub(super) fn recheck_members(pass: &mut PlanningPass, service: &Service) {
-    let members: Vec<_> = revisions_of(pass.tables(), service)
-        .into_iter()
-        .flat_map(|revision| members(pass.tables(), revision))
-        .map(|member| member.id)
-        .collect();
+    let members: Vec<_> = members_with(pass.tables(), service).iter().map(|member| member.id).collect();
     pass.whole_services.extend(members);
+}
+
+/// Returns the services that are rolled back together with `service`.
+pub(super) fn members_with<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Arc<Service>> {
+    revisions_of(tables, service).into_iter().flat_map(|revision| members(tables, revision)).collect()
+}
+
+/// Returns the revision that an automatic rollback of `service` restores.
+pub(super) fn restored_revision<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<StackRevision>> {
+    let first = *revisions_of(tables, service).first()?;
+    tables.revisions_of_stack(&first.stack).into_iter().rfind(|revision| revision.number < first.number)
 }
 
 /// Rolls a service back if another service of its deployment has failed and was rolled back.

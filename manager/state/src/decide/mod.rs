@@ -20,7 +20,7 @@
 //! - `restart`: whether a task that has ended is replaced, and when.
 //! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
 //!   of each slot. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
-//! - `retired_secrets`: which values of secrets a rollback must not restore.
+//! - `retired_secrets`: which values of secrets a rollback must not restore. `rollback_obstacle`: when it must not start.
 //! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
 //! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
@@ -58,6 +58,7 @@ mod retired_secrets;
 mod revisions;
 pub mod roles;
 mod roll;
+mod rollback_obstacle;
 mod rollout;
 pub mod rotate_root;
 pub mod schedule;

@@ -21,7 +21,7 @@ use super::retired_secrets::keep_rotated_secrets;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare, has_same_tasks};
 use super::update_order::{configured, is_rolling_back};
-use super::{deployment, handover, rollout, slot, slot_order};
+use super::{deployment, handover, rollback_obstacle, rollout, slot, slot_order};
 use crate::store::Tables;
 use crate::store::network_sharing::check_spec;
 
@@ -281,8 +281,8 @@ fn failure_action(context: &ServiceContext) -> FailureAction {
 }
 
 /// Applies the failure action to a failed update: continues it, pauses it or rolls it back. Pauses it instead of
-/// rolling it back if the update already is a rollback, if there is no spec to return to, or if its deployment may have
-/// changed data.
+/// rolling it back if the update already is a rollback, if there is no spec to return to, or if the rollback has an
+/// obstacle.
 pub(super) fn apply_failure_action(
     pass: &mut PlanningPass,
     context: &mut ServiceContext,
@@ -304,20 +304,18 @@ pub(super) fn apply_failure_action(
             text
         }
         (FailureAction::Rollback, false, Some(number)) => {
-            let irreversible = deployment::irreversible(pass.tables(), &context.service, number);
-            if irreversible.is_empty() {
-                deployment::recheck_members(pass, &context.service);
-                roll_back(pass, context.service.id, number, cause)
-            } else {
+            if let Some(obstacle) = rollback_obstacle::find(pass.tables(), &context.service, number) {
                 let text = format!("update paused due to {cause}");
                 pause_update(pass, context, UpdateState::Paused, &text, cause);
                 pass.draft.edit_service(context.service.id, |service| {
-                    service
-                        .update
-                        .iter_mut()
-                        .for_each(|update| update.irreversible.clone_from(&irreversible));
+                    if let Some(update) = &mut service.update {
+                        update.rollback_obstacle = Some(obstacle);
+                    }
                 });
                 text
+            } else {
+                deployment::recheck_members(pass, &context.service);
+                roll_back(pass, context.service.id, number, cause)
             }
         }
     };

@@ -144,12 +144,8 @@ fn resume(service: &Service) -> ProblemCommand {
 }
 
 fn why_not_rolled_back(update: &UpdateStatus) -> String {
-    match update.irreversible.join(", ") {
-        names if names.is_empty() => names,
-        names => {
-            format!(". Nothing was rolled back, because the new version of {names} may have changed data")
-        }
-    }
+    let obstacle = update.rollback_obstacle.as_ref();
+    obstacle.map(|obstacle| format!(". Nothing was rolled back, because {obstacle}")).unwrap_or_default()
 }
 
 /// Returns `true` if the last rollback of the service was automatic. An automatic rollback clears `previous`. A

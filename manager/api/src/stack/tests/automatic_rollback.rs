@@ -57,3 +57,29 @@ fn scaling_takes_no_service_out_of_its_deployment() {
         assert_eq!(fixture.service("shop_other").spec().mode, ServiceMode::Replicated { replicas: 3 });
     }
 }
+
+#[test]
+fn update_pauses_if_its_deployment_has_removed_a_service() {
+    let mut second = stack("2", &json!({}));
+    (second["Services"][1], second["Prune"]) = (service("shop_renamed", "other:1"), true.into());
+    let fixture = deploy_all([stack("1", &json!({})), second]);
+    let obstacle = fixture.service("shop_web").update.unwrap().rollback_obstacle;
+    assert_eq!(obstacle.unwrap(), "the service shop_other of revision 1 was removed");
+}
+
+#[test]
+fn update_pauses_if_a_service_that_stays_has_taken_the_old_port() {
+    let with_port = |mut request: Value, index: usize| {
+        request["Services"][index]["Spec"]["EndpointSpec"] =
+            json!({ "Ports": [{ "TargetPort": 80, "PublishedPort": 8080 }] });
+        request
+    };
+    let mut second = stack("2", &json!({}));
+    second["Services"].as_array_mut().unwrap().push(service("shop_proxy", "proxy:1"));
+    let cases = [(1, None), (2, Some("the service shop_proxy now publishes port 8080"))];
+    for (taker, expected) in cases {
+        let fixture = deploy_all([with_port(stack("1", &json!({})), 0), with_port(second.clone(), taker)]);
+        assert_eq!(fixture.service("shop_web").update.unwrap().rollback_obstacle.as_deref(), expected);
+        assert_eq!(image(&fixture, "shop_web"), if expected.is_some() { "web:2" } else { "web:1" });
+    }
+}

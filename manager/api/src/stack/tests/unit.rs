@@ -79,7 +79,11 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         assert_eq!([image(&fixture, "shop_web"), image(&fixture, "shop_other")], expected, "{other}");
         if !is_rolled_back {
             let update = fixture.service("shop_web").update.unwrap();
-            assert_eq!((update.state, update.irreversible), (UpdateState::Paused, vec!["shop_other".into()]));
+            assert_eq!(update.state, UpdateState::Paused);
+            assert_eq!(
+                update.rollback_obstacle.unwrap(),
+                "the new version of shop_other may have changed data"
+            );
             // A correction that also fails does not return to the first version either.
             let mut correction = stack("2", &other);
             correction["Services"][0] = stack("3", &other)["Services"][0].clone();
