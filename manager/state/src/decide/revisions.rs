@@ -49,10 +49,14 @@ pub fn is_unfinished_revision(tables: &Tables, revision: &StackRevision, now: Ti
     if let Some(next) = revisions.find(|next| next.number > revision.number) {
         return next.follows_unfinished;
     }
-    let mut services = revision.services.iter().filter_map(|spec| tables.service_by_name(&spec.name));
-    let mut changed = revision.deployed.iter().filter_map(|deployed| tables.services.get(deployed.service));
-    services.any(|service| service.update.as_ref().is_some_and(|update| update.state.is_unfinished()))
-        || changed.any(|service| !service.current.worked && !mostly_works(tables, service, now))
+    // An unchanged service counts if the revision before has not worked either, because it may be the reason.
+    let must_prove = |service: &Service| {
+        revision.follows_unfinished || revision.deployed.iter().any(|deployed| deployed.service == service.id)
+    };
+    revision.services.iter().filter_map(|spec| tables.service_by_name(&spec.name)).any(|service| {
+        service.update.as_ref().is_some_and(|update| update.state.is_unfinished())
+            || must_prove(service) && !service.current.worked && !mostly_works(tables, service, now)
+    })
 }
 
 /// Returns the revisions that an automatic rollback undoes, oldest first: the newest revision, and the unfinished ones that

@@ -83,3 +83,16 @@ fn update_pauses_if_a_service_that_stays_has_taken_the_old_port() {
         assert_eq!(image(&fixture, "shop_web"), if expected.is_some() { "web:2" } else { "web:1" });
     }
 }
+
+#[test]
+fn revision_with_an_unchanged_broken_service_has_not_worked() {
+    let with_broken = |tag| {
+        let mut request = stack(tag, &json!({}));
+        request["Services"].as_array_mut().unwrap().push(service("shop_broken", "web:2"));
+        request
+    };
+    let mut fixture =
+        deploy_all([stack("1", &json!({})), with_broken("5"), with_broken("6"), with_broken("7")]);
+    fixture.roll_back(None).unwrap();
+    assert_eq!(image(&fixture, "shop_web"), "web:1");
+}
