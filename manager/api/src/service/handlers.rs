@@ -164,7 +164,11 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let changes = vec![updated.map_err(ApiError::with_code)?];
         seen = Some(version);
         let about_data = rules::data_warnings(tables, &changes[0]);
-        let notes = [rules::stack_note(&service, &changes[0]), rules::order_note(tables, &changes[0])];
+        let notes = [
+            rules::stack_note(&service, &changes[0]),
+            rules::order_note(tables, &changes[0]),
+            rules::interruption_warning(tables, &changes[0]),
+        ];
         let notes = notes.into_iter().flatten().collect();
         Ok((changes, (about_data, notes)))
     });

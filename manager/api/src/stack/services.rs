@@ -108,6 +108,7 @@ impl StackDraft<'_> {
         };
         self.warn_about_scaling(current.name(), &next);
         self.result.notes.extend(rules::order_note(self.before, &next).filter(|_| about.replaces_tasks));
+        self.result.notes.extend(rules::interruption_warning(self.before, &next));
         self.push(next, about)
     }
 

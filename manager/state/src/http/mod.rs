@@ -74,6 +74,11 @@ fn has_prefix(labels: &BTreeMap<String, String>, prefix: &str) -> bool {
     labels.keys().any(|label| label.starts_with(prefix))
 }
 
+/// Returns the ports of the tasks to which the `swarm.http` labels of a service lead.
+pub fn routed_ports(service: &Service) -> impl Iterator<Item = u16> + use<> {
+    labels::routes(service).into_iter().map(|requested| requested.route.port)
+}
+
 /// Returns `true` if the change can affect the result of `table`.
 pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
     match change {

@@ -7,13 +7,14 @@
 //! - `spec`: all checks that need only the spec itself. `image`, `name`, `ports` and `references` check parts of a
 //!   spec.
 //! - `addresses`: whether a service can get its fixed addresses.
-//! - `start_order`: whether services wait for each other.
+//! - `start_order`: whether services wait for each other. `interruption`: whether an update can lose requests.
 //! - `history`: the differences between the stored specs of a service.
 //! - `rollout`: pauses and resumes updates.
 
 mod addresses;
 pub mod history;
 mod image;
+mod interruption;
 mod name;
 mod ports;
 mod references;
@@ -40,6 +41,7 @@ use common::object::{Service, ServiceId, ServiceSpec, Task, Version};
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
 
+pub use interruption::interruption_warning;
 pub(crate) use name::check as check_name;
 pub use name::random_name;
 pub(crate) use references::{NODE_NETWORKS, resolve as resolve_references};
