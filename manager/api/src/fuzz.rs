@@ -55,6 +55,6 @@ pub fn service_spec(bytes: &[u8]) {
     let mut shown = service_spec_to_api(&spec);
     let again = service_spec_from_api(shown.clone()).expect("a converted spec is valid");
     assert_eq!(again, spec);
-    insert_defaults(&mut shown, common::object::policy::UpdateOrder::StopFirst);
+    insert_defaults(&mut shown, common::object::lifecycle::UpdateOrder::StopFirst);
     service_spec_from_api(shown).expect("defaults are valid");
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use common::identity::ValueDecryptionKey;
 use common::limits::FRAME_BYTES_MAX;
-use common::object::policy::UpdateConfig;
+use common::object::lifecycle::UpdateConfig;
 use common::object::service::{RuntimeKind, ServiceMode, UpdateState};
 use common::object::{
     Node, NodeId, NodeState, Service, ServiceId, ServiceSpec, TaskId, TaskState, TaskStatus,

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 
 use common::backup::BackupMeta;
 use common::object::container::Mount;
-use common::object::policy::{RestartPolicy, UpdateConfig};
+use common::object::lifecycle::{RestartPolicy, UpdateConfig};
 use common::object::project_archive::ProjectArchive;
 use common::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
 use common::object::trial::{TrialMessage, TrialRecord};

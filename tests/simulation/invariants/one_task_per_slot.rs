@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::policy::UpdateOrder;
+use common::object::lifecycle::UpdateOrder;
 use common::object::{Service, ServiceId, Task, TaskState};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
 

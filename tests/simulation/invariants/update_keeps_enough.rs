@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use common::limits::MOVES_SHARE_PERCENT;
-use common::object::policy::UpdateConfig;
+use common::object::lifecycle::UpdateConfig;
 use common::object::service::UpdateState;
 use common::object::{NodeState, Service, ServiceId, Task, TaskSlot, TaskState};
 use manager::store::{ObjectWrite, ProposedChange, Tables};

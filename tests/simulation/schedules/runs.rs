@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::object::cluster::Authority;
-use common::object::policy::RestartPolicy;
+use common::object::lifecycle::RestartPolicy;
 use common::object::sensitive::Sensitive;
 use common::object::{Cluster, ClusterId, NodeState, ServiceMode, ServiceSpec, TaskState};
 use manager::store::{ObjectWrite, ProposedChange};

@@ -7,7 +7,7 @@ use common::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
 use common::object::container::Mount;
 use common::object::dependency::{AFTER_LABEL, ServiceDependency};
 use common::object::lease::WRITERS_LABEL;
-use common::object::policy::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
+use common::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
 use common::object::replica_data::exclusive_data;
 use common::object::service::NetworkAttachment;
 use common::object::slot_order::ORDER_LABEL;

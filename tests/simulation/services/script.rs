@@ -7,7 +7,7 @@ use common::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use common::object::dependency::AFTER_LABEL;
 use common::object::fixed_address::FIXED_ADDRESS_LABEL;
 use common::object::lease::WRITERS_LABEL;
-use common::object::policy::{Ratio, RestartPolicy, UpdateConfig};
+use common::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
 use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
 use common::object::slot_order::ORDER_LABEL;

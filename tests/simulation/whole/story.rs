@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use common::limits::DECISION_TASKS_MAX;
 use common::object::container::FileReference;
+use common::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
 use common::object::payload::{PayloadSpec, PayloadVersion};
-use common::object::policy::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
 use common::object::ports::{EndpointSpec, PortConfig};
 use common::object::sensitive::SensitiveBytes;
 use common::object::service::{JobStatus, NetworkAttachment, RuntimeKind, UpdateState, UpdateStatus};

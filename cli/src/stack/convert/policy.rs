@@ -2,7 +2,7 @@
 
 use common::engine_api::service::UpdateConfig;
 use common::engine_api::task::RestartPolicy;
-use common::object::policy::{FailureAction, RestartCondition, UpdateOrder};
+use common::object::lifecycle::{FailureAction, RestartCondition, UpdateOrder};
 
 use super::value::StackValue;
 use crate::parse::number;

@@ -3,7 +3,7 @@
 use super::{ConvertError, duration, nanoseconds, optional_duration};
 use crate::engine_api::service::UpdateConfig as ApiUpdateConfig;
 use crate::engine_api::task::RestartPolicy as ApiRestartPolicy;
-use crate::object::policy::{
+use crate::object::lifecycle::{
     FailureAction, Ratio, RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder,
 };
 

@@ -3,10 +3,9 @@
 use super::policy::{update_from_api, update_to_api};
 use super::task::{attachment_from_api, task_spec_from_api, task_spec_to_api};
 use super::{ConvertError, parse_word, version_to_api};
-use crate::engine_api::ObjectVersion;
-use crate::engine_api::service as api;
+use crate::engine_api::{ObjectVersion, service as api};
 use crate::limits::STOP_GRACE_DEFAULT;
-use crate::object::policy::{RESTART_DELAY_DEFAULT, UPDATE_MONITOR_DEFAULT, UpdateOrder};
+use crate::object::lifecycle::{RESTART_DELAY_DEFAULT, UPDATE_MONITOR_DEFAULT, UpdateOrder};
 use crate::object::ports::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode};
 use crate::object::service::{JobStatus, UpdateStatus};
 use crate::object::{Service, ServiceMode, ServiceSpec};

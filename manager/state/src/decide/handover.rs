@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use common::object::policy::{RestartCondition, UpdateOrder};
+use common::object::lifecycle::{RestartCondition, UpdateOrder};
 use common::object::ports::PortConfig;
 use common::object::slot_order::SlotOrder;
 use common::object::{Service, Task, TaskSlot, TaskState};

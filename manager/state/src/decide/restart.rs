@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use common::limits::RESTART_DELAY_RESET;
-use common::object::policy::{RestartCondition, RestartPolicy};
+use common::object::lifecycle::{RestartCondition, RestartPolicy};
 use common::object::task::{FailureSeries, RestartHistory};
 use common::object::{Task, TaskState};
 use common::time::Timestamp;

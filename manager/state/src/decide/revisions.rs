@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::policy::UPDATE_MONITOR_DEFAULT;
+use common::object::lifecycle::UPDATE_MONITOR_DEFAULT;
 use common::object::service::ServiceSpecVersion;
 use common::object::stack::DeployedSpec;
 use common::object::{Service, StackRevision, TaskState};

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::policy::RestartCondition;
+use common::object::lifecycle::RestartCondition;
 use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
 use common::object::rollout_policy::{RolloutGate, RolloutPolicy};
 use common::object::service::{UpdateCause, UpdateState, UpdateStatus};

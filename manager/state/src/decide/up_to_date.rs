@@ -147,7 +147,7 @@ mod tests {
     use super::*;
     use common::object::container::FileReference;
     use common::object::image::ImageContent;
-    use common::object::policy::{RestartPolicy, UpdateConfig};
+    use common::object::lifecycle::{RestartPolicy, UpdateConfig};
     use common::object::ports::{EndpointSpec, PortConfig};
     use common::object::sensitive::Sensitive;
     use common::object::{

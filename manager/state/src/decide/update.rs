@@ -10,18 +10,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use common::limits::MOVES_SHARE_PERCENT;
-use common::object::policy::{FailureAction, RestartCondition, UpdateConfig};
+use common::object::lifecycle::{FailureAction, RestartCondition, UpdateConfig};
 use common::object::rollout_policy::RolloutPolicy;
 use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
 use common::object::{Service, ServiceId, Task, TaskSlot};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
-use super::place;
 use super::retired_secrets::keep_rotated_secrets;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{ServiceContext, SpecComparison, compare, has_same_tasks};
 use super::update_order::{configured, is_rolling_back};
-use super::{deployment, handover, rollback_obstacle, rollout, slot, slot_order};
+use super::{deployment, handover, place, rollback_obstacle, rollout, slot, slot_order};
 use crate::store::Tables;
 use crate::store::network_sharing::check_spec;
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use common::object::Service;
 use common::object::fixed_address::fixed_addresses;
-use common::object::policy::{UpdateConfig, UpdateOrder};
+use common::object::lifecycle::{UpdateConfig, UpdateOrder};
 use common::object::ports::PublishMode;
 use common::object::project::has_writable_files;
 use common::object::service::{RuntimeKind, UpdateState};

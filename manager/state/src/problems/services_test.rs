@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use common::engine_api::problem::ProblemSeverity;
 use common::engine_api::system::RaftStatus;
+use common::object::lifecycle::{RestartCondition, RestartPolicy};
 use common::object::node::{NodeProblem, NodeProblemKind};
-use common::object::policy::{RestartCondition, RestartPolicy};
 use common::object::ports::{PortConfig, PortProtocol};
 use common::object::service::{RuntimeKind, UpdateCause, UpdateState, UpdateStatus};
 use common::object::task::{FailureSeries, RestartHistory};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::engine_api::problem::{ServiceState, ServiceVerdict};
-use common::object::policy::UpdateConfig;
+use common::object::lifecycle::UpdateConfig;
 use common::object::ports::PublishMode;
 use common::object::service::UpdateState;
 use common::object::task_error::TaskCause;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bollard::models::{ContainerCreateBody, HealthConfig};
 use common::object::TaskSpec;
 use common::object::container::HealthCheck;
-use common::object::policy::RestartCondition;
+use common::object::lifecycle::RestartCondition;
 use common::object::resources::{GenericGrant, GenericStock};
 
 use super::host::{host, port_name};

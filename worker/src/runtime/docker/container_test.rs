@@ -8,7 +8,7 @@ use common::object::container::{
     BindOptions, ContainerExtensions, ContainerSpec, DeviceMapping, DnsConfig, DriverConfig, HealthCheck,
     Mount, MountKind, Privileges, Seccomp, Selinux, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use common::object::policy::{RestartCondition, RestartPolicy};
+use common::object::lifecycle::{RestartCondition, RestartPolicy};
 use common::object::ports::{PortConfig, PortProtocol, PublishMode};
 use common::object::resources::{
     GenericGrant, GenericStock, Requirements, ResourceLimits, ResourceReservations,
