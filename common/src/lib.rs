@@ -1,6 +1,7 @@
 //! Library that the manager, the worker and the CLI share.
 //!
 //! - `object`: the objects that the cluster stores. `engine_api`: their JSON form in Docker's API.
+//! - `policy`: the `swarm.*` labels of these objects, as types.
 //! - `wire`: messages between nodes. `transport`: the connections between nodes. `identity`: keys and certificates.
 //! - `backup`: the format of an encrypted backup file. `program`: the version of this program.
 //! - `blob`: stores and requests the encrypted parts of large project files.
@@ -27,6 +28,7 @@ pub mod object;
 pub mod open_files;
 pub mod paths;
 pub mod permits;
+pub mod policy;
 pub mod process_tasks;
 pub mod program;
 pub mod random;

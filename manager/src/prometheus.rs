@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use common::object::scaling::PROMETHEUS_LABEL;
 use http_body_util::Full;
 use hyper::{Request, Uri, header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -21,7 +20,7 @@ const MESSAGE_CHARS_MAX: usize = 200;
 
 /// Returns the URL of the server, or an error for users.
 pub fn server(tables: &Tables) -> Result<Uri, String> {
-    let url = tables.cluster().and_then(|cluster| cluster.spec.labels.get(PROMETHEUS_LABEL));
+    let url = tables.cluster().and_then(|cluster| cluster.spec.labels.policy().prometheus.as_ref());
     let url = url.and_then(|url| url.parse::<Uri>().ok()).filter(|url| url.host().is_some());
     url.ok_or_else(|| {
         "the cluster has no server for queries. Set it with `swarm update --prometheus URL`".into()

@@ -9,7 +9,6 @@ use std::time::Duration;
 use cluster_state::scaling::{Autoscaler, QueryResult, scaled_services};
 use common::limits::LOAD_PERIOD;
 use common::object::ServiceId;
-use common::object::scaling::QUERY_LABEL;
 use common::time::Clock;
 use futures_util::{StreamExt, stream};
 use tokio::sync::{Notify, watch};
@@ -95,7 +94,7 @@ impl ScalingLoop {
         loop {
             let tables = self.control.tables_if_leader().map(|(tables, _)| tables).unwrap_or_default();
             let queries: Vec<(ServiceId, String)> = scaled_services(&tables)
-                .filter_map(|service| Some((service.id, service.spec().labels.get(QUERY_LABEL)?.clone())))
+                .filter_map(|service| Some((service.id, service.spec().policy().scaling.query.clone()?)))
                 .collect();
             let server = prometheus::server(&tables);
             drop(tables);

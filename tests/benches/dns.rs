@@ -91,7 +91,7 @@ fn zone() -> Zone {
             vip: Some(address(number)),
             aliases: vec![format!("alias{number}")],
         }],
-        labels: Default::default(),
+        policy: Default::default(),
         force_update: 0,
     };
     let endpoint = |number: u32| RoutedEndpoint {

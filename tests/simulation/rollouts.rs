@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use common::limits::LOAD_PERIOD;
 use common::object::rollout::RolloutPhase;
-use common::object::rollout_policy::ROLLOUT_PREFIX;
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, Task};
 use common::random::{Random, SeededRandom};
@@ -30,7 +29,7 @@ fn start(seed: u64, canary: &str, keep: &str) -> ServiceWorld {
         [("canary", canary), ("keep", keep), ("weight", "20%,50%"), ("hold", "15s"), ("gate", "http5xx<1%")];
     let mut spec = ServiceSpec {
         name: "web".into(),
-        labels: labels.map(|(name, value)| (format!("{ROLLOUT_PREFIX}{name}"), value.to_owned())).into(),
+        labels: labels.map(|(name, value)| (format!("swarm.rollout.{name}"), value.to_owned())).into(),
         mode: ServiceMode::Replicated { replicas: REPLICAS as u64 },
         ..ServiceSpec::default()
     };

@@ -174,7 +174,7 @@ mod tests {
             service: ServiceId(1),
             number: 3,
             service_name: "web".into(),
-            service_labels: BTreeMap::new(),
+            service_labels: Default::default(),
             task: Arc::new(TaskSpec { registry_auth, ..TaskSpec::default() }),
             ports: Vec::new(),
             networks: Vec::new(),

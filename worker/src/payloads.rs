@@ -243,7 +243,7 @@ pub mod tests {
             service: ServiceId(1),
             number: 3,
             service_name: "web".into(),
-            service_labels: BTreeMap::new(),
+            service_labels: Default::default(),
             task: Arc::new(task),
             ports: Vec::new(),
             networks: Vec::new(),

@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use common::object::fixed_address::fixed_addresses;
 use common::object::node::Platform;
 use common::object::ports::PublishMode;
 use common::object::template::{SpecTemplateError, TemplateValues, expand_templates, has_templates};
@@ -90,7 +89,7 @@ pub fn task_setup(
 pub fn cluster_addresses(task: TaskId, spec: &AssignedSpec, mesh: &MeshTable) -> Vec<ClusterAddress> {
     let on_network = |network| {
         let subnets = spec.networks.iter().find(|assigned| assigned.network == network)?.subnets.clone();
-        let mut fixed = fixed_addresses(&spec.service_labels).into_iter();
+        let mut fixed = spec.service_labels.policy().fixed_addresses.iter().copied();
         let fixed = fixed.find(|address| subnets.iter().any(|subnet| subnet.contains(*address)));
         let own = &mesh.service(spec.service)?.endpoint(task)?.addresses;
         let own = own.iter().filter(|(there, _)| *there == network).map(|(_, address)| *address);

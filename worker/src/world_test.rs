@@ -106,7 +106,7 @@ impl AgentFixture {
                 service: ServiceId(1),
                 number: 1,
                 service_name: "web".into(),
-                service_labels: BTreeMap::new(),
+                service_labels: Default::default(),
                 task: Arc::new(self.spec.clone()),
                 ports: Vec::new(),
                 networks: Vec::new(),

@@ -4,10 +4,9 @@
 use std::net::IpAddr;
 
 use common::engine_api::service::Port;
-use common::object::ports::HOST_IP_LABEL;
+use common::policy::connections::HOST_IP_LABEL;
 
-use super::csv;
-use super::number;
+use super::{csv, number};
 
 /// One published port of a service. A range in the short form of `--publish` results in several ports.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,8 @@ use std::path::Path;
 
 use common::engine_api::container::Mount;
 use common::engine_api::service::ServiceSpec;
-use common::object::project::{MountChoice, PROJECT_LABEL, ProjectFolderName, SEED_LABEL};
+use common::object::project::ProjectFolderName;
+use common::policy::stack::{MountChoice, PROJECT_LABEL, SEED_LABEL};
 
 use super::ProjectPath;
 

@@ -13,12 +13,11 @@ use base64::engine::general_purpose::STANDARD;
 use common::engine_api::container::{ConfigReference, FileTarget, Mount, VolumeOptions};
 use common::engine_api::payload::PayloadSpec;
 use common::engine_api::stack::StackDeployRequest;
-use common::object::project::{
-    MOUNTS_LABEL, MountChoice, PROJECT_LABEL, ProjectFolderName, SEED_LABEL, parse_mount_choices,
-    short_digest,
-};
+use common::object::project::{ProjectFolderName, short_digest};
 use common::object::sensitive::Sensitive;
 use common::object::stack::STACK_LABEL;
+use common::policy::Labels;
+use common::policy::stack::{MOUNTS_LABEL, MountChoice, PROJECT_LABEL, SEED_LABEL};
 
 use super::deployed::{DeployedStack, mounts};
 use super::load::NOWHERE;
@@ -100,8 +99,8 @@ impl Project {
                 path.users.push((spec.name.clone(), mount.clone()));
             }
             // The cluster rejects a label with an invalid value.
-            let choices = spec.labels.get(MOUNTS_LABEL).and_then(|value| parse_mount_choices(value));
-            for (target, choice) in choices.into_iter().flatten() {
+            let labels = Labels::from(spec.labels.clone());
+            for &(ref target, choice) in &labels.policy().stack.mounts {
                 let mount = binds().find(|mount| Path::new(&mount.target) == Path::new(target));
                 let Some(path) = mount.and_then(|mount| paths.get_mut(mount.source.as_str())) else {
                     let text = format!("the label {MOUNTS_LABEL} of {} names {target}", spec.name);

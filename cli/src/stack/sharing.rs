@@ -11,7 +11,8 @@ use std::path::{Path, PathBuf};
 use common::engine_api::container::Mount;
 use common::engine_api::stack::StackDeployRequest;
 use common::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
-use common::object::project::MountChoice::{self, Data, Files, Host};
+use common::policy::stack::MountChoice;
+use common::policy::stack::MountChoice::{Data, Files, Host};
 
 use super::deployed::mounts;
 use super::{DeployedStack, LocalContent, Project, ProjectPath};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use common::engine_api::service::ServiceSpec;
-use common::object::project::PROJECT_LABEL;
+use common::policy::stack::PROJECT_LABEL;
 use proptest::prelude::*;
 
 use super::*;

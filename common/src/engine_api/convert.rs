@@ -142,7 +142,7 @@ pub fn cluster_to_api(cluster: &Cluster, with_tokens: bool) -> Result<api_swarm:
 pub fn node_spec_to_api(spec: &NodeSpec) -> api_node::NodeSpec {
     api_node::NodeSpec {
         name: spec.name.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_map(),
         role: spec.role.to_string(),
         availability: spec.availability.to_string(),
     }
@@ -154,7 +154,7 @@ pub fn node_spec_from_api(spec: api_node::NodeSpec) -> Result<NodeSpec, ConvertE
         role: role_from_api(&spec.role)?,
         availability: availability_from_api(&spec.availability)?,
         name: spec.name,
-        labels: spec.labels,
+        labels: spec.labels.into(),
     })
 }
 
@@ -169,7 +169,7 @@ pub fn availability_from_api(word: &str) -> Result<NodeAvailability, ConvertErro
 pub fn cluster_spec_to_api(spec: &ClusterSpec) -> SwarmSpec {
     SwarmSpec {
         name: spec.name.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_map(),
         orchestration: api_swarm::Orchestration {
             task_history_retention_limit: Some(spec.task_history_limit),
         },
@@ -230,7 +230,7 @@ pub fn cluster_spec_from_api(spec: SwarmSpec, base: ClusterSpec) -> Result<Clust
     }
     Ok(ClusterSpec {
         name: base.name,
-        labels: if labels.is_empty() { base.labels } else { labels },
+        labels: if labels.is_empty() { base.labels } else { labels.into() },
         task_history_limit: orchestration.task_history_retention_limit.unwrap_or(base.task_history_limit),
         snapshot_interval: value_or_base(raft.snapshot_interval, base.snapshot_interval),
         snapshots_kept: raft.keep_old_snapshots.unwrap_or(base.snapshots_kept),
@@ -490,7 +490,7 @@ mod tests {
         ) -> ClusterSpec {
             ClusterSpec {
                 name: "default".into(),
-                labels,
+                labels: labels.into(),
                 task_history_limit,
                 snapshot_interval,
                 snapshots_kept,
@@ -532,7 +532,7 @@ mod tests {
         ) {
             let spec = NodeSpec {
                 name,
-                labels,
+                labels: labels.into(),
                 role: if manager { NodeRole::Manager } else { NodeRole::Worker },
                 availability:
                     [NodeAvailability::Active, NodeAvailability::Pause, NodeAvailability::Drain][availability],

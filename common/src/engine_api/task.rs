@@ -11,7 +11,7 @@ use super::network::TaskNetwork;
 use super::node::Platform;
 use super::service::Port;
 use crate::object::LocalData;
-use crate::object::volume::may_be_lost;
+use crate::policy::data::may_be_lost;
 
 impl Task {
     /// Returns a volume or folder whose data only the task's node has, or `None` if the task can be replaced on another

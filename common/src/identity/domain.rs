@@ -17,7 +17,7 @@ use zeroize::Zeroize;
 
 use super::certificate::{certificates_from_pem, parse, timestamp};
 use super::{NodeKey, provider};
-use crate::object::http_labels::wildcard_of;
+use crate::policy::http_syntax::wildcard_of;
 use crate::time::Timestamp;
 
 /// A certificate chain with its private key.

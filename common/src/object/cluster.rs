@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::backup_target::BackupTarget;
 use super::client::Clients;
 use super::http::HttpState;
-use super::job_labels::JobLabelSettings;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::volume_owner::VolumeOwners;
 use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
+use crate::policy::Labels;
+use crate::policy::other_schedulers::JobLabelSettings;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
@@ -97,7 +98,7 @@ pub struct EncryptionAtRest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSpec {
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     pub task_history_limit: i64,
     pub snapshot_interval: u64,
     pub snapshots_kept: u64,
@@ -145,7 +146,7 @@ impl Default for ClusterSpec {
     fn default() -> Self {
         ClusterSpec {
             name: "default".into(),
-            labels: BTreeMap::new(),
+            labels: Labels::default(),
             task_history_limit: 5,
             snapshot_interval: 10_000,
             snapshots_kept: 0,

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::words::words;
 use super::{PayloadId, PayloadKind};
+use crate::policy::{Labels, Policy};
 use crate::wire::codec::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -167,9 +168,9 @@ pub struct Mount {
 }
 
 impl Mount {
-    /// Returns a label in the volume options.
-    pub fn label(&self, name: &str) -> Option<&String> {
-        self.volume.as_ref()?.labels.get(name)
+    /// Returns the policy of the labels in the volume options.
+    pub fn policy(&self) -> Option<&Policy> {
+        Some(self.volume.as_ref()?.labels.policy())
     }
 }
 
@@ -198,7 +199,7 @@ pub struct BindOptions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeOptions {
     pub no_copy: bool,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     pub driver: Option<DriverConfig>,
     pub subpath: String,
 }

@@ -1,6 +1,6 @@
 //! What the cluster stores for routing by domain: settings, the owners of domains, and certificates from an ACME server.
 //!
-//! Not here: the routes, which are labels of services (`http_labels`), and what nodes receive (`wire::http`).
+//! Not here: the routes, which are labels of services (`policy::http`), and what nodes receive (`wire::http`).
 
 use std::collections::BTreeMap;
 

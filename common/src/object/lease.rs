@@ -2,24 +2,22 @@
 //!
 //! Not here: the protocol (`wire::lease`), and data that only one node has (`volume`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use super::LocalData;
 use super::container::{ContainerSpec, Mount, MountKind};
-use super::volume_job::COPY_LABEL;
+use crate::policy::Labels;
+use crate::policy::data::{Writers, setting_of_mount};
 
-/// Label of a volume or a service. With the value `one`, a task needs a lease to use the data.
-pub const WRITERS_LABEL: &str = "swarm.volume.writers";
-
-/// Returns the volumes and folders for which tasks need a lease. Names can still contain templates. The label of a
-/// volume takes precedence over the label in `service_labels`.
-pub fn leased_data(spec: &ContainerSpec, service_labels: &BTreeMap<String, String>) -> BTreeSet<LocalData> {
-    let label = |mount: &Mount, name: &str| mount.label(name).or(service_labels.get(name)).cloned();
-    let has_one_writer =
-        |mount: &&Mount| !mount.read_only && label(mount, WRITERS_LABEL).is_some_and(|value| value == "one");
+/// Returns the volumes and folders for which tasks need a lease. Names can still contain templates.
+pub fn leased_data(spec: &ContainerSpec, service_labels: &Labels) -> BTreeSet<LocalData> {
+    let writers = |mount: &Mount| setting_of_mount(mount, service_labels, |policy| policy.data.writers);
+    let has_one_writer = |mount: &&Mount| !mount.read_only && writers(mount) == Some(Writers::One);
     let shared_data = |mount: &Mount| match LocalData::of_mount(mount) {
         // Only a standby copy can give a local volume a writer on another node. A folder can be on a network file system.
-        Some(volume @ LocalData::Volume(_)) => label(mount, COPY_LABEL).map(|_| volume),
+        Some(volume @ LocalData::Volume(_)) => {
+            setting_of_mount(mount, service_labels, |policy| policy.data.copy_interval).map(|_| volume)
+        }
         Some(folder) => Some(folder),
         None => (mount.kind == MountKind::Volume && !mount.source.is_empty())
             .then(|| LocalData::Volume(mount.source.clone())),
@@ -31,6 +29,7 @@ pub fn leased_data(spec: &ContainerSpec, service_labels: &BTreeMap<String, Strin
 mod tests {
     use super::*;
     use crate::object::container::{DriverConfig, VolumeOptions};
+    use crate::policy::data::{COPY_LABEL, WRITERS_LABEL};
 
     #[test]
     fn local_volume_needs_a_lease_if_it_has_a_standby_copy() {
@@ -55,11 +54,11 @@ mod tests {
             (Bind,   "/mnt/nfs",  "",       false, "",     "one", true),
             (Bind,   "/run/x",    "",       false, "",     "one", false),
         ];
-        let labels = |value: &str| -> BTreeMap<String, String> {
+        let labels = |value: &str| -> Labels {
             [(WRITERS_LABEL.into(), value.into())].into_iter().filter(|_| !value.is_empty()).collect()
         };
         for (kind, source, driver, read_only, of_volume, of_service, expected) in cases {
-            let driver = Some(DriverConfig { name: driver.into(), options: BTreeMap::new() });
+            let driver = Some(DriverConfig { name: driver.into(), options: Default::default() });
             let volume =
                 Some(VolumeOptions { driver, labels: labels(of_volume), ..VolumeOptions::default() });
             let mounts = vec![Mount { kind, source: source.into(), read_only, volume, ..Mount::default() }];

@@ -9,7 +9,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::TaskSpec;
+use super::{ServiceSpec, TaskSpec};
 
 /// A number that stands for a set of features. Each level includes the features of all lower levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -65,10 +65,18 @@ impl Feature {
     pub const TRIAL: Self = Self { level: FeatureLevel::TRIAL, name: "the trial of the next version" };
 }
 
+impl ServiceSpec {
+    /// Returns the newest feature that the spec uses, including its labels.
+    pub fn feature(&self) -> Option<Feature> {
+        self.task.feature().max(self.policy().feature())
+    }
+}
+
 impl TaskSpec {
     /// Returns the newest feature that tasks with this spec need. Such tasks only run on nodes with its level, because an
     /// older node would ignore the setting.
     pub fn feature(&self) -> Option<Feature> {
-        [self.trial.then_some(Feature::TRIAL)].into_iter().flatten().max()
+        let of_volumes = self.container.mounts.iter().filter_map(|mount| mount.policy()?.feature());
+        of_volumes.chain(self.trial.then_some(Feature::TRIAL)).max()
     }
 }

@@ -9,10 +9,6 @@ use std::path::{Path, PathBuf};
 use super::LocalData;
 use super::container::{Mount, MountKind};
 
-/// Label of a bind mount with the folder whose record determines the node of the mount. Like the labels of project
-/// mounts, it is stored in the volume options, so that Docker's clients keep it.
-pub const SHARED_FOLDER_LABEL: &str = "swarm.shared.folder";
-
 /// A mount of one service of a stack.
 #[derive(Clone, Debug)]
 pub struct ServiceMount<'a> {
@@ -73,11 +69,6 @@ pub fn paths_overlap(one: impl AsRef<Path>, other: impl AsRef<Path>) -> bool {
 /// Returns the data at a path of the nodes, or `None` for sockets and system folders.
 pub fn host_folder(path: &str) -> Option<LocalData> {
     LocalData::of_mount(&Mount { kind: MountKind::Bind, source: path.into(), ..Mount::default() })
-}
-
-/// Returns the value of `SHARED_FOLDER_LABEL`.
-pub fn shared_folder(mount: &Mount) -> Option<&str> {
-    mount.label(SHARED_FOLDER_LABEL).map(String::as_str)
 }
 
 #[cfg(test)]

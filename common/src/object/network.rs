@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cidr::Cidr;
 use super::{NetworkId, ObjectMeta};
+use crate::policy::Labels;
 use crate::wire::codec::is_default;
 
 /// Name of the only driver for cluster networks.
@@ -40,7 +41,7 @@ impl Network {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkSpec {
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     /// Options for the driver. They are stored and returned, but have no effect.
     pub driver_options: BTreeMap<String, String>,
     /// `true` if containers that are not tasks can also attach to the network.
@@ -61,7 +62,7 @@ impl Default for NetworkSpec {
     fn default() -> Self {
         Self {
             name: String::new(),
-            labels: BTreeMap::new(),
+            labels: Labels::default(),
             driver_options: BTreeMap::new(),
             attachable: false,
             internal: false,

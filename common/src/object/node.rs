@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::AccessRole;
 use super::data_stamp::DataInventory;
-use super::labels::node_access;
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
 use super::words::words;
-use super::{FeatureLevel, NodeId, ObjectMeta, Version};
+use super::{AccessRole, FeatureLevel, NodeId, ObjectMeta, Version};
+use crate::policy::Labels;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
@@ -60,7 +59,7 @@ impl Node {
     /// Returns `true` if the root user of this node is an admin of the cluster. Only such nodes run tasks with the role
     /// `admin`, so that nobody gains this role by moving a task.
     pub fn has_admin_access(&self) -> bool {
-        self.spec.role == NodeRole::Manager || node_access(&self.spec.labels) == Some(AccessRole::Admin)
+        self.spec.role == NodeRole::Manager || self.spec.labels.policy().access == Some(AccessRole::Admin)
     }
 
     /// Returns the highest feature level that the node has reported to support.
@@ -105,7 +104,7 @@ pub fn is_safe_in_shell(name: &str) -> bool {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSpec {
     pub name: String,
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     pub role: NodeRole,
     pub availability: NodeAvailability,
 }

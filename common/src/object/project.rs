@@ -18,16 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, Mount, MountKind};
 use super::project_archive::{ProjectArchive, ProjectContent};
-use super::words::words;
 use crate::identity::token::to_hex;
 use crate::wire::codec;
-
-/// Label of configs and mounts with the path in the project that they represent, such as `./nginx.conf`.
-pub const PROJECT_LABEL: &str = "swarm.project.path";
-/// Label of the mount of a data folder with the `files_digest` of its first deployment.
-pub const SEED_LABEL: &str = "swarm.project.seed";
-/// Label of a service that selects how `stack deploy` treats its bind mounts: `/target=data,/other=files`.
-pub const MOUNTS_LABEL: &str = "swarm.mounts";
 
 /// Maximum number of writable mounts of the kind `Project` in one service. Specs with more are rejected.
 pub const WRITABLE_MOUNTS_MAX: usize = 32;
@@ -42,28 +34,6 @@ const CHANGED_NAMES_BYTES_MAX: usize = 2 << 10;
 const CONTENT_DIGEST_ROUNDS: NonZeroU32 = NonZeroU32::new(100_000).expect("the number is not zero");
 const TARGET_DIGITS: usize = 8;
 const CONTENT_DIGITS: usize = 16;
-
-/// How a stack treats the source of a bind mount.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MountChoice {
-    /// The content travels with the stack, and each deployment updates it.
-    Files,
-    /// A volume of the stack, which starts with the content of the project.
-    Data,
-    /// A path of the nodes.
-    Host,
-}
-
-words!(MountChoice, "kind of mount", "files, data or host", Files = "files", Data = "data", Host = "host");
-
-/// Parses the value of `MOUNTS_LABEL`. Returns the choice for each target.
-pub fn parse_mount_choices(value: &str) -> Option<Vec<(&str, MountChoice)>> {
-    let entries = value.split(',').map(|entry| {
-        let (target, choice) = entry.trim().rsplit_once('=')?;
-        target.starts_with('/').then_some((target, choice.parse().ok()?))
-    });
-    entries.collect()
-}
 
 /// Name of the folder in which a node unpacks one version of one mount, such as `shop_web.files-1a2b3c4d-…`.
 ///
@@ -179,11 +149,6 @@ impl ChangedFiles {
     }
 }
 
-/// Returns the path in the project that a mount represents.
-pub fn project_path(mount: &Mount) -> Option<&str> {
-    mount.label(PROJECT_LABEL).map(String::as_str)
-}
-
 /// Returns `true` if the tasks of this spec can change project files.
 pub fn has_writable_files(spec: &ContainerSpec) -> bool {
     spec.mounts.iter().any(|mount| mount.kind == MountKind::Project && !mount.read_only)
@@ -228,14 +193,5 @@ mod tests {
         let bounded = ChangedFiles { folders }.bounded();
         assert!(codec::encoded_bytes(&bounded) < 10_000);
         assert_eq!(bounded.changed_folders().count(), WRITABLE_MOUNTS_MAX);
-    }
-
-    #[test]
-    fn label_lists_targets_with_their_choice() {
-        let expected = vec![("/a=b", MountChoice::Data), ("/c", MountChoice::Host)];
-        assert_eq!(parse_mount_choices("/a=b=data, /c=host"), Some(expected));
-        for invalid in ["", "data", "./a=data", "/a=volume", "/a=files,"] {
-            assert_eq!(parse_mount_choices(invalid), None, "{invalid}");
-        }
     }
 }

@@ -5,9 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::container::{ContainerSpec, Mount};
-use super::lease::WRITERS_LABEL;
 use super::volume::{local_data, names_in_slot};
 use super::{LocalData, Service, ServiceMode, ServiceSpec};
+use crate::policy::data::{WRITERS_LABEL, Writers, setting_of_mount};
 
 /// Returns the data that the tasks of a spec can change. Names can still contain templates.
 pub fn writable_local_data(spec: &ContainerSpec) -> BTreeSet<LocalData> {
@@ -17,7 +17,7 @@ pub fn writable_local_data(spec: &ContainerSpec) -> BTreeSet<LocalData> {
 /// Returns the data that all replicas share on one node, because its label declares this.
 pub fn declared_as_shared(spec: &ServiceSpec) -> BTreeSet<LocalData> {
     let has_many_writers = |mount: &&Mount| {
-        mount.label(WRITERS_LABEL).or(spec.labels.get(WRITERS_LABEL)).is_some_and(|value| value == "many")
+        setting_of_mount(mount, &spec.labels, |policy| policy.data.writers) == Some(Writers::Many)
     };
     spec.task.container.mounts.iter().filter(has_many_writers).filter_map(LocalData::of_mount).collect()
 }

@@ -1,16 +1,11 @@
 //! Progress of a canary or blue-green rollout, and the division of the traffic that results from it. Pure.
 //!
-//! Not here: the settings (`rollout_policy`).
-
-use std::collections::BTreeMap;
+//! Not here: the settings (`policy::rollout`).
 
 use serde::{Deserialize, Serialize};
 
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
-
-/// Label of a service in the mesh that contains its `TrafficSplit`. Users cannot set it.
-const SPLIT_LABEL: &str = "swarm.rollout.split";
 
 /// State of a rollout. It outlives a change of the spec, so that the leader can decide which task of each slot stays.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,14 +95,5 @@ impl TrafficSplit {
     /// Returns `true` if a connection with this random number belongs to tasks of this version.
     pub fn selects(self, number: u64, version: u64) -> bool {
         self.is_new(version) == (number % 100 < u64::from(self.percent))
-    }
-
-    pub fn to_label(self) -> (String, String) {
-        (SPLIT_LABEL.into(), format!("{}:{}", self.new_version, self.percent))
-    }
-
-    pub fn from_labels(labels: &BTreeMap<String, String>) -> Option<Self> {
-        let (version, percent) = labels.get(SPLIT_LABEL)?.split_once(':')?;
-        Some(Self { new_version: version.parse().ok()?, percent: percent.parse().ok()? })
     }
 }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, DriverConfig};
-use super::dependency::AFTER_LABEL;
 use super::image::ImageContent;
 use super::job_run::ScheduleStatus;
 use super::lifecycle::{RestartPolicy, UpdateConfig};
@@ -16,11 +15,13 @@ use super::placement::Placement;
 use super::ports::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 use super::resources::Requirements;
 use super::rollout::RolloutStatus;
-use super::scaling::{self, ReplicaRange, ScalingStatus};
+use super::scaling::{self, ScalingStatus};
 use super::sensitive::Sensitive;
 use super::task_error::TaskError;
 use super::words::words;
 use super::{NetworkId, ObjectMeta, ServiceId, TaskId};
+use crate::policy::scaling::ReplicaRange;
+use crate::policy::{Labels, Policy};
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
@@ -81,7 +82,7 @@ impl Service {
     /// Creates a service with its first spec.
     pub fn new(id: ServiceId, spec: ServiceSpec, at: Timestamp) -> Self {
         let is_job = spec.mode.is_job();
-        let has_dependencies = spec.labels.contains_key(AFTER_LABEL);
+        let has_dependencies = !spec.policy().dependencies.is_empty();
         Self {
             id,
             meta: ObjectMeta::default(),
@@ -225,7 +226,7 @@ impl ServiceSpecVersion {
 pub struct ServiceSpec {
     pub name: String,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub labels: BTreeMap<String, String>,
+    pub labels: Labels,
     pub task: TaskSpec,
     pub mode: ServiceMode,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -358,6 +359,10 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
+    pub fn policy(&self) -> &Policy {
+        self.labels.policy()
+    }
+
     pub fn endpoint_mode(&self) -> EndpointMode {
         self.endpoint.as_ref().map(|endpoint| endpoint.mode).unwrap_or_default()
     }

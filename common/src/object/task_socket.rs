@@ -8,8 +8,6 @@ use std::fmt;
 use super::container::{ContainerSpec, Mount, MountKind};
 use super::{AccessRole, TaskId};
 
-/// Label of a service in a stack. With the value `engine`, its tasks get the socket of the Docker Engine.
-pub const DOCKER_SOCKET_LABEL: &str = "swarm.docker-socket";
 const SOURCE_PREFIX: &str = "/run/swarm-api/";
 
 /// The task and the role of one socket. Its text is the name of the socket's file.

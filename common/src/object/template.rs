@@ -539,7 +539,7 @@ mod tests {
     fn all_template_fields_are_checked_and_expanded() {
         let text = || "{{.Task.Slot}}".to_string();
         let options = VolumeOptions {
-            labels: BTreeMap::from([("l".into(), text())]),
+            labels: BTreeMap::from([("l".into(), text())]).into(),
             driver: Some(DriverConfig { name: "d".into(), options: BTreeMap::from([("o".into(), text())]) }),
             ..VolumeOptions::default()
         };

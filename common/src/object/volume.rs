@@ -6,26 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Component, Path};
-use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, DriverConfig, Mount, MountKind};
 use super::data_stamp::{AnonymousVolumes, ExpectedData};
 use super::lease::leased_data;
-use super::mount_groups::shared_folder;
 use super::node::{NodeDescription, Platform, is_safe_in_shell};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
-use super::volume_job::{BackupRecord, COPY_LABEL, JobFailure, VolumeJob, parse_copy_interval};
+use super::volume_job::{BackupRecord, JobFailure, VolumeJob};
 use super::volume_owner::VolumeOwner;
-use super::words::words;
 use super::{NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId};
+use crate::policy::stack::shared_folder;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
-
-/// Label of a volume or a service that determines what happens if the node with the data is lost.
-pub const LOST_LABEL: &str = "swarm.volume.lost";
 
 /// A restore keeps the previous content of a volume in a new volume with the name `NAME-replaced-TIME`.
 pub const REPLACED_INFIX: &str = "-replaced-";
@@ -137,18 +132,6 @@ impl VolumeCopy {
         self.job.as_ref().filter(|job| job.is_active())
     }
 }
-
-/// What happens to a task if the node with its data is lost.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LostDataPolicy {
-    /// The task waits until the node returns.
-    #[default]
-    Wait,
-    /// The task starts on another node without the data. This is useful for caches.
-    Empty,
-}
-
-words!(LostDataPolicy, "policy for lost data", "wait or empty", Wait = "wait", Empty = "empty");
 
 impl fmt::Display for LocalData {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -319,38 +302,8 @@ pub fn has_single_writer(spec: &ServiceSpec) -> bool {
         || !leased_data(&spec.task.container, &spec.labels).is_empty()
 }
 
-/// Returns `true` if the label of the volume lets tasks start without its data.
-pub fn may_be_lost(mount: &Mount) -> bool {
-    mount.label(LOST_LABEL).and_then(|value| value.parse().ok()) == Some(LostDataPolicy::Empty)
-}
-
-/// Returns what happens to a task if this data is lost. The label of the volume takes precedence over the label of the
-/// service.
-pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy {
-    // Many images declare volumes for caches.
-    let default = if data.is_anonymous() { LostDataPolicy::Empty } else { LostDataPolicy::Wait };
-    label(spec, data, LOST_LABEL).and_then(|value| value.parse().ok()).unwrap_or(default)
-}
-
-/// Returns `true` if the labels of a service declare that its anonymous volumes contain nothing that must be kept.
-pub fn discards_anonymous_volumes(service_labels: &BTreeMap<String, String>) -> bool {
-    service_labels.get(LOST_LABEL).and_then(|value| value.parse().ok()) == Some(LostDataPolicy::Empty)
-}
-
-/// Returns the interval of standby copies of this data, if the volume or the service has the label `swarm.copy`.
-pub fn copy_interval(spec: &ServiceSpec, data: &LocalData) -> Option<Duration> {
-    parse_copy_interval(label(spec, data, COPY_LABEL)?)
-}
-
-/// Returns a label of the volume with this data, or else of the service.
-pub fn label<'a>(spec: &'a ServiceSpec, data: &LocalData, name: &str) -> Option<&'a String> {
-    let mut mounts =
-        spec.task.container.mounts.iter().filter(|mount| can_expand_to(spec, &mount.source, data.name()));
-    mounts.find_map(|mount| mount.label(name)).or_else(|| spec.labels.get(name))
-}
-
 /// Returns `true` if the source of a mount has this name in some slot of the service.
-fn can_expand_to(spec: &ServiceSpec, source: &str, name: &str) -> bool {
+pub(crate) fn can_expand_to(spec: &ServiceSpec, source: &str, name: &str) -> bool {
     if source == name || !source.contains("{{") {
         return source == name;
     }
@@ -383,6 +336,7 @@ pub fn is_volume_name(name: &str) -> bool {
 mod tests {
     use super::*;
     use crate::object::container::VolumeOptions;
+    use crate::policy::data::{COPY_LABEL, LOST_LABEL, LostDataPolicy, copy_interval, lost_data_policy};
 
     fn mount(kind: MountKind, source: &str) -> Mount {
         Mount { kind, source: source.into(), target: "/data".into(), ..Mount::default() }

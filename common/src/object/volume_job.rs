@@ -2,20 +2,13 @@
 //!
 //! Not here: the rules of these jobs (`manager/state/src/decide/volume_jobs`).
 
-use std::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use super::NodeId;
-use super::backup_policy::BackupMode;
 use super::data_stamp::StampChange;
+use crate::policy::backup::BackupMode;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
-
-/// Label of a volume or a service with the interval at which a standby copy on a second node is updated.
-pub const COPY_LABEL: &str = "swarm.copy";
-/// Shortest interval of standby copies. A shorter one is invalid.
-const COPY_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 /// A job is stored in the `VolumeCopy` of each volume that it reads. All of them are written together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -157,9 +150,4 @@ impl VolumeJob {
     pub fn excludes_tasks(&self) -> bool {
         matches!(self.phase, VolumeJobPhase::Stopping | VolumeJobPhase::Stopped)
     }
-}
-
-/// Parses the value of `COPY_LABEL`.
-pub fn parse_copy_interval(text: &str) -> Option<Duration> {
-    crate::time::parse_duration(text).filter(|interval| *interval >= COPY_INTERVAL_MIN)
 }

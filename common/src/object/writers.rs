@@ -5,13 +5,12 @@
 use std::collections::BTreeSet;
 
 use super::container::{Mount, MountKind};
-use super::job_policy::{SCHEDULE_LABEL, SCHEDULE_OFF};
-use super::lease::WRITERS_LABEL;
 use super::mount_groups::host_folder;
 use super::registry::without_tag;
 use super::stack::STACK_LABEL;
-use super::volume::{label, names_in_slot};
+use super::volume::names_in_slot;
 use super::{LocalData, ServiceId, ServiceMode, ServiceSpec};
+use crate::policy::data::{Writers, setting_of_data};
 
 /// Returns the named volumes and the folders to which the task of a slot writes, including shared storage.
 ///
@@ -21,9 +20,7 @@ pub fn written_data(spec: &ServiceSpec, service: ServiceId, slot: u64) -> BTreeS
     let keeps_running = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas > 0,
         ServiceMode::Global => true,
-        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => {
-            spec.labels.get(SCHEDULE_LABEL).is_some_and(|schedule| schedule != SCHEDULE_OFF)
-        }
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => spec.policy().job.repeats(),
     };
     if keeps_running { mounted_for_writing(spec, service, slot) } else { BTreeSet::new() }
 }
@@ -49,7 +46,9 @@ pub fn may_share(one: &ServiceSpec, other: &ServiceSpec, data: &LocalData) -> bo
     let [stack, other_stack] = specs.map(|spec| spec.labels.get(STACK_LABEL));
     one.name == other.name
         || (stack.is_some() && stack == other_stack)
-        || specs.iter().any(|spec| label(spec, data, WRITERS_LABEL).is_some_and(|value| value == "many"))
+        || specs
+            .iter()
+            .any(|spec| setting_of_data(spec, data, |policy| policy.data.writers) == Some(Writers::Many))
 }
 
 /// Returns the image without its tag and digest, because two versions of a server are as dangerous as one.

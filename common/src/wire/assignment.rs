@@ -18,6 +18,7 @@ use crate::object::sensitive::SensitiveBytes;
 use crate::object::{
     Cidr, NetworkId, PayloadId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState, TaskStatus,
 };
+use crate::policy::Labels;
 
 /// A change to the assignments of a node, or one part of a change that is too large for one message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +60,7 @@ pub struct AssignedSpec {
     /// Number of the spec version.
     pub number: u64,
     pub service_name: String,
-    pub service_labels: BTreeMap<String, String>,
+    pub service_labels: Labels,
     pub task: Arc<TaskSpec>,
     /// All published ports of the service, including those with automatically assigned numbers.
     pub ports: Vec<PortConfig>,

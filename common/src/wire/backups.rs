@@ -9,9 +9,9 @@
 use serde::{Deserialize, Serialize};
 
 use crate::object::TaskId;
-use crate::object::backup_policy::BackupMode;
 use crate::object::data_stamp::DataStamp;
 use crate::object::volume_job::RestoreJob;
+use crate::policy::backup::BackupMode;
 
 /// Maximum amount of a backup in one message.
 pub const BACKUP_CHUNK_BYTES: usize = 256 << 10;

@@ -7,19 +7,18 @@
 //!
 //! The digests must never include a new field. An older node ignores the field, so its digest would never match.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::assignment::hash_words;
 use super::codec::{encode, is_default};
 use crate::object::ports::{EndpointMode, PortConfig, PortProtocol};
+use crate::object::rollout::TrafficSplit;
 use crate::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
-
-/// Labels of a `RoutedService` that only managers set: it has privileged settings, or operators control it.
-pub const PRIVILEGED_LABEL: &str = "swarm.mesh.privileged";
-pub const OF_OPERATORS_LABEL: &str = "swarm.mesh.of-operators";
+use crate::policy::Policy;
+use crate::policy::connections::ConnectionLabels;
 
 /// A change to the services and endpoints in the routing mesh of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,11 +43,49 @@ pub struct RoutedService {
     pub ports: Vec<PortConfig>,
     /// Networks of the service on which the receiving node also has a task or an attached container.
     pub networks: Vec<RoutedServiceNetwork>,
-    /// Labels of the service that configure how its connections are handled.
-    pub labels: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub policy: MeshPolicy,
     /// Number of updates with `--force`. After each one, nodes try again to open a port that another program had.
     #[serde(default, skip_serializing_if = "is_default")]
     pub force_update: u64,
+}
+
+/// How nodes handle the connections and the names of a service.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MeshPolicy {
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub connections: ConnectionLabels,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fixed_addresses: Vec<IpAddr>,
+    /// How long a connection waits for the first task. `None` if connections do not start the service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub wake_time: Option<Duration>,
+    /// Set during the steps of a rollout.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub split: Option<TrafficSplit>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trust: ServiceTrust,
+}
+
+/// Who controls a service. The names of operators must not replace those that a privileged service uses.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ServiceTrust {
+    Privileged,
+    #[default]
+    OfAdmins,
+    OfOperators,
+}
+
+impl From<&Policy> for MeshPolicy {
+    /// Returns the part that comes from the labels of a service.
+    fn from(policy: &Policy) -> Self {
+        Self {
+            connections: policy.connections.clone(),
+            fixed_addresses: policy.fixed_addresses.clone(),
+            wake_time: policy.scaling.wake_time(),
+            ..Self::default()
+        }
+    }
 }
 
 /// Properties of a service on one of its networks.
@@ -162,7 +199,7 @@ pub fn service_digest(service: &RoutedService) -> u64 {
         service.ports.iter().map(|port| (&port.name, port.protocol, port.target, port.published, port.mode));
     let networks = service.networks.iter().map(|on| (on.network, &on.network_name, on.vip, &on.aliases));
     let (ports, networks): (Vec<_>, Vec<_>) = (ports.collect(), networks.collect());
-    digest_of(2, &encode(&(service.id, &service.name, service.mode, ports, networks, &service.labels)))
+    digest_of(2, &encode(&(service.id, &service.name, service.mode, ports, networks, &service.policy)))
         .wrapping_add(service.force_update)
 }
 
@@ -192,7 +229,7 @@ mod tests {
             mode: EndpointMode::Vip,
             ports: vec![PortConfig { target: 80, published: 8080, ..PortConfig::default() }],
             networks: Vec::new(),
-            labels: BTreeMap::new(),
+            policy: MeshPolicy::default(),
             force_update: 0,
         };
         let endpoint = RoutedEndpoint {
@@ -211,7 +248,9 @@ mod tests {
             service_digest(&RoutedService { name: "wen".into(), ..service.clone() }),
             service_digest(&RoutedService { ports: other_port, ..service.clone() }),
             service_digest(&RoutedService {
-                labels: [("swarm.balance".into(), "local".into())].into(),
+                policy: crate::policy::Labels::from([("swarm.balance".into(), "local".into())])
+                    .policy()
+                    .into(),
                 ..service.clone()
             }),
             endpoint_digest(&endpoint),

@@ -50,7 +50,7 @@ pub fn service_spec(bytes: &[u8]) {
 
     let Ok(document) = super::http::json::read::<ServiceSpec>(bytes) else { return };
     let Ok(spec) = service_spec_from_api(document) else { return };
-    let _ = super::service::rules::check(&spec);
+    let _ = super::service::rules::check(&Default::default(), &spec);
     let _ = super::service::rules::warnings(&Default::default(), &spec);
     let mut shown = service_spec_to_api(&spec);
     let again = service_spec_from_api(shown.clone()).expect("a converted spec is valid");

@@ -5,7 +5,6 @@
 
 use common::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};
 use common::object::attachment::AttachedNetwork;
-use common::object::labels::node_access;
 use common::object::{AccessRole, Attachment, Node, NodeAvailability, NodeId, NodeRole, TaskId};
 use common::random::SystemRandom;
 use common::transport::TransportStream;
@@ -121,16 +120,16 @@ fn new_attachment(
 
 /// Returns `true` if every user who can start containers on the node is an admin of the cluster.
 fn is_node_of_admins(node: &Node) -> bool {
-    node.role == NodeRole::Manager || node_access(&node.spec.labels) == Some(AccessRole::Admin)
+    node.role == NodeRole::Manager || node.spec.labels.policy().access == Some(AccessRole::Admin)
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use common::object::labels::ACCESS_LABEL;
     use common::object::network::{NetworkSpec, Subnet};
     use common::object::{Network, NetworkId};
+    use common::policy::access::ACCESS_LABEL;
     use common::wire::attach::AttachNetwork;
 
     use super::*;

@@ -3,7 +3,7 @@
 //!
 //! Pure. Not here: creating attachments (`attach`), and their later life cycle (`decide::attachment`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use common::object::container::DnsConfig;
@@ -11,7 +11,7 @@ use common::object::ports::EndpointMode;
 use common::object::service::{NetworkAttachment, RuntimeKind};
 use common::object::{Attachment, NetworkId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
 use common::wire::assignment::{AssignedSpec, AssignedTask};
-use common::wire::mesh::{EndpointState, OF_OPERATORS_LABEL, RoutedEndpoint, RoutedService};
+use common::wire::mesh::{EndpointState, MeshPolicy, RoutedEndpoint, RoutedService, ServiceTrust};
 
 use super::mesh::{assigned_networks, routed_network};
 use crate::store::Tables;
@@ -54,7 +54,7 @@ pub fn assigned_spec(tables: &Tables, attachment: &Attachment) -> AssignedSpec {
         service: service_id(attachment),
         number: SPEC,
         service_name: service_name(attachment),
-        service_labels: BTreeMap::new(),
+        service_labels: Default::default(),
         networks: assigned_networks(tables, &task),
         task: Arc::new(task),
         ports: Vec::new(),
@@ -72,17 +72,15 @@ pub fn routed_service(
     let shared = attachment.networks.iter().filter(|there| networks.contains(&there.network));
     let shared: Vec<_> =
         shared.filter_map(|there| routed_network(tables, there.network, None, &there.aliases)).collect();
+    let trust =
+        if attachment.controlled_by_operators { ServiceTrust::OfOperators } else { ServiceTrust::OfAdmins };
     (!shared.is_empty()).then(|| RoutedService {
         id: service_id(attachment),
         name: service_name(attachment),
         mode: EndpointMode::Dnsrr,
         ports: Vec::new(),
         networks: shared,
-        labels: attachment
-            .controlled_by_operators
-            .then(|| (OF_OPERATORS_LABEL.into(), String::new()))
-            .into_iter()
-            .collect(),
+        policy: MeshPolicy { trust, ..MeshPolicy::default() },
         force_update: 0,
     })
 }

@@ -14,14 +14,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cluster_state::http;
-use common::object::fixed_address::FIXED_ADDRESS_LABEL;
-use common::object::ports::{PortConfig, PublishMode, is_connection_label};
+use common::object::ports::{PortConfig, PublishMode};
 use common::object::template::{TemplateValues, expand_hostname};
 use common::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use common::wire::assignment::AssignedNetwork;
 use common::wire::mesh::{
-    EndpointState, MeshUpdate, OF_OPERATORS_LABEL, PRIVILEGED_LABEL, RoutedEndpoint, RoutedService,
-    RoutedServiceNetwork, endpoint_digest, service_digest,
+    EndpointState, MeshPolicy, MeshUpdate, RoutedEndpoint, RoutedService, RoutedServiceNetwork, ServiceTrust,
+    endpoint_digest, service_digest,
 };
 
 use super::attached;
@@ -219,7 +218,7 @@ fn service_for(tables: &Tables, service: &Service, networks: &BTreeSet<NetworkId
         mode: service.spec().endpoint_mode(),
         ports,
         networks: there,
-        labels: labels(service),
+        policy: mesh_policy(service),
     })
 }
 
@@ -249,19 +248,14 @@ pub fn assigned_networks(tables: &Tables, task: &TaskSpec) -> Vec<AssignedNetwor
     assigned.collect()
 }
 
-/// Returns the labels that determine how nodes connect to the service, such as its load-balancing settings.
-fn labels(service: &Service) -> BTreeMap<String, String> {
-    let all = service.spec().labels.iter();
-    let ours = all.filter(|(label, _)| is_connection_label(label) || *label == FIXED_ADDRESS_LABEL);
-    let split = service.rollout.as_ref().and_then(|status| status.active_split());
-    let side = match service.is_privileged() {
-        true => Some(PRIVILEGED_LABEL),
-        false => service.controlled_by_operators.then_some(OF_OPERATORS_LABEL),
+fn mesh_policy(service: &Service) -> MeshPolicy {
+    let trust = match (service.is_privileged(), service.controlled_by_operators) {
+        (true, _) => ServiceTrust::Privileged,
+        (false, true) => ServiceTrust::OfOperators,
+        (false, false) => ServiceTrust::OfAdmins,
     };
-    ours.map(|(label, value)| (label.clone(), value.clone()))
-        .chain(split.map(|split| split.to_label()))
-        .chain(side.map(|label| (label.into(), String::new())))
-        .collect()
+    let split = service.rollout.as_ref().and_then(|status| status.active_split());
+    MeshPolicy { split, trust, ..service.spec().policy().into() }
 }
 
 /// Returns the published ports of a service that all nodes listen on.
@@ -340,7 +334,16 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
         is_known.then(|| {
             let (name, mode) = (service.name().to_owned(), spec.endpoint_mode());
             let vips = (!service.removed).then(|| service.virtual_ips.clone());
-            (name, mode, published(service), networks, vips, labels(service), routes, spec.task.force_update)
+            (
+                name,
+                mode,
+                published(service),
+                networks,
+                vips,
+                mesh_policy(service),
+                routes,
+                spec.task.force_update,
+            )
         })
     };
     before.and_then(seen) != after.and_then(seen)

@@ -8,6 +8,7 @@ use common::object::attachment::AttachedNetwork;
 use common::object::network::NetworkSpec;
 use common::object::service::NetworkAttachment;
 use common::object::{Attachment, Network, Node, NodeRole, ServiceSpec, TaskSlot};
+use common::policy::connections::Balance;
 use proptest::prelude::*;
 
 const NODE: NodeId = NodeId(1);
@@ -250,10 +251,10 @@ fn only_connection_labels_are_sent_to_nodes() {
         (tables, service)
     };
     let (tables, plain) = with(&[("owner", "me")]);
-    assert!(SimulatedMeshNode::new(&tables).services[&ServiceId(1)].labels.is_empty());
+    assert_eq!(SimulatedMeshNode::new(&tables).services[&ServiceId(1)].policy, MeshPolicy::default());
     let (tables, labelled) = with(&[("owner", "you"), ("swarm.balance.80", "local")]);
-    let sent = SimulatedMeshNode::new(&tables).services[&ServiceId(1)].labels.clone();
-    assert_eq!(sent, [("swarm.balance.80".to_string(), "local".to_string())].into());
+    let sent = SimulatedMeshNode::new(&tables).services[&ServiceId(1)].policy.connections.clone();
+    assert_eq!([80, 81].map(|port| sent.for_port(port).balance), [Balance::Local, Balance::Any]);
     assert!(affects_mesh(Some(&plain), Some(&labelled)));
     assert!(!affects_mesh(Some(&plain), Some(&with(&[]).1)), "other labels do not affect the mesh");
     let mut forced = plain.clone();

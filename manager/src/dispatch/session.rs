@@ -13,7 +13,6 @@ use common::identity::custom_root::public_key;
 use common::identity::{ValueEncryptionError, ValueEncryptionKey};
 use common::limits::FRAME_BYTES_MAX;
 use common::object::cluster::Authority;
-use common::object::labels::node_access;
 use common::object::sensitive::SensitiveBytes;
 use common::object::{Node, NodeDescription, NodeId};
 use common::random::SystemRandom;
@@ -571,7 +570,7 @@ fn membership(tables: &Tables, node: NodeId) -> Option<ClusterMembership> {
         liveness: tables.cluster().map(|cluster| cluster.spec.liveness).unwrap_or_default(),
         trust_pem: authority.map(Authority::trust_pem).unwrap_or_default(),
         issuer_public_key: issuer.map(|pem| public_key(pem)).unwrap_or_default(),
-        access: node_access(&node.spec.labels),
+        access: node.spec.labels.policy().access,
         level: tables.level(),
     })
 }

@@ -2,8 +2,8 @@
 //! of a target, or can read or delete the backups of other nodes.
 
 use common::object::backup_name::BackupName;
-use common::object::backup_policy::BackupMode;
 use common::object::volume_job::RestoreJob;
+use common::policy::backup::BackupMode;
 use common::wire::backups::{BackupOrder, RestoredVolume};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;

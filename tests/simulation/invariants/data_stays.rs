@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use common::object::volume::{LostDataPolicy, local_data_of_slot, lost_data_policy};
+use common::object::volume::local_data_of_slot;
 use common::object::{LocalData, NodeId, Task, TaskSlot, TaskState};
+use common::policy::data::{LostDataPolicy, lost_data_policy};
 use manager::store::Tables;
 
 /// Node on which each slot has written to its data, by the name of the service.

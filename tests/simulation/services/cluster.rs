@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::rollout_policy::CANARY_LABEL;
 use common::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
+use common::policy::rollout::CANARY_LABEL;
 use common::random::{Random, SeededRandom};
 use common::time::{Monotonic, Timestamp};
 use common::wire::assignment::TaskReport;
@@ -17,9 +17,8 @@ use manager::rollout::RolloutWatch;
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
-use crate::invariants::addresses_are_given_once;
 use crate::invariants::data_stays::DataNodes;
-use crate::invariants::{has_started, may_start_first};
+use crate::invariants::{addresses_are_given_once, has_started, may_start_first};
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
 
 const EPOCH: Timestamp = Timestamp(1_800_000_000_000_000_000);

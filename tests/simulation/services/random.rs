@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use common::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
 use common::object::container::Mount;
-use common::object::dependency::{AFTER_LABEL, ServiceDependency};
-use common::object::lease::WRITERS_LABEL;
 use common::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
 use common::object::replica_data::exclusive_data;
 use common::object::service::NetworkAttachment;
-use common::object::slot_order::ORDER_LABEL;
 use common::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskSlot, TaskState};
+use common::policy::data::WRITERS_LABEL;
+use common::policy::dependency::AFTER_LABEL;
+use common::policy::slot_order::ORDER_LABEL;
 use common::random::{Random, SeededRandom};
 
 use manager::store::{ObjectWrite, ProposedChange, Tables};
@@ -325,9 +325,9 @@ impl RandomOperations {
 
 /// Returns `true` if a service depends on a service that was removed or can have no tasks.
 fn lacks_dependency(tables: &Tables, service: &Service) -> bool {
-    let mut dependencies = ServiceDependency::from_labels(&service.spec().labels);
+    let mut dependencies = service.spec().policy().dependencies.iter();
     dependencies.any(|dependency| {
-        let other = tables.service_by_name(dependency.name);
+        let other = tables.service_by_name(&dependency.name);
         other.is_none_or(|other| {
             other.waiting.is_some() || other.spec().mode == ServiceMode::Replicated { replicas: 0 }
         })

@@ -4,16 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use common::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
-use common::object::dependency::AFTER_LABEL;
-use common::object::fixed_address::FIXED_ADDRESS_LABEL;
-use common::object::lease::WRITERS_LABEL;
 use common::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
 use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
-use common::object::slot_order::ORDER_LABEL;
-use common::object::volume::LOST_LABEL;
-use common::object::volume_job::COPY_LABEL;
 use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
+use common::policy::data::{COPY_LABEL, LOST_LABEL, WRITERS_LABEL};
+use common::policy::dependency::AFTER_LABEL;
+use common::policy::fixed_address::FIXED_ADDRESS_LABEL;
+use common::policy::slot_order::ORDER_LABEL;
 
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use common::limits::LOOK_TIME_MAX;
-use common::object::ports::{PROXY_PROTOCOL_LABEL, PublishMode};
+use common::object::ports::PublishMode;
 use common::object::{TaskId, TaskState};
 use common::wire::http::HttpTable;
 
@@ -75,14 +75,13 @@ fn local_task(entry: &TaskEntry) -> Option<LocalTask> {
         return None;
     }
     let published = order.spec.ports.iter().filter(|port| port.mode == PublishMode::Ingress);
-    let labels = order.spec.service_labels.iter().filter(|(name, _)| name.starts_with(PROXY_PROTOCOL_LABEL));
     Some(LocalTask {
         service: order.assigned.service,
         has_started,
         is_ready,
         is_stopping,
         published: published.map(|port| (port.protocol, port.target)).collect(),
-        proxy_labels: labels.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        proxy_protocol: order.spec.service_labels.policy().proxy_protocol.clone(),
         client,
     })
 }

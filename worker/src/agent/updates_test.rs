@@ -1,6 +1,5 @@
 //! Property test: no update from a manager causes a panic.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +30,7 @@ fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
                 service: ServiceId(service),
                 number,
                 service_name: name.into(),
-                service_labels: BTreeMap::new(),
+                service_labels: Default::default(),
                 task: Arc::new(task),
                 ports: Vec::new(),
                 networks: Vec::new(),

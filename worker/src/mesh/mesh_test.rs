@@ -16,8 +16,10 @@ use crate::runtime::TaskAddresses;
 use crate::traffic::TrafficSettings;
 use crate::world_test::AgentFixture;
 use common::identity::{NodeIdentity, NodeKey, RootAuthority};
-use common::object::ports::{PROXY_PROTOCOL_LABEL, PortConfig, PortProtocol};
+use common::object::ports::{PortConfig, PortProtocol};
 use common::object::{ClusterId, NodeRole, ServiceId, TaskState};
+use common::policy::Labels;
+use common::policy::connections::PROXY_PROTOCOL_LABEL;
 use common::random::SeededRandom;
 use common::time::{Clock, SystemClock};
 use common::transport::TransportError;
@@ -483,8 +485,8 @@ async fn the_port_of_another_program_is_only_taken_after_a_forced_update() {
 async fn proxy_header_of_a_load_balancer_sets_the_client_address() {
     let mut scene = MeshFixture::new(&[PeerBehaviour::Echoes]);
     let port = free_port().await;
-    let labels = [("swarm.accept-proxy".to_string(), "true".to_string())].into();
-    scene.assign(vec![RoutedService { labels, ..service(1, port) }], vec![endpoint(1, 1, 1, false)]);
+    let policy = Labels::from([("swarm.accept-proxy".into(), "true".into())]).policy().into();
+    scene.assign(vec![RoutedService { policy, ..service(1, port) }], vec![endpoint(1, 1, 1, false)]);
     let mut stream = client(port).await;
     // The header and the first bytes of the client arrive together.
     stream.write_all(b"PROXY TCP4 192.0.2.7 10.0.0.1 40000 80\r\nhello").await.unwrap();

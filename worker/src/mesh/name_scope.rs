@@ -1,6 +1,6 @@
 //! Limits the search for a name, so that operators cannot take the names that privileged services use.
 
-use common::wire::mesh::{OF_OPERATORS_LABEL, RoutedService};
+use common::wire::mesh::{RoutedService, ServiceTrust};
 
 /// The services among which a name is searched.
 #[derive(Clone, Copy)]
@@ -13,7 +13,7 @@ pub enum NameScope {
 
 impl NameScope {
     pub fn contains(self, service: &RoutedService, name: &str) -> bool {
-        let is_of_admins = || !service.labels.contains_key(OF_OPERATORS_LABEL);
+        let is_of_admins = || service.policy.trust != ServiceTrust::OfOperators;
         match self {
             Self::All => true,
             Self::OfAdmins => is_of_admins(),

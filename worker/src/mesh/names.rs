@@ -34,9 +34,7 @@ use std::sync::Arc;
 
 use common::object::ports::{EndpointMode, PortConfig};
 use common::object::{NetworkId, ServiceId, TaskId, TaskSlot};
-use common::wire::mesh::{
-    EndpointState, PRIVILEGED_LABEL, RoutedEndpoint, RoutedService, RoutedServiceNetwork,
-};
+use common::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork, ServiceTrust};
 use serde::{Deserialize, Serialize};
 
 use super::name_parts::{reverse, slot};
@@ -194,7 +192,7 @@ impl Zone {
             self.find(asker, *scope, name).or_else(|| self.find_hostname(asker, *scope, name))
         };
         let own = asker.service.and_then(|id| self.services.get(&id));
-        let scopes: &[_] = match own.is_some_and(|own| own.service.labels.contains_key(PRIVILEGED_LABEL)) {
+        let scopes: &[_] = match own.is_some_and(|own| own.service.policy.trust == ServiceTrust::Privileged) {
             true => &[NameScope::OfAdmins, NameScope::WithoutDomainsOfOperators],
             false => &[NameScope::All],
         };

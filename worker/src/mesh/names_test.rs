@@ -2,7 +2,7 @@
 
 use common::object::NodeId;
 use common::object::ports::{PortProtocol, PublishMode};
-use common::wire::mesh::{EndpointState, OF_OPERATORS_LABEL};
+use common::wire::mesh::{EndpointState, MeshPolicy};
 use proptest::prelude::*;
 
 use super::*;
@@ -34,14 +34,13 @@ fn on(network: NetworkId, vip: &str, aliases: &[&str]) -> RoutedServiceNetwork {
 }
 
 fn service(id: u128, name: &str, networks: Vec<RoutedServiceNetwork>) -> RoutedService {
-    let (mode, labels) = (EndpointMode::Vip, BTreeMap::new());
     RoutedService {
         id: ServiceId(id),
         name: name.into(),
-        mode,
+        mode: EndpointMode::Vip,
         ports: Vec::new(),
         networks,
-        labels,
+        policy: MeshPolicy::default(),
         force_update: 0,
     }
 }
@@ -546,15 +545,18 @@ proptest! {
 
 #[test]
 fn operators_cannot_take_the_names_that_a_privileged_service_uses() {
-    let labelled = |label: &str, service: RoutedService| RoutedService {
-        labels: [(label.into(), String::new())].into(),
+    let with_trust = |trust, service: RoutedService| RoutedService {
+        policy: MeshPolicy { trust, ..MeshPolicy::default() },
         ..service
     };
     let aliases = ["db", "shop_db", "db.back", "example.com", "other"];
     let services = vec![
-        labelled(PRIVILEGED_LABEL, service(1, "shop_app", vec![on(FRONT, "", &[]), on(BACK, "", &[])])),
+        with_trust(
+            ServiceTrust::Privileged,
+            service(1, "shop_app", vec![on(FRONT, "", &[]), on(BACK, "", &[])]),
+        ),
         service(2, "shop_db", vec![on(BACK, "10.0.2.2", &["db"])]),
-        labelled(OF_OPERATORS_LABEL, service(3, "shop_evil", vec![on(FRONT, "10.0.1.3", &aliases)])),
+        with_trust(ServiceTrust::OfOperators, service(3, "shop_evil", vec![on(FRONT, "10.0.1.3", &aliases)])),
     ];
     let client = DnsClient { service: Some(ServiceId(1)), ..of_stack(&[FRONT, BACK], "shop") };
     let (zone, found) =

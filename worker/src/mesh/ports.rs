@@ -10,7 +10,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::ports::{HOST_IP_LABEL, PortProtocol};
+use common::object::ports::PortProtocol;
+use common::policy::connections::HOST_IP_LABEL;
 use common::shutdown::BackgroundTasks;
 use common::wire::http::HttpTable;
 use tokio::net::TcpSocket;

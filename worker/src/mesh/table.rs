@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use common::object::ports::{Affinity, Balance, ConnectionPolicy, PortConfig, PortProtocol, host_ip};
-use common::object::rollout::TrafficSplit;
+use common::object::ports::{PortConfig, PortProtocol};
 use common::object::{NodeId, ServiceId, TaskId};
+use common::policy::connections::{Affinity, Balance, ConnectionPolicy};
 use common::wire::assignment::hash_words;
 use common::wire::mesh::{
     EndpointState, MeshAccess, MeshUpdate, RoutedEndpoint, RoutedService, endpoint_digest, service_digest,
@@ -139,7 +139,7 @@ impl MeshTable {
         let opening = |service: &RoutedService, port: &PortConfig| PublishedPort {
             protocol: port.protocol,
             port: port.published,
-            address: host_ip(&service.labels, port.published),
+            address: service.policy.connections.host_ip(port.published),
         };
         let services = self.services().map(|known| &known.service);
         services
@@ -151,7 +151,7 @@ impl MeshTable {
     /// service.
     pub fn connection_policy(&self, way: MeshRoute) -> ConnectionPolicy {
         self.service(way.service)
-            .map(|known| ConnectionPolicy::from_labels(&known.service.labels, way.target))
+            .map(|known| known.service.policy.connections.for_port(way.target))
             .unwrap_or_default()
     }
 
@@ -220,7 +220,7 @@ impl MeshTable {
             (Balance::Any, Reachability::Local) => Reachability::Available,
             (_, chance) => chance,
         };
-        let split = TrafficSplit::from_labels(&known.service.labels).map(|split| match policy.affinity {
+        let split = known.service.policy.split.map(|split| match policy.affinity {
             Affinity::Client => (split, client_affinity(client, TaskId(way.service.0))),
             Affinity::None => (split, draw()),
         });

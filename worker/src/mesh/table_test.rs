@@ -1,8 +1,11 @@
 //! Tests of the table: it matches the updates that it received, and distributes connections evenly among ready tasks.
 
+use common::object::rollout::TrafficSplit;
+
 use super::*;
 use common::object::ports::{EndpointMode, PortConfig};
 use common::object::{NetworkId, TaskSlot};
+use common::policy::Labels;
 use common::random::{Random, SeededRandom};
 use common::wire::mesh::{EndpointState, RoutedServiceNetwork};
 use proptest::prelude::*;
@@ -14,15 +17,15 @@ pub fn service(id: u128, published: u16) -> RoutedService {
         mode: EndpointMode::Vip,
         ports: vec![PortConfig { target: 80, published, ..PortConfig::default() }],
         networks: Vec::new(),
-        labels: BTreeMap::new(),
+        policy: Default::default(),
         force_update: 0,
     }
 }
 
 /// Returns the service with other labels.
 fn labelled(labels: &[(&str, &str)], service: RoutedService) -> RoutedService {
-    let labels = labels.iter().map(|(label, value)| (label.to_string(), value.to_string())).collect();
-    RoutedService { labels, ..service }
+    let labels: Labels = labels.iter().map(|(label, value)| (label.to_string(), value.to_string())).collect();
+    RoutedService { policy: labels.policy().into(), ..service }
 }
 
 fn client(last: u8) -> IpAddr {
@@ -78,7 +81,7 @@ fn rollout_divides_connections_regardless_of_the_number_of_tasks() {
     ];
     for (percent, affinity, refusing, expected) in cases {
         let mut service = labelled(&[("swarm.affinity", affinity)], service(1, 8080));
-        service.labels.extend([TrafficSplit { new_version: 2, percent }.to_label()]);
+        service.policy.split = Some(TrafficSplit { new_version: 2, percent });
         let (table, tried) = (table(&[service], &endpoints), BTreeSet::from([TaskId(refusing)]));
         let mut pick = |last: u8| {
             let call = (published(1), client(last));

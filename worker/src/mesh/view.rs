@@ -18,7 +18,7 @@ pub fn services(table: &MeshTable, taken: &StatsByService, served: &StatsByServi
 }
 
 fn service(known: &KnownService, taken: &StatsByService, served: &StatsByService) -> MeshService {
-    let wire::RoutedService { id, name, mode: _, ports, networks, labels: _, force_update: _ } =
+    let wire::RoutedService { id, name, mode: _, ports, networks, policy: _, force_update: _ } =
         &known.service;
     let (taken, served) = (taken.get(id), served.get(id));
     let of_task = |task: TaskId| {

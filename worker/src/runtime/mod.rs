@@ -15,7 +15,6 @@ mod port_conflict;
 pub mod process;
 mod steps;
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +28,7 @@ use common::object::service::RuntimeKind;
 use common::object::task::ContainerStatus;
 use common::object::task_error::TaskError;
 use common::object::{Cidr, NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec};
+use common::policy::Labels;
 use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -40,7 +40,7 @@ pub struct TaskSetup {
     pub task: TaskId,
     pub service: ServiceId,
     pub service_name: String,
-    pub service_labels: BTreeMap<String, String>,
+    pub service_labels: Labels,
     pub slot: TaskSlot,
     pub predecessor: Predecessor,
     /// Name of the task and of its container: `web.1.<task id>`.

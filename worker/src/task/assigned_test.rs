@@ -10,7 +10,7 @@ fn spec(number: u64) -> AssignedSpec {
         service: ServiceId(1),
         number,
         service_name: "web".into(),
-        service_labels: BTreeMap::new(),
+        service_labels: Default::default(),
         task: Arc::new(TaskSpec::default()),
         ports: Vec::new(),
         networks: Vec::new(),

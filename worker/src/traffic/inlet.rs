@@ -1,13 +1,11 @@
 //! Determines the service and port that an incoming connection is for: by the published port where it arrived, or, for
 //! a redirected connection of a task, by the address that the task connected to.
 
-use std::fmt;
-use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::Duration;
+use std::{fmt, io};
 
 use common::limits::MESH_UDP_IDLE_MAX;
-use common::object::fixed_address::fixed_addresses;
 use common::object::ports::PortProtocol;
 use common::object::{NetworkId, ServiceId, TaskId};
 use common::wire::mesh::MeshAccess;
@@ -182,7 +180,7 @@ fn fixed_address_of(inner: &TrafficState, service: ServiceId, network: NetworkId
     let table = inner.table.borrow();
     let service = &table.service(service)?.service;
     let virtual_ip = service.networks.iter().find(|own| own.network == network)?.vip?;
-    fixed_addresses(&service.labels).contains(&virtual_ip).then_some(virtual_ip)
+    service.policy.fixed_addresses.contains(&virtual_ip).then_some(virtual_ip)
 }
 
 /// Returns the original destination of a TCP connection that the kernel has redirected.

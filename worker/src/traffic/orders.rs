@@ -4,7 +4,7 @@
 //! connection between the two processes. The daemon can be a newer version, so the rules for messages between nodes
 //! also apply here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use std::time::Duration;
 use common::identity::TrafficIdentity;
 use common::object::ports::PortProtocol;
 use common::object::{NodeId, ServiceId, TaskId};
+use common::policy::PerPort;
+use common::policy::connections::ProxyProtocol;
 use common::transport::TransportStream;
 use common::transport::mux::Mux;
 use common::wire::frame::{expect_message, write_message};
@@ -109,8 +111,7 @@ pub struct LocalTask {
     /// Ports that the task's own spec publishes. An update of the service can remove a published port, but older tasks
     /// keep theirs.
     pub published: Vec<(PortProtocol, u16)>,
-    /// The labels of the service that request the PROXY protocol.
-    pub proxy_labels: BTreeMap<String, String>,
+    pub proxy_protocol: PerPort<ProxyProtocol>,
     /// Includes the cluster networks of the task.
     pub client: DnsClient,
 }

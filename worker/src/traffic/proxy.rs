@@ -5,11 +5,10 @@
 //! published TCP ports. A label with a port, such as `swarm.proxy-protocol.443=v2`, applies to this port of the tasks
 //! only.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 
-use common::object::ports::{self, PROXY_PROTOCOL_LABEL, ProxyProtocol};
+use common::policy::connections::ProxyProtocol;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
@@ -24,11 +23,6 @@ const SIGNATURE_1: &[u8] = b"PROXY ";
 const SIGNATURE_2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Maximum length of a PROXY protocol header of version 1, including the end of the line.
 const LINE_BYTES_MAX: usize = 107;
-
-/// Returns the PROXY protocol version that the labels of a service request for one port of its tasks.
-pub fn requested_version(labels: &BTreeMap<String, String>, target: u16) -> Option<ProxyProtocol> {
-    ports::label_value(labels, PROXY_PROTOCOL_LABEL, target)
-}
 
 /// Creates the header to send to the task before the first byte of the client.
 pub fn header(version: ProxyProtocol, client: SocketAddr, task: SocketAddr) -> Vec<u8> {
@@ -194,20 +188,6 @@ mod tests {
 
     fn addr(text: &str) -> SocketAddr {
         text.parse().unwrap()
-    }
-
-    #[test]
-    fn labels_say_which_ports_get_it() {
-        let labels = |pairs: &[(&str, &str)]| {
-            pairs
-                .iter()
-                .map(|(name, value)| (format!("{PROXY_PROTOCOL_LABEL}{name}"), value.to_string()))
-                .collect()
-        };
-        let all: BTreeMap<String, String> = labels(&[("", "v1"), (".443", "v2")]);
-        assert_eq!((requested_version(&all, 80), requested_version(&all, 443)), (Some(V1), Some(V2)));
-        assert_eq!(requested_version(&labels(&[(".443", "v2")]), 80), None);
-        assert_eq!(requested_version(&labels(&[("", "v3")]), 80), None);
     }
 
     #[test]

@@ -9,7 +9,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use common::error_chain::Report;
 use common::object::ServiceId;
-use common::object::ports::{PortProtocol, ProxyProtocol};
+use common::object::ports::PortProtocol;
+use common::policy::connections::ProxyProtocol;
 use common::transport::TransportStream;
 use common::wire::frame::{expect_message, write_message};
 use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
@@ -239,7 +240,7 @@ fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) ->
             MeshAccess::Manager => from.is_manager,
         },
         // A program that expects the header on a port expects it from all clients, so the access does not matter.
-        proxy: proxy::requested_version(&task.proxy_labels, request.target).filter(|_| is_published),
+        proxy: task.proxy_protocol.get(request.target).copied().filter(|_| is_published),
     })
 }
 

@@ -5,7 +5,6 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use common::object::ServiceId;
-use common::object::scaling::wake_time;
 use tokio::time::Instant;
 
 use super::TrafficState;
@@ -32,7 +31,7 @@ impl TrafficState {
     /// Requests a task of a service that can be scaled to zero, and returns how long connections wait for it. Returns
     /// `None` for other services.
     pub(super) async fn wake(&self, service: ServiceId) -> Option<Duration> {
-        let time = wake_time(&self.table.borrow().service(service)?.service.labels)?;
+        let time = self.table.borrow().service(service)?.service.policy.wake_time?;
         if let Some(relay) = self.daemon.relay().filter(|_| self.wakes.try_add(service)) {
             let _ = orders::ask::<()>(&relay, &DaemonRequest::Wake(service), WAKE_PERIOD).await;
         }

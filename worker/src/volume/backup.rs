@@ -11,7 +11,7 @@ use std::time::Duration;
 use common::backup::age_key::PublicBackupKey;
 use common::backup::volume_file;
 use common::object::backup_name::BackupName;
-use common::object::backup_policy::BackupMode;
+use common::policy::backup::BackupMode;
 use common::transport::TransportStream;
 use common::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder, TaskCommand};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};

@@ -7,7 +7,8 @@ use std::io;
 use std::time::Duration;
 
 use common::object::data_stamp::{DataStamp, StampChange};
-use common::object::labels::{OperatorAccess, operator_access};
+use common::policy::Labels;
+use common::policy::access::OperatorAccess;
 use common::transport::TransportStream;
 use common::wire::codec;
 use common::wire::frame::{MessageError, read_frame, write_message};
@@ -108,7 +109,8 @@ impl VolumeExchange {
                 let found = self.engine.find(name).await?;
                 let (is_new, labels) =
                     (found.is_none(), start.labels.get(index).cloned().unwrap_or_default());
-                let is_reserved = operator_access(&labels) == Some(OperatorAccess::Deny);
+                let is_reserved =
+                    Labels::from(labels.clone()).policy().operators == Some(OperatorAccess::Deny);
                 let volume = match found {
                     Some(volume) => volume,
                     None => self.engine.create(name, labels).await?,

@@ -283,7 +283,7 @@ async fn container_matches_its_spec() {
         source: volume_name.clone(),
         target: "/kept".into(),
         volume: Some(VolumeOptions {
-            labels: BTreeMap::from([("mine".into(), "1".into())]),
+            labels: BTreeMap::from([("mine".into(), "1".into())]).into(),
             ..VolumeOptions::default()
         }),
         ..Mount::default()

@@ -32,7 +32,7 @@ fn zone() -> Zone {
             vip: Some(vip.into()),
             aliases: vec!["www".into()],
         }],
-        labels: Default::default(),
+        policy: Default::default(),
         force_update: 0,
     };
     let endpoint = RoutedEndpoint {

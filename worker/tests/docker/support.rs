@@ -1,6 +1,5 @@
 //! Support for tests with a real Docker Engine: a test image, tasks, and the removal of everything that a test creates.
 
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -107,7 +106,7 @@ impl DockerTestNode {
             task,
             service: ServiceId::generate(&mut SystemRandom),
             service_name: "web".into(),
-            service_labels: BTreeMap::new(),
+            service_labels: Default::default(),
             slot: TaskSlot::Number(1),
             predecessor: Predecessor::MayRun,
             name: format!("web.1.{task}"),

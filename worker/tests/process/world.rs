@@ -1,7 +1,6 @@
 //! Simulates a node for one test: a process runtime with its own folder, tasks to run, and functions that wait with a
 //! deadline.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
@@ -238,7 +237,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
         task,
         service: ServiceId(1),
         service_name: "web".into(),
-        service_labels: BTreeMap::new(),
+        service_labels: Default::default(),
         slot: TaskSlot::Number(1),
         predecessor: Predecessor::MayRun,
         name: format!("web.1.{task}"),

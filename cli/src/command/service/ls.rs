@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use common::engine_api::service::{Mode, Service};
-use common::object::ports::host_ip;
+use common::policy::Labels;
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, ClientError};
@@ -121,7 +121,8 @@ fn replicas(service: &Service) -> String {
 
 /// Returns the address at which nodes accept connections to a published port. `*` means all addresses.
 fn listen_address(service: &Service, published: u32) -> String {
-    let one = u16::try_from(published).ok().and_then(|port| host_ip(&service.spec.labels, port));
+    let labels = Labels::from(service.spec.labels.clone());
+    let one = u16::try_from(published).ok().and_then(|port| labels.policy().connections.host_ip(port));
     match one {
         None => "*".into(),
         Some(IpAddr::V4(address)) => address.to_string(),

@@ -1,6 +1,6 @@
 //! `swarm service scale`: changes the number of tasks of services.
 
-use common::object::scaling::{ReplicaRange, SCALE_LABEL};
+use common::policy::scaling::{ReplicaRange, SCALE_LABEL};
 use serde_json::Value;
 
 use super::autoscale::{AutoRange, AutoscaleFlags};

@@ -2,7 +2,9 @@
 
 use common::engine_api::stack::StackService;
 use common::object::AccessRole;
-use common::object::task_socket::{DOCKER_SOCKET_LABEL, socket_source};
+use common::object::task_socket::socket_source;
+use common::policy::Labels;
+use common::policy::stack::DockerSocket;
 
 use crate::exit::{CommandFailure, ExitReason};
 
@@ -11,7 +13,7 @@ const ENGINE_SOCKETS: [&str; 2] = ["/var/run/docker.sock", "/run/docker.sock"];
 /// Gives `role` to the services that mount the socket. Returns an error if there is such a service, but no role.
 pub fn apply(services: &mut [StackService], role: Option<AccessRole>) -> Result<(), CommandFailure> {
     for StackService { spec, .. } in services {
-        if spec.labels.get(DOCKER_SOCKET_LABEL).is_some_and(|value| value == "engine") {
+        if Labels::from(spec.labels.clone()).policy().stack.docker_socket == Some(DockerSocket::Engine) {
             continue;
         }
         let mounts = spec.task_template.container_spec.iter_mut().flat_map(|container| &mut container.mounts);

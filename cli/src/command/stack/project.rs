@@ -11,10 +11,11 @@ use common::engine_api::service::Service;
 use common::engine_api::stack::{BlobList, StackDeployRequest, StackService};
 use common::engine_api::volume::VolumeCopySummary;
 use common::object::image::format_digest;
-use common::object::project::{MountChoice, files_digest};
+use common::object::project::files_digest;
 use common::object::project_archive::ProjectArchive;
 use common::object::project_blobs::sha256;
 use common::object::sensitive::Sensitive;
+use common::policy::stack::MountChoice;
 use serde_json::Value;
 
 use super::member_filter;

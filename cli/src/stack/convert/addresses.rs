@@ -6,9 +6,11 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use common::engine_api::service::Mode;
 use common::object::cidr::from_number;
-use common::object::fixed_address::{FIXED_ADDRESS_LABEL, check_fixed_address, check_fixed_modes};
 use common::object::network::Subnet;
-use common::object::{Cidr, ServiceMode};
+use common::object::ports::{EndpointMode, EndpointSpec};
+use common::object::{Cidr, ServiceMode, ServiceSpec};
+use common::policy::conflicts::check_spec;
+use common::policy::fixed_address::{FIXED_ADDRESS_LABEL, check_fixed_address};
 
 use super::StackContext;
 use super::value::StackValue;
@@ -27,8 +29,7 @@ pub fn label(
     for (network, settings) in service.section("networks").members() {
         let Some(address) = settings.parsed(KEY, str::parse::<Ipv4Addr>) else { continue };
         let endpoint = deploy.text("endpoint_mode").parse().unwrap_or_default();
-        let checked = check_fixed_modes(service_mode(mode), endpoint)
-            .map_err(str::to_owned)
+        let checked = check_modes(service_mode(mode), endpoint, address)
             .and_then(|()| check_subnet(stack, network, address.into()))
             .and_then(|()| check_unique(stack, key, address));
         if let Err(text) = checked {
@@ -39,6 +40,17 @@ pub fn label(
     addresses.sort();
     addresses.dedup();
     (!addresses.is_empty()).then(|| (FIXED_ADDRESS_LABEL.to_owned(), addresses.join(",")))
+}
+
+/// Checks that a service with these modes can have a fixed address.
+fn check_modes(mode: ServiceMode, endpoint: EndpointMode, address: Ipv4Addr) -> Result<(), String> {
+    let spec = ServiceSpec {
+        labels: [(FIXED_ADDRESS_LABEL.into(), address.to_string())].into(),
+        mode,
+        endpoint: Some(EndpointSpec { mode: endpoint, ports: Vec::new() }),
+        ..ServiceSpec::default()
+    };
+    check_spec(&spec, Default::default()).map_err(|error| error.to_string())
 }
 
 /// Returns a mode with the same number of tasks at a time.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::dependency::{AFTER_LABEL, DependencyCondition};
+use common::policy::dependency::{AFTER_LABEL, DependencyCondition};
 
 use super::value::StackValue;
 use super::{StackContext, service_key};

@@ -3,10 +3,10 @@
 use common::engine_api::container::{ContainerSpec, HealthCheck};
 use common::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
 use common::engine_api::task::RestartPolicy;
-use common::object::dependency::AFTER_LABEL;
-use common::object::lease::WRITERS_LABEL;
 use common::object::stack::{STACK_IMAGE_LABEL, STACK_LABEL};
-use common::object::task_socket::DOCKER_SOCKET_LABEL;
+use common::policy::data::WRITERS_LABEL;
+use common::policy::dependency::AFTER_LABEL;
+use common::policy::stack::DOCKER_SOCKET_LABEL;
 
 use super::value::StackValue;
 use super::{StackContext, container, service_key};

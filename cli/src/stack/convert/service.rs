@@ -5,9 +5,9 @@ use common::engine_api::node::Platform;
 use common::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
 use common::engine_api::stack::StackService;
 use common::engine_api::task::{Placement, Preference, Spread, TaskSpec};
-use common::object::http_labels::HTTP_PREFIX;
-use common::object::job_policy::SCHEDULE_LABEL;
 use common::object::stack::STACK_IMAGE_LABEL;
+use common::policy::http::HTTP_PREFIX;
+use common::policy::job::SCHEDULE_LABEL;
 
 use super::value::StackValue;
 use super::{

@@ -25,7 +25,7 @@ pub(super) fn mount_to_api(mount: &Mount) -> api::Mount {
         }),
         volume_options: volume.map(|volume| api::VolumeOptions {
             no_copy: volume.no_copy,
-            labels: volume.labels,
+            labels: volume.labels.into(),
             subpath: volume.subpath,
             driver_config: volume.driver.as_ref().map(driver_to_api),
         }),
@@ -64,7 +64,7 @@ pub fn mount_from_api(mount: api::Mount) -> Result<Mount, ConvertError> {
         }),
         volume: mount.volume_options.map(|volume| VolumeOptions {
             no_copy: volume.no_copy,
-            labels: volume.labels,
+            labels: volume.labels.into(),
             driver: volume.driver_config.map(driver_from_api),
             subpath: volume.subpath,
         }),

@@ -33,7 +33,7 @@ pub fn network_to_api(network: &Network) -> api::Network {
         attachable: spec.attachable,
         ingress: spec.ingress,
         options: spec.driver_options.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_map(),
         ..api::Network::default()
     }
 }
@@ -66,7 +66,7 @@ pub fn network_spec_from_api(request: api::CreateRequest) -> Result<NetworkSpec,
     let requested = ipam.config.into_iter().filter(|config| *config != api::IpamConfig::default());
     Ok(NetworkSpec {
         name: request.name,
-        labels: request.labels,
+        labels: request.labels.into(),
         driver_options: request.options,
         attachable: request.attachable,
         internal: request.internal,
@@ -126,7 +126,7 @@ pub fn task_network_to_api(network: &Network, address: IpAddr) -> api::TaskNetwo
             updated_at: network.meta.updated_at.to_rfc3339(),
             spec: api::TaskNetworkSpec {
                 name: spec.name.clone(),
-                labels: spec.labels.clone(),
+                labels: spec.labels.to_map(),
                 driver_configuration: driver(&spec.driver_options),
                 scope: SCOPE.into(),
                 ipv6_enabled: spec.ipv6,

@@ -8,9 +8,9 @@ use super::container::{driver_from_api, driver_to_api};
 use super::{BASE64, ConvertError, version_to_api};
 use crate::engine_api::payload as api;
 use crate::object::payload::PayloadSpec;
-use crate::object::project::PROJECT_LABEL;
 use crate::object::sensitive::{Sensitive, SensitiveBytes};
 use crate::object::{Payload, PayloadKind};
+use crate::policy::stack::project_path_of_config;
 
 /// Accepts base64 with and without padding, because some clients omit the padding. Clients also use different
 /// alphabets, so there is one decoder for the standard alphabet and one for the URL-safe alphabet.
@@ -24,7 +24,7 @@ const URL_SAFE: GeneralPurpose = GeneralPurpose::new(&alphabet::URL_SAFE, EITHER
 pub fn payload_to_api(payload: &Payload) -> api::Payload {
     let newest = payload.newest();
     // Projects often contain passwords and keys, which viewers must not read.
-    let shown = payload.kind == PayloadKind::Config && !payload.spec.labels.contains_key(PROJECT_LABEL);
+    let shown = payload.kind == PayloadKind::Config && project_path_of_config(&payload.spec.labels).is_none();
     api::Payload {
         id: payload.id.to_string(),
         version: version_to_api(&payload.meta),

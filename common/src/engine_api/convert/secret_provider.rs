@@ -28,7 +28,7 @@ pub fn secret_request(context: SecretRequestContext<'_>) -> api::SecretRequest {
         secret_options: driver.options,
         service_id: service.id.to_string(),
         service_name: spec.name.clone(),
-        service_labels: spec.labels.clone(),
+        service_labels: spec.labels.to_map(),
         service_hostname: spec.task.container.hostname.clone(),
         service_endpoint_spec: spec.endpoint.as_ref().map(|endpoint| api::ServiceEndpoint {
             mode: match endpoint.mode {
@@ -90,7 +90,7 @@ mod tests {
         };
         let none = SensitiveBytes::new(Vec::new());
         let secret = Payload::new(PayloadId(1), PayloadKind::Secret, spec, none, Timestamp(0));
-        let mut spec = ServiceSpec { name: "web".into(), labels, ..ServiceSpec::default() };
+        let mut spec = ServiceSpec { name: "web".into(), labels: labels.into(), ..ServiceSpec::default() };
         spec.task.container.image = "nginx".into();
         spec.task.container.hostname = "web.local".into();
         spec.endpoint = Some(EndpointSpec { mode: EndpointMode::Dnsrr, ports: Vec::new() });

@@ -41,7 +41,7 @@ pub fn service_spec_to_api(spec: &ServiceSpec) -> api::ServiceSpec {
         if spec.has_deprecated_networks { std::mem::take(&mut task_template.networks) } else { Vec::new() };
     api::ServiceSpec {
         name: spec.name.clone(),
-        labels: spec.labels.clone(),
+        labels: spec.labels.to_map(),
         task_template,
         mode: mode_to_api(spec.mode),
         update_config: spec.update.as_ref().map(update_to_api),
@@ -62,7 +62,7 @@ pub fn service_spec_from_api(spec: api::ServiceSpec) -> Result<ServiceSpec, Conv
     }
     Ok(ServiceSpec {
         name: spec.name,
-        labels: spec.labels,
+        labels: spec.labels.into(),
         task,
         mode: mode_from_api(spec.mode)?,
         update: spec.update_config.map(update_from_api).transpose()?,

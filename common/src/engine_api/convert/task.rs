@@ -28,7 +28,7 @@ pub fn task_to_api(task: &Task, service: Option<&Service>, shown: Arc<api::TaskS
         created_at: task.meta.created_at.to_rfc3339(),
         updated_at: task.meta.updated_at.to_rfc3339(),
         name: service.map(|service| task_name(service.name(), task)).unwrap_or_default(),
-        labels: spec.map(|spec| spec.labels.clone()).unwrap_or_default(),
+        labels: spec.map(|spec| spec.labels.clone()).unwrap_or_default().into(),
         spec: shown,
         service_id: task.service.to_string(),
         slot: task.slot.number(),

@@ -7,9 +7,9 @@ use cluster_state::store::Tables;
 use common::engine_api::access::AuditWho;
 use common::identity::{ClientCertificate, NodeCertificate};
 use common::object::client::ClientState;
-use common::object::labels::{ACCESS_LABEL, node_access};
 use common::object::task_socket::TaskGrant;
 use common::object::{AccessRole, ClientSerial, NodeId, TaskId};
+use common::policy::access::ACCESS_LABEL;
 use common::time::Timestamp;
 use hyper::StatusCode;
 
@@ -258,7 +258,7 @@ impl ApiCaller {
 
 /// Returns the role that an admin has given the users of a node, or `None` if they have no access.
 pub(crate) fn access_of_node(tables: &Tables, node: NodeId) -> Option<AccessRole> {
-    node_access(&tables.nodes.get(node)?.spec.labels)
+    tables.nodes.get(node)?.spec.labels.policy().access
 }
 
 /// Returns the highest role that a task has on its sockets, if it runs on `node`. A node could delay the report that a task

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use cluster_state::decide::allocate::risk_of_subnet;
 use cluster_state::store::{ObjectWrite, Tables};
-use common::object::Network;
-use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
+use common::object::{AccessRole, Network};
+use common::policy::access::OperatorAccess;
+use common::policy::check::change_above_role;
 
 use super::privileges::forbidden;
 use crate::http::error::ApiError;
@@ -28,14 +29,15 @@ pub(super) fn authorize(tables: &Tables, write: &mut ObjectWrite<Network>) -> Re
 /// Rejects a change of the label that decides whether operators may use a network, and the removal of a network that
 /// they may not use. Otherwise, they could replace it with a network of the same name that they may use.
 fn check_label(tables: &Tables, write: &ObjectWrite<Network>) -> Result<(), ApiError> {
-    let label = |network: &Network| network.spec.labels.get(OPERATORS_LABEL).cloned();
     let current = tables.networks.get(write.id());
     let action = match write {
-        ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. } => (label(next)
-            != current.and_then(|current| label(current)))
-        .then(|| format!("setting the label {OPERATORS_LABEL} of network {}", next.spec.name)),
+        ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. } => {
+            let before = current.map(|current| current.spec.labels.clone()).unwrap_or_default();
+            change_above_role(AccessRole::Operator, &before, &next.spec.labels)
+                .map(|label| format!("setting the label {label} of network {}", next.spec.name))
+        }
         ObjectWrite::Remove { .. } => current
-            .filter(|current| operator_access(&current.spec.labels) == Some(OperatorAccess::Deny))
+            .filter(|current| current.spec.labels.policy().operators == Some(OperatorAccess::Deny))
             .map(|current| format!("removing network {}, which only admins may use,", current.spec.name)),
     };
     action.map_or(Ok(()), |action| Err(forbidden(format!("{action} needs the role admin"))))

@@ -5,13 +5,13 @@ use cluster_state::store::{ClusterStore, Proposal};
 use common::engine_api::convert::service_spec_from_api;
 use common::object::cluster::Authority;
 use common::object::container::FileReference;
-use common::object::labels::OPERATORS_LABEL;
 use common::object::payload::PayloadSpec;
 use common::object::sensitive::{Sensitive, SensitiveBytes};
 use common::object::{
     Cluster, ClusterId, Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind, Service, ServiceId,
     ServiceMode, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
 };
+use common::policy::access::OPERATORS_LABEL;
 use common::time::Timestamp;
 use hyper::StatusCode;
 use serde_json::{Value, json};

@@ -11,9 +11,9 @@
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::labels::ACCESS_LABEL;
 use common::object::registry::registry_of;
 use common::object::{AccessRole, Cluster, Node, NodeSpec};
+use common::policy::check::change_above_role;
 
 use super::author::record_author;
 use super::control::{check_sides, record_control, record_revision};
@@ -108,8 +108,8 @@ fn check_node(tables: &Tables, next: &Node) -> Result<(), ApiError> {
         Err(refuse("the role"))
     } else if *name != stored.spec.name {
         Err(refuse("the name"))
-    } else if labels.get(ACCESS_LABEL) != stored.spec.labels.get(ACCESS_LABEL) {
-        Err(refuse(&format!("the label {ACCESS_LABEL}")))
+    } else if let Some(label) = change_above_role(AccessRole::Operator, &stored.spec.labels, labels) {
+        Err(refuse(&format!("the label {label}")))
     } else if with_spec != *next {
         Err(refuse("the state"))
     } else {

@@ -7,6 +7,8 @@ use cluster_state::store::Tables;
 use common::object::ports::PortConfig;
 use common::object::registry::registry_of;
 use common::object::{AccessRole, Service, ServiceMode, ServiceSpec, TaskSpec};
+use common::policy::Labels;
+use common::policy::check::change_above_role;
 
 use super::privileges::{
     PrivilegedSetting, forbidden, is_limited, is_privileged, new_admin_setting, privileged_setting,
@@ -32,7 +34,11 @@ pub(super) fn authorize(role: AccessRole, tables: &Tables, next: &mut Service) -
     let current = stored.map(|stored| &**stored.spec());
     let check = |spec: &ServiceSpec| {
         check_grant(role, current, spec)?;
-        if is_limited(role, tables) { check_spec(tables, current, spec) } else { Ok(()) }
+        if is_limited(role, tables) {
+            check_spec(tables, current, spec).and_then(|()| check_labels(role, current, spec))
+        } else {
+            Ok(())
+        }
     };
     check(next.spec())?;
     authorize_registry(role, tables, registry_of(&next.spec().task.container.image))?;
@@ -42,6 +48,27 @@ pub(super) fn authorize(role: AccessRole, tables: &Tables, next: &mut Service) -
         version.rollback_forbidden = check(&version.spec).is_err();
     }
     Ok(())
+}
+
+/// Rejects changes of the labels of the service and of its mounts that the table of labels reserves for a higher role.
+fn check_labels(role: AccessRole, current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
+    let none = Labels::default();
+    let of_service = (current.map_or(&none, |spec| &spec.labels), &next.labels);
+    let of_mounts = next.task.container.mounts.iter().map(|mount| {
+        let mut earlier = current.iter().flat_map(|spec| &spec.task.container.mounts);
+        let before =
+            earlier.find(|other| other.source == mount.source).and_then(|other| other.volume.as_ref());
+        let [before, after] =
+            [before, mount.volume.as_ref()].map(|volume| volume.map_or(&none, |volume| &volume.labels));
+        (before, after)
+    });
+    match of_mounts.chain([of_service]).find_map(|(before, after)| change_above_role(role, before, after)) {
+        Some(label) => Err(forbidden(format!(
+            "changing the label {label} of service {} needs the role admin",
+            next.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns `true` if both specs run the same program with the same settings. Ignores the number of tasks, the update

@@ -10,12 +10,12 @@ use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::object::container::MountKind;
-use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
 use common::object::project::ProjectFolderName;
 use common::object::volume::{REPLACED_INFIX, is_volume_name};
 use common::object::volume_job::VolumeJobKind;
 use common::object::volume_owner::{VolumeOwner, VolumeOwners, VolumePattern};
 use common::object::{AccessRole, Cluster, LocalData, Service, ServiceSpec, VolumeCopy};
+use common::policy::access::{OPERATORS_LABEL, OperatorAccess};
 
 use super::privileges::{forbidden, is_limited};
 use crate::http::error::ApiError;
@@ -232,7 +232,7 @@ fn is_owned(owners: &VolumeOwners, name: &VolumePattern, owner: VolumeOwner) -> 
 fn mounted(spec: &ServiceSpec) -> impl Iterator<Item = (VolumePattern, bool)> {
     let mounts = spec.task.container.mounts.iter();
     mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty()).map(|mount| {
-        let access = mount.volume.as_ref().and_then(|volume| operator_access(&volume.labels));
+        let access = mount.volume.as_ref().and_then(|volume| volume.labels.policy().operators);
         (VolumePattern::of_source(&mount.source, &spec.name), access == Some(OperatorAccess::Allow))
     })
 }

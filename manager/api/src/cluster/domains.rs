@@ -8,7 +8,7 @@ use common::engine_api::http::{AcmeRequest, HttpSettingsRequest};
 use common::identity::NodeKey;
 use common::object::Cluster;
 use common::object::http::{AcmeAccount, ChallengeKind, HttpState};
-use common::object::http_labels::parse_ranges;
+use common::policy::http_syntax::parse_ranges;
 use common::transport::tls::TlsClient;
 use hyper::Uri;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use cluster_state::store::Tables;
 use common::engine_api::convert::{node_spec_from_api, node_to_api};
 use common::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
-use common::object::labels::check_node_labels;
 use common::object::{AccessRole, Node, NodeId, NodeRole};
+use common::policy::check::check_changed_labels;
+use common::policy::table::LabelledObject;
 
-use crate::blobs;
 use crate::cluster::rules;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::host::ClusterControl;
@@ -16,7 +16,7 @@ use crate::http::error::ApiError;
 use crate::http::filter::Filters;
 use crate::http::request::parse_object_version;
 use crate::http::response::{self, ApiResult};
-use crate::lookup;
+use crate::{blobs, lookup};
 
 const FILTER_KEYS: [&str; 6] = ["id", "label", "node.label", "membership", "name", "role"];
 
@@ -54,7 +54,8 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     }
     change(&*control, &call.caller, |tables| {
         let node = lookup::node(tables, name)?;
-        check_node_labels(&node.spec.labels, &spec.labels).map_err(ApiError::invalid)?;
+        check_changed_labels(LabelledObject::Node, &node.spec.labels, &spec.labels)
+            .map_err(|error| ApiError::invalid(error.to_string()))?;
         let reachable = reachable(tables, &*control);
         let changes = rules::update_node(tables, &node, read_at, spec.clone(), &reachable);
         Ok((changes.map_err(ApiError::with_code)?, ()))

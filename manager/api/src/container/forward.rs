@@ -7,8 +7,8 @@
 use common::engine_api::ErrorBody;
 use common::error_chain::Report;
 use common::limits::{ENGINE_DOCUMENT_BYTES_MAX, ENGINE_STREAM_OPEN_WAIT};
-use common::object::labels::ACCESS_LABEL;
 use common::object::{NodeRole, NodeState};
+use common::policy::access::ACCESS_LABEL;
 use http_body_util::BodyExt;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Response, StatusCode};

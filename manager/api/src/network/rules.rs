@@ -6,8 +6,9 @@
 use cluster_state::decide::allocate::{SubnetError, subnets};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::network::UpdateRequest;
-use common::object::labels::check_network_labels;
 use common::object::{Network, NetworkId, NetworkSpec, Service};
+use common::policy::check;
+use common::policy::table::LabelledObject;
 use common::wire::codec::encoded_bytes;
 use hyper::StatusCode;
 
@@ -60,7 +61,8 @@ pub fn check_labels(spec: &NetworkSpec) -> Result<(), ApiError> {
         )
         .with_code());
     }
-    check_network_labels(&spec.labels).map_err(ApiError::invalid)?;
+    check::check_labels(LabelledObject::Network, &spec.labels)
+        .map_err(|error| ApiError::invalid(error.to_string()))?;
     let bytes = encoded_bytes(spec);
     if bytes > NETWORK_SPEC_BYTES_MAX {
         return Err(ApiError::invalid(format!(

@@ -13,10 +13,10 @@ use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::payload::PayloadVersion as Row;
 use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use common::object::payload::PayloadVersion;
-use common::object::project::PROJECT_LABEL;
 use common::object::sensitive::SensitiveBytes;
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::{Payload, PayloadId, Service, ServiceId, ServiceSpec};
+use common::policy::stack::project_path_of_config;
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
 
@@ -60,7 +60,7 @@ pub fn step(
 ) -> Result<(Vec<ProposedChange>, PayloadRotation), ApiError> {
     let mut rotation = PayloadRotation { complete: true, ..before.clone() };
     let mut changes = Vec::new();
-    if payload.spec.labels.contains_key(PROJECT_LABEL) {
+    if project_path_of_config(&payload.spec.labels).is_some() {
         let (kind, name) = (payload.kind, &payload.spec.name);
         return Err(ApiError::invalid(format!(
             "cannot rotate {kind} {name}: it contains project files. Change them, and run `swarm stack deploy`"

@@ -14,9 +14,9 @@ use common::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, Upd
 use common::object::placement::Constraint;
 use common::object::ports::{PortConfig, PortProtocol, PublishMode};
 use common::object::rollout::RolloutPhase;
-use common::object::rollout_policy::RolloutPolicy;
-use common::object::scaling::ReplicaRange;
 use common::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
+use common::policy::rollout::RolloutPolicy;
+use common::policy::scaling::ReplicaRange;
 use common::time::Timestamp;
 
 use crate::access::redact;

@@ -2,9 +2,9 @@
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::stack::StackChange;
-use common::object::labels::OPERATORS_LABEL;
 use common::object::payload::PayloadSpec;
 use common::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};
+use common::policy::check::keep_labels_of_admins;
 
 use super::content::RequestedPayload;
 use super::draft::{StackDraft, stack_change};
@@ -34,9 +34,7 @@ impl StackDraft<'_> {
     fn update_network(&mut self, network: &Network, wanted: &NetworkSpec) -> Result<(), ApiError> {
         let name = &network.spec.name;
         let mut wanted = wanted.clone();
-        if let Some(access) = network.spec.labels.get(OPERATORS_LABEL) {
-            wanted.labels.entry(OPERATORS_LABEL.into()).or_insert_with(|| access.clone());
-        }
+        keep_labels_of_admins(&network.spec.labels, &mut wanted.labels);
         let mut next = network.clone();
         next.spec.labels.clone_from(&wanted.labels);
         if next.spec != wanted {

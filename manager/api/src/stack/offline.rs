@@ -3,9 +3,9 @@
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::stack::StackDeployRequest;
 use common::object::cluster::Authority;
-use common::object::fixed_address::FIXED_ADDRESS_LABEL;
 use common::object::sensitive::Sensitive;
 use common::object::{AccessRole, Cluster, ClusterId};
+use common::policy::fixed_address::remove_fixed_addresses;
 use common::random::SeededRandom;
 use common::time::Timestamp;
 
@@ -40,7 +40,7 @@ fn remove_external_objects(StackContent { networks, payloads, services, .. }: &m
                 || networks.iter().any(|network| network.name == attached.target)
         });
         if spec.task.networks.len() < count {
-            spec.labels.remove(FIXED_ADDRESS_LABEL);
+            remove_fixed_addresses(&mut spec.labels);
         }
     }
 }

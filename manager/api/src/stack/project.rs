@@ -4,10 +4,11 @@
 
 use cluster_state::store::Tables;
 use common::object::payload::PayloadVersion;
-use common::object::project::{CHANGED_FILES_MAX, PROJECT_LABEL, ProjectFolderName};
+use common::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
 use common::object::project_archive::ProjectArchive;
 use common::object::volume::local_data;
 use common::object::{LocalData, Payload, ServiceSpec};
+use common::policy::stack::project_path_of_config;
 
 use crate::access::privileges::is_privileged;
 use crate::http::error::ApiError;
@@ -66,7 +67,7 @@ pub fn known_file_changes(tables: &Tables, before: &ServiceSpec, after: &Service
 
 /// Describes the files that differ between two versions of a config, if it contains project files.
 pub fn file_changes(config: &Payload, before: &PayloadVersion, after: &PayloadVersion) -> Vec<String> {
-    let Some(path) = config.spec.labels.get(PROJECT_LABEL) else { return Vec::new() };
+    let Some(path) = project_path_of_config(&config.spec.labels) else { return Vec::new() };
     let decode = |version: &PayloadVersion| ProjectArchive::decode(version.data.reveal());
     let (Ok(before), Ok(after)) = (decode(before), decode(after)) else {
         return Vec::new();

@@ -7,7 +7,6 @@ use cluster_state::problems::ServiceJudge;
 use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::stack::{StackChange, UnsettledService};
-use common::object::fixed_address::fixed_addresses;
 use common::object::ports::PortConfig;
 use common::object::registry::registry_of;
 use common::object::scaling::{replicas, set_scaled_replicas};
@@ -48,7 +47,10 @@ impl StackDraft<'_> {
                 &format!("keeps the value of the secret {secret}, because it was rotated"),
             );
         }
-        let checks = [rules::check(&spec), rules::resolve_references(&self.after, &mut spec.task, before)];
+        let checks = [
+            rules::check(&self.after, &spec),
+            rules::resolve_references(&self.after, &mut spec.task, before),
+        ];
         if checks.iter().any(Result::is_err) {
             checks.into_iter().for_each(|check| self.note("service", &name, check));
             return Ok(());
@@ -219,7 +221,7 @@ fn keep_settings(spec: &mut ServiceSpec, current: &ServiceSpec) {
 
 /// Returns the virtual IPs of a service, without the fixed addresses that its new spec no longer requests.
 fn kept_virtual_ips(service: &Service, spec: &ServiceSpec) -> Vec<NetworkAddress> {
-    let (before, after) = (fixed_addresses(&service.spec().labels), fixed_addresses(&spec.labels));
+    let (before, after) = (&service.spec().policy().fixed_addresses, &spec.policy().fixed_addresses);
     let is_kept = |(_, address): &NetworkAddress| !before.contains(address) || after.contains(address);
     service.virtual_ips.iter().copied().filter(is_kept).collect()
 }

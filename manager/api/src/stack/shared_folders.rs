@@ -7,22 +7,21 @@ use std::path::{Path, PathBuf};
 
 use cluster_state::store::Tables;
 use common::object::container::{Mount, MountKind};
-use common::object::mount_groups::{
-    SHARED_FOLDER_LABEL, ServiceMount, host_folder, mount_groups, paths_overlap,
-};
+use common::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
 use common::object::{LocalData, NodeId, ServiceSpec};
+use common::policy::stack::set_shared_folder;
 
 use super::host_paths::hostnames;
 use crate::http::error::ApiError;
 
-/// Sets `SHARED_FOLDER_LABEL` on each bind mount whose `LocalData` would otherwise differ from that of its group.
+/// Records the shared folder in each bind mount whose `LocalData` would otherwise differ from that of its group.
 pub fn label_mounts(tables: &Tables, stack: &str, specs: &mut [ServiceSpec]) -> Result<(), ApiError> {
     let folders = folders_of_mounts(tables, stack, specs)?;
     let mounts = specs.iter_mut().flat_map(|spec| &mut spec.task.container.mounts);
     for (index, mount) in mounts.enumerate() {
         let Some(folder) = folders.get(&index) else { continue };
         if LocalData::of_mount(mount).is_none_or(|data| data.name() != folder) {
-            mount.volume.get_or_insert_default().labels.insert(SHARED_FOLDER_LABEL.into(), folder.clone());
+            set_shared_folder(mount, folder.clone());
         }
     }
     check_volume_options(tables, specs)

@@ -10,8 +10,8 @@ use common::object::container::MountKind;
 use common::object::service::{ServiceSpecVersion, UpdateCause};
 use common::object::stack::{DeployedSpec, STACK_LABEL};
 use common::object::task::TaskMilestone;
-use common::object::volume::{LostDataPolicy, lost_data_policy};
 use common::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
+use common::policy::data::{LostDataPolicy, lost_data_policy};
 
 use super::pass::PlanningPass;
 use super::revisions::{is_version, undone_revisions};

@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use common::object::lifecycle::{RestartCondition, UpdateOrder};
 use common::object::ports::PortConfig;
-use common::object::slot_order::SlotOrder;
 use common::object::{Service, Task, TaskSlot, TaskState};
+use common::policy::slot_order::SlotOrder;
 
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
 use super::roll::{is_blocked, is_current};

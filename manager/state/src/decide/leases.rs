@@ -87,8 +87,8 @@ mod tests {
     use std::time::Duration;
 
     use common::object::container::{Mount, MountKind};
-    use common::object::lease::WRITERS_LABEL;
     use common::object::{Service, ServiceId, ServiceSpec, Task, TaskSlot, TaskState};
+    use common::policy::data::WRITERS_LABEL;
     use common::time::Timestamp;
 
     use super::*;

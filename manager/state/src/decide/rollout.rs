@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use common::object::lifecycle::RestartCondition;
 use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
-use common::object::rollout_policy::{RolloutGate, RolloutPolicy};
 use common::object::service::{UpdateCause, UpdateState, UpdateStatus};
 use common::object::{Task, TaskId, TaskSlot, TaskState};
+use common::policy::rollout::{RolloutGate, RolloutPolicy};
 
 use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
 use super::place::FreeResources;

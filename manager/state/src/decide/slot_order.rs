@@ -12,8 +12,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::slot_order::SlotOrder;
 use common::object::{NodeState, Task, TaskSlot, TaskState};
+use common::policy::slot_order::SlotOrder;
 use common::time::Timestamp;
 
 use super::pass::{PlanningPass, WakeTarget};

@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
 use common::object::task_error::{TaskCause, TaskError};
 use common::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
+use common::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
 
 use super::pass::PlanningPass;
 use super::up_to_date::{ServiceContext, SpecComparison};
@@ -76,7 +76,7 @@ pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
 fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
     let service = context.service.clone();
     let labels = &service.spec().labels;
-    let is_awaited = |dependency: ServiceDependency<'_>| {
+    let is_awaited = |dependency: &ServiceDependency| {
         let other = dependency.full_names(labels).find_map(|name| tables.service_by_name(&name));
         other.is_some_and(|job| {
             dependency.condition == DependencyCondition::Completed
@@ -88,7 +88,7 @@ fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
     };
     service.update.is_none()
         && service.previous.is_some()
-        && ServiceDependency::from_labels(labels).any(is_awaited)
+        && labels.policy().dependencies.iter().any(is_awaited)
         && !tables.tasks_of_service(service.id).any(|task| task.spec == service.current.number)
         && needs_new_tasks(tables, context)
 }
@@ -111,8 +111,8 @@ fn needs_new_tasks(tables: &Tables, context: &mut ServiceContext) -> bool {
 
 /// Returns the first dependency of a service whose condition is not met.
 fn first_unmet(tables: &Tables, spec: &ServiceSpec) -> Option<UnmetDependency> {
-    ServiceDependency::from_labels(&spec.labels).find_map(|dependency| {
-        let name = dependency.name;
+    spec.policy().dependencies.iter().find_map(|dependency| {
+        let name = &dependency.name;
         let mut names = dependency.full_names(&spec.labels);
         let Some(service) = names.find_map(|name| tables.service_by_name(&name)) else {
             let reason = format!("{WAITING_FOR} service {name} to be created");
@@ -167,10 +167,10 @@ fn has_completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Arc<Task
 #[cfg(test)]
 mod tests {
     use TaskState::*;
-    use common::object::dependency::AFTER_LABEL;
     use common::object::stack::STACK_LABEL;
     use common::object::task::ContainerStatus;
     use common::object::{NodeId, TaskId, TaskSlot};
+    use common::policy::dependency::AFTER_LABEL;
     use common::random::SeededRandom;
     use common::time::Timestamp;
 

@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::object::container::ContainerSpec;
-use common::object::fixed_address::fixed_addresses;
 use common::object::lease::leased_data;
 use common::object::replica_data::declared_as_shared;
-use common::object::slot_order::SlotOrder;
 use common::object::{Node, Service, ServiceSpec, Task};
+use common::policy::slot_order::SlotOrder;
 
 use super::draft::Draft;
 use super::mode::{self, ModeRules};
@@ -114,7 +113,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.image_reference() == b.image_reference()
         && a.resources == b.resources
         && a.networks == b.networks
-        && fixed_addresses(&earlier.labels) == fixed_addresses(&current.labels)
+        && earlier.policy().fixed_addresses == current.policy().fixed_addresses
         && a.log_driver == b.log_driver
         && leased_data(&a.container, &earlier.labels) == leased_data(&b.container, &current.labels)
         && a.trial == b.trial

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use common::limits::MOVES_SHARE_PERCENT;
 use common::object::lifecycle::{FailureAction, RestartCondition, UpdateConfig};
-use common::object::rollout_policy::RolloutPolicy;
 use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
 use common::object::{Service, ServiceId, Task, TaskSlot};
+use common::policy::rollout::RolloutPolicy;
 
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
 use super::retired_secrets::keep_rotated_secrets;

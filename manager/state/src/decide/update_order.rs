@@ -5,13 +5,12 @@
 use std::fmt;
 
 use common::object::Service;
-use common::object::fixed_address::fixed_addresses;
 use common::object::lifecycle::{UpdateConfig, UpdateOrder};
 use common::object::ports::PublishMode;
 use common::object::project::has_writable_files;
 use common::object::service::{RuntimeKind, UpdateState};
-use common::object::slot_order::SlotOrder;
 use common::object::volume::has_single_writer;
+use common::policy::slot_order::SlotOrder;
 
 use super::place;
 use crate::http::is_routed;
@@ -62,7 +61,7 @@ impl OrderReason {
             Some(order) => Self::Configured(order),
             None if host_ports().next().is_some() => Self::HostPort,
             None if place::has_data(tables, service) => Self::Data,
-            None if !fixed_addresses(&spec.labels).is_empty() => Self::FixedAddress,
+            None if !spec.policy().fixed_addresses.is_empty() => Self::FixedAddress,
             None if uses_node_network() => Self::NetworkOfNode,
             None if is_routed(tables, service) => Self::Route,
             None if spec.publishes_in_ingress() => Self::IngressPort,

@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use common::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
-use common::object::volume::{LostDataPolicy, local_data};
+use common::object::volume::local_data;
 use common::object::volume_owner::VolumeOwner;
 use common::object::{
     LocalData, NodeId, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
 };
+use common::policy::data::LostDataPolicy;
 
 use super::pass::PlanningPass;
 use super::restart::{self, RestartCause};

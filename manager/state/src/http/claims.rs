@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::object::Service;
-use common::object::http_labels::wildcard_of;
-use common::object::ports::{PROXY_PROTOCOL_LABEL, label_value};
 use common::object::stack::STACK_LABEL;
+use common::policy::connections::PROXY_PROTOCOL_LABEL;
+use common::policy::http_syntax::wildcard_of;
 use common::wire::http::RouteSchemes;
 
 use super::{RequestedRoute, SERVICE_ROUTES_MAX, has_labels, labels, settings, traefik};
@@ -76,7 +76,7 @@ impl DomainClaims {
                 }
                 _ => None,
             };
-            if label_value::<String>(&service.spec().labels, PROXY_PROTOCOL_LABEL, route.port).is_some() {
+            if service.spec().policy().proxy_protocol.get(route.port).is_some() {
                 one.close(format!(
                     "routes send X-Forwarded-For instead of PROXY headers: remove {PROXY_PROTOCOL_LABEL}"
                 ));

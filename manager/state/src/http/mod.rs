@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::object::http::HttpSettings;
-use common::object::http_labels::HTTP_PREFIX;
 use common::object::ports::{PortProtocol, PublishMode};
 use common::object::{Service, ServiceId};
 use common::wire::http::HttpRoute;
@@ -54,24 +53,20 @@ impl RequestedRoute {
 /// Returns `true` if the labels of the service request routes in this cluster.
 pub fn is_routed(tables: &Tables, service: &Service) -> bool {
     let reads_traefik = tables.cluster().is_some_and(|cluster| cluster.http.settings.traefik_labels);
-    let labels = &service.spec().labels;
-    !service.removed && (has_prefix(labels, HTTP_PREFIX) || (reads_traefik && traefik::is_enabled(service)))
+    !service.removed
+        && (service.spec().policy().requests_routes() || (reads_traefik && traefik::is_enabled(service)))
 }
 
 /// Returns `true` if the labels of the service can concern routes, with any settings of the cluster.
 pub fn has_labels(service: &Service) -> bool {
-    let labels = &service.spec().labels;
-    !service.removed && (has_prefix(labels, HTTP_PREFIX) || traefik::labels_of(service).next().is_some())
+    !service.removed
+        && (service.spec().policy().requests_routes() || traefik::labels_of(service).next().is_some())
 }
 
 /// Returns the labels that decide whether the service has routes.
 pub fn routing_labels(service: &Service) -> BTreeMap<String, String> {
     let labels = traefik::labels_of(service).chain(&service.spec().labels);
     labels.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-fn has_prefix(labels: &BTreeMap<String, String>, prefix: &str) -> bool {
-    labels.keys().any(|label| label.starts_with(prefix))
 }
 
 /// Returns the ports of the tasks to which the `swarm.http` labels of a service lead.
@@ -130,8 +125,8 @@ pub fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let labels = text.lines().filter_map(|line| line.split_once('='));
     let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let _ = common::object::labels::check_labels(&labels);
     let spec = common::object::ServiceSpec { labels, ..Default::default() };
+    let _ = common::policy::conflicts::check_spec(&spec, Default::default());
     let service = Service::new(ServiceId(1), spec, Default::default());
     let routes = labels::routes(&service).into_iter().chain(traefik::routes(&service, &BTreeMap::new()));
     routes.for_each(|route| assert_eq!(route.route.is_closed, route.problem.is_some()));

@@ -22,7 +22,7 @@ fn put(view: &mut TestView, id: u128, labels: &str, change: impl FnOnce(&mut Ser
     let name = |name: &str| match name.split_once('.') {
         Some(("routers" | "services" | "middlewares", _)) => format!("traefik.http.{name}"),
         Some(("traefik" | "com", _)) => name.to_owned(),
-        _ => format!("{HTTP_PREFIX}{name}"),
+        _ => format!("swarm.http.{name}"),
     };
     let labels = labels.map(|(label, value)| (name(label), value.to_owned())).collect();
     let mut service = Service::new(

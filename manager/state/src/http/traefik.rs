@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::Service;
-use common::object::http_labels::{is_route_path, parse_duration, parse_header, parse_ranges, parse_users};
 use common::object::sensitive::Sensitive;
+use common::policy::http_syntax::{is_route_path, parse_duration, parse_header, parse_ranges, parse_users};
 use common::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
 
 use super::traefik_rule::{self, RuleCase};

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::scaling::QUERY_LABEL;
 
 use super::advice::{command, explain};
 use super::{ProblemView, causes, nodes};
@@ -35,7 +34,7 @@ pub(super) fn spare_capacity(view: &ProblemView<'_>) -> Vec<Problem> {
 
 pub(super) fn failed_queries(view: &ProblemView<'_>) -> Vec<Problem> {
     let with_query =
-        scaled_services(view.tables).filter(|service| service.spec().labels.contains_key(QUERY_LABEL));
+        scaled_services(view.tables).filter(|service| service.spec().policy().scaling.query.is_some());
     let problems = with_query.filter_map(|service| {
         let (since, reason) = service.scaling.as_ref()?.query_failure.as_ref()?;
         (view.now.since(*since) >= CAPACITY_PROBLEM_DELAY).then(|| Problem {

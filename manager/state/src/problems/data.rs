@@ -2,9 +2,9 @@
 //! are not updated.
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::volume::copy_interval;
 use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use common::object::{LocalData, NodeId, NodeState, Service, ServiceId, Task, VolumeCopy};
+use common::policy::data::copy_interval;
 use common::time::Timestamp;
 
 use super::advice::command;

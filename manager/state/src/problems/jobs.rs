@@ -2,9 +2,9 @@
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
 use common::object::Service;
-use common::object::job_labels::{JobLabelSettings, foreign_job};
-use common::object::job_policy::ON_TIME_DELAY_MAX;
 use common::object::job_run::{JobRunState, JobTrigger, ScheduleStatus};
+use common::policy::job::ON_TIME_DELAY_MAX;
+use common::policy::other_schedulers::{JobLabelSettings, foreign_job};
 use common::time::Timestamp;
 
 use super::advice::command;

@@ -1,9 +1,10 @@
 //! Services whose labels request backups, copies or other protection of data, but have no effect.
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::data_labels::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
-use common::object::volume::{LostDataPolicy, copy_interval, local_data, lost_data_policy};
+use common::object::volume::local_data;
 use common::object::{LocalData, Service};
+use common::policy::data::{LostDataPolicy, copy_interval, lost_data_policy};
+use common::policy::ineffective::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
 
 use super::ProblemView;
 use super::advice::command;

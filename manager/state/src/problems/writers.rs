@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::lease::WRITERS_LABEL;
 use common::object::writers::{may_share, mounted_for_writing, repository, written_data};
 use common::object::{LocalData, NodeId, Service, TaskState};
+use common::policy::data::WRITERS_LABEL;
 use common::time::Timestamp;
 
 use super::ProblemView;

@@ -3,7 +3,7 @@
 //! New tasks fail a gate if they exceed its limit and are also clearly worse than the old tasks. A limit alone would
 //! blame them for a slow or failing database.
 
-use common::object::rollout_policy::RolloutGate;
+use common::policy::rollout::RolloutGate;
 
 /// Number of connections or requests that old and new tasks each need before a gate can pass.
 const SAMPLES_MIN: f64 = 100.0;

@@ -20,9 +20,9 @@ use std::time::Duration;
 
 use common::object::ports::PortProtocol;
 use common::object::rollout::{RolloutPhase, RolloutStatus};
-use common::object::rollout_policy::{RolloutGate, RolloutPolicy};
 use common::object::service::UpdateState;
 use common::object::{NodeId, Service, ServiceId, Task};
+use common::policy::rollout::{RolloutGate, RolloutPolicy};
 use common::time::{Monotonic, Timestamp};
 
 pub use self::gate::{ComparedTraffic, EventSum, VersionTraffic};

@@ -2,8 +2,8 @@
 
 use common::object::Service;
 use common::object::rollout::RolloutPhase;
-use common::object::rollout_policy::{RolloutPolicy, duration_text};
 use common::object::service::{UpdateCause, UpdateState};
+use common::policy::rollout::{RolloutPolicy, duration_text};
 use common::time::Timestamp;
 
 /// Ends the current step, or the time in which the old tasks are kept. Returns `false` in all other phases.

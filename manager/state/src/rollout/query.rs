@@ -1,7 +1,7 @@
 //! The gate `query`: which PromQL queries the leader sends, and how their results count.
 
-use common::object::rollout_policy::{QUERY_LABEL, QUERY_TASKS};
 use common::object::{NodeId, ServiceId};
+use common::policy::rollout::QUERY_TASKS;
 
 use super::{EventSum, ReportedTraffic, services_in_steps};
 use crate::store::Tables;
@@ -23,7 +23,7 @@ pub struct QueryCheck {
 
 pub fn query_checks(tables: &Tables) -> Vec<QueryCheck> {
     let checks = services_in_steps(tables).filter_map(|(service, status)| {
-        let query = service.spec().labels.get(QUERY_LABEL)?;
+        let query = service.spec().policy().rollout.query.as_ref()?;
         let for_tasks = |is_new: bool| {
             let tasks = tables.tasks_of_service(service.id);
             let tasks = tasks.filter(|task| task.is_serving() && status.split.is_new(task.spec) == is_new);

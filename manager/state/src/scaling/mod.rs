@@ -5,7 +5,7 @@
 //!
 //! - `rule`: the decision for one service. `signals`: converts measurements to a number of replicas.
 //!
-//! Not here: the labels (`object::scaling` of `common`), and the tasks of the replicas (`decide`).
+//! Not here: the labels (`policy::scaling` of `common`), and the tasks of the replicas (`decide`).
 
 mod rule;
 mod signals;
@@ -15,8 +15,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::scaling::{SCALE_LABEL, ScalePolicy, replicas};
+use common::object::scaling::replicas;
 use common::object::{Service, ServiceId, ServiceMode};
+use common::policy::scaling::ScalePolicy;
 use common::time::{Monotonic, Timestamp};
 
 use self::rule::ServiceScaler;
@@ -38,7 +39,7 @@ pub fn scaled_services(tables: &Tables) -> impl Iterator<Item = &Arc<Service>> {
     tables
         .services
         .iter()
-        .filter(|service| !service.removed && service.spec().labels.contains_key(SCALE_LABEL))
+        .filter(|service| !service.removed && service.spec().policy().scaling.range.is_some())
 }
 
 impl Autoscaler {

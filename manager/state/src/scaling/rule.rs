@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use common::object::scaling::{ReplicaRange, ScalePolicy};
+use common::policy::scaling::{ReplicaRange, ScalePolicy};
 use common::time::{Monotonic, Timestamp};
 
 use super::QueryResult;

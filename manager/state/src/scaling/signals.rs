@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::engine_api::load::Load;
-use common::object::scaling::ScaleSignal;
+use common::policy::scaling::ScaleSignal;
 
 use super::QueryResult;
 

@@ -6,6 +6,7 @@ use common::engine_api::load::Load;
 use common::limits::LOAD_PERIOD;
 use common::object::ServiceSpec;
 use common::object::service::{UpdateState, UpdateStatus};
+use common::policy::scaling::{SCALE_LABEL, ScaleSignal};
 use proptest::prelude::*;
 
 use super::*;
@@ -118,7 +119,7 @@ fn new_task_that_is_busy_with_its_start_adds_no_replicas() {
         serving_for: Duration::from_secs(seconds),
     };
     let usage = ServiceUsage { tasks: vec![task(0.25, 60), task(4.0, 5)], ..ServiceUsage::default() };
-    let total = usage.total(common::object::scaling::ScaleSignal::Cpus, 0.5, 2);
+    let total = usage.total(ScaleSignal::Cpus, 0.5, 2);
     assert!((total.amount - 0.75).abs() < 1e-9, "{total:?}");
 }
 

@@ -3,7 +3,6 @@
 
 use std::net::IpAddr;
 
-use common::object::fixed_address::fixed_addresses;
 use common::object::{Cidr, NetworkId, Service, ServiceId, Task, TaskId};
 use imbl::{OrdMap, OrdSet};
 
@@ -70,7 +69,7 @@ impl AddressIndex {
     pub(super) fn set_requests(&mut self, before: Option<&Service>, after: Option<&Service>) {
         let requests = |service: Option<&Service>| {
             let service = service.filter(|service| !service.removed);
-            let all = service.map(|service| (service.id, fixed_addresses(&service.spec().labels)));
+            let all = service.map(|service| (service.id, service.spec().policy().fixed_addresses.clone()));
             all.into_iter()
                 .flat_map(|(id, addresses)| addresses.into_iter().map(move |address| (address, id)))
         };

@@ -11,17 +11,17 @@ impl ProposedChange {
     pub fn feature(&self) -> Option<Feature> {
         match self {
             ProposedChange::Service(write) => {
-                write.value()?.versions().filter_map(|version| version.spec.task.feature()).max()
+                write.value()?.versions().filter_map(|version| version.spec.feature()).max()
             }
             ProposedChange::StackRevision(write) => {
-                write.value()?.services.iter().filter_map(|spec| spec.task.feature()).max()
+                write.value()?.services.iter().filter_map(|spec| spec.feature()).max()
             }
             ProposedChange::TrialRecord(_) => Some(Feature::TRIAL),
-            ProposedChange::Cluster(_)
-            | ProposedChange::Node(_)
-            | ProposedChange::Task(_)
+            ProposedChange::Cluster(write) => write.value()?.spec.labels.policy().feature(),
+            ProposedChange::Node(write) => write.value()?.spec.labels.policy().feature(),
+            ProposedChange::Network(write) => write.value()?.spec.labels.policy().feature(),
+            ProposedChange::Task(_)
             | ProposedChange::Payload(_)
-            | ProposedChange::Network(_)
             | ProposedChange::Attachment(_)
             | ProposedChange::VolumeCopy(_) => None,
         }

@@ -11,9 +11,9 @@
 
 use std::fmt::{self, Display};
 
-use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
 use common::object::service::ServiceSpecVersion;
 use common::object::{Attachment, Network, NetworkId, Service, ServiceId, TaskSpec};
+use common::policy::access::{OPERATORS_LABEL, OperatorAccess};
 
 use super::Tables;
 use super::change::Rejection;
@@ -72,7 +72,7 @@ pub(super) fn check_attachment(tables: &Tables, attachment: &Attachment) -> Resu
 
 /// Checks whether the services and containers on a network may stay there after a change of the network's labels.
 pub(super) fn check_labels(tables: &Tables, before: &Network, after: &Network) -> Result<(), Rejection> {
-    if operator_access(&before.spec.labels) == operator_access(&after.spec.labels) {
+    if before.spec.labels.policy().operators == after.spec.labels.policy().operators {
         return Ok(());
     }
     users_of_operators(tables, after.id).try_for_each(|user| check_operators(tables, after, &user))
@@ -82,7 +82,7 @@ pub(super) fn check_labels(tables: &Tables, before: &Network, after: &Network) -
 pub fn network_of_admins<'a>(tables: &'a Tables, spec: &TaskSpec) -> Option<&'a Network> {
     let networks = spec.cluster_networks().filter_map(|id| tables.networks.get(id));
     networks.map(|network| &**network).find(|network| {
-        let is_denied = operator_access(&network.spec.labels) == Some(OperatorAccess::Deny);
+        let is_denied = network.spec.labels.policy().operators == Some(OperatorAccess::Deny);
         let is_privileged = |service: &Service| {
             has_version(tables, service, |version| version.privileged && uses(version, network.id))
         };
@@ -97,7 +97,7 @@ fn check_operators(tables: &Tables, network: &Network, user: &NetworkUser<'_>) -
         return Ok(());
     }
     let name = &network.spec.name;
-    if operator_access(&network.spec.labels) == Some(OperatorAccess::Deny) {
+    if network.spec.labels.policy().operators == Some(OperatorAccess::Deny) {
         return Err(Rejection::Forbidden {
             reason: format!(
                 "{user} cannot use network {name}: its label {OPERATORS_LABEL}=deny only permits services and containers of admins. Use another network"
@@ -126,7 +126,7 @@ fn check_creator(network: &Network, privileged: &Service) -> Result<(), Rejectio
 }
 
 fn permits_operators(tables: &Tables, network: &Network) -> bool {
-    operator_access(&network.spec.labels) == Some(OperatorAccess::Allow)
+    network.spec.labels.policy().operators == Some(OperatorAccess::Allow)
         || tables.cluster().is_some_and(|cluster| cluster.spec.privileged_operators)
 }
 

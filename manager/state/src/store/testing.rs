@@ -68,7 +68,7 @@ prop_compose! {
             meta,
             spec: NetworkSpec {
                 name,
-                labels: labels.clone(),
+                labels: labels.clone().into(),
                 driver_options: labels,
                 attachable,
                 internal,
@@ -143,7 +143,7 @@ prop_compose! {
             meta,
             level: Default::default(),
             spec: ClusterSpec {
-                labels,
+                labels: labels.into(),
                 node_certificate_expiry: Duration::from_secs(expiry.into()),
                 ..ClusterSpec::default()
             },
@@ -204,7 +204,7 @@ prop_compose! {
         Node {
             id: NodeId(id),
             meta,
-            spec: NodeSpec { name, labels, role: NodeRole::Manager, availability: NodeAvailability::Drain },
+            spec: NodeSpec { name, labels: labels.into(), role: NodeRole::Manager, availability: NodeAvailability::Drain },
             version_before_spec_change: Default::default(),
             role: NodeRole::Worker,
             description: described.then(NodeDescription::default),

@@ -121,7 +121,7 @@ fn zone() -> Zone {
             vip,
             aliases: vec!["www".into(), "a.b".into()],
         }],
-        labels: Default::default(),
+        policy: Default::default(),
         force_update: 0,
     };
     let endpoint = |number: u32| RoutedEndpoint {

@@ -127,7 +127,7 @@ fn zone() -> Zone {
             vip: vip.map(|text| text.parse().unwrap()),
             aliases: Vec::new(),
         }],
-        labels: Default::default(),
+        policy: Default::default(),
         force_update: 0,
     };
     let endpoints = (1..=200).map(|number: u32| RoutedEndpoint {

@@ -86,7 +86,7 @@ fn bind(options: &BindOptions) -> Result<MountBindOptions, RunError> {
 fn volume(options: &VolumeOptions) -> MountVolumeOptions {
     MountVolumeOptions {
         no_copy: when(options.no_copy),
-        labels: Some(options.labels.clone().into_iter().collect()),
+        labels: Some(options.labels.to_map().into_iter().collect()),
         driver_config: options.driver.as_ref().map(|driver| MountVolumeOptionsDriverConfig {
             name: some_text(&driver.name),
             options: Some(driver.options.clone().into_iter().collect()),

@@ -13,8 +13,9 @@ use bollard::query_parameters::{
 use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use common::object::NodeId;
 use common::object::container::DriverConfig;
-use common::object::labels::{OPERATORS_LABEL, OperatorAccess, operator_access};
 use common::object::volume::stores_locally;
+use common::policy::Labels;
+use common::policy::access::OperatorAccess;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::{anonymous_volumes, is_anonymous};
@@ -41,7 +42,7 @@ pub struct EngineVolume {
 impl EngineVolume {
     /// Returns the label that each copy of a reserved volume needs, so that it is also reserved under another name.
     pub fn reservation(&self) -> Option<(String, String)> {
-        self.is_reserved_for_admins.then(|| (OPERATORS_LABEL.into(), "deny".into()))
+        self.is_reserved_for_admins.then(|| OperatorAccess::Deny.to_label())
     }
 }
 
@@ -148,17 +149,19 @@ impl NamedVolumes {
 }
 
 fn volume(found: Volume) -> EngineVolume {
-    let labels = found.labels.into_iter().collect();
+    let labels = Labels::from_iter(found.labels);
     let driver = DriverConfig { name: found.driver, options: found.options.into_iter().collect() };
     // Options can make a volume any path or disk of the node.
     let opens_node = stores_locally(&driver) && !driver.options.is_empty();
     EngineVolume {
         is_plain: driver.name == "local" && driver.options.is_empty(),
-        is_reserved_for_admins: operator_access(&labels)
+        is_reserved_for_admins: labels
+            .policy()
+            .operators
             .map_or(opens_node || is_anonymous(&found.name), |access| access == OperatorAccess::Deny),
         name: found.name,
         folder: found.mountpoint.into(),
-        labels,
+        labels: labels.into(),
     }
 }
 

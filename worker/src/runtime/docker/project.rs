@@ -9,9 +9,10 @@ use std::sync::Arc;
 use common::error_chain::Report;
 use common::object::PayloadKind;
 use common::object::container::{Mount, MountKind};
-use common::object::project::{ProjectFolderName, project_path};
+use common::object::project::ProjectFolderName;
 use common::object::project_blobs::referenced_blobs;
 use common::object::sensitive::SensitiveBytes;
+use common::policy::stack::project_path;
 
 use super::ImageNodes;
 use super::named_volumes::NamedVolumes;
@@ -100,7 +101,7 @@ async fn seed(
 ) -> Result<(), RunError> {
     // The engine returns the existing volume if it has one with this name.
     let labels = mount.volume.as_ref().map(|options| options.labels.clone()).unwrap_or_default();
-    let volume = volumes.create(&mount.source, labels).await?;
+    let volume = volumes.create(&mount.source, labels.into()).await?;
     if !volume.is_plain {
         return Err(refused(mount, "its volume has a driver or options"));
     }

@@ -14,7 +14,7 @@ use bollard::models::{
 };
 use bollard::query_parameters::RemoveVolumeOptions;
 use common::limits::ENGINE_CALL_TIME_MAX;
-use common::object::volume::discards_anonymous_volumes;
+use common::policy::data::discards_anonymous_volumes;
 use common::time::Timestamp;
 
 use super::container_state::{ContainerStage, stage};

@@ -267,7 +267,7 @@ pub mod tests {
             task: TaskId(7),
             service: ServiceId(1),
             service_name: "web".into(),
-            service_labels: BTreeMap::new(),
+            service_labels: Default::default(),
             slot: TaskSlot::Number(1),
             predecessor: Predecessor::MayRun,
             name: "web.1.x".into(),

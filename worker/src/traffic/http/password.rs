@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use common::object::http_labels::parse_users;
 use common::object::sensitive::Sensitive;
+use common::policy::http_syntax::parse_users;
 use common::rate_limit::client_network;
 use common::shutdown::BackgroundTasks;
 use hyper::HeaderMap;

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use common::object::ServiceId;
-use common::object::http_labels::wildcard_of;
+use common::policy::http_syntax::wildcard_of;
 use common::rate_limit::{RateLimiter, client_network};
 use common::time::{Clock, SystemClock};
 use common::transport::domain_tls::DomainTls;

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use common::object::TaskId;
 use common::object::ports::PortProtocol;
-use common::object::rollout::TrafficSplit;
 use common::wire::assignment::hash_words;
 use common::wire::http::HttpRoute;
 use common::wire::mesh::{EndpointState, MeshAccess, RoutedEndpoint};
@@ -131,10 +130,7 @@ pub(super) async fn send(
 /// because another task or this process responds to the client.
 fn count_missing_response(inner: &TrafficState, way: MeshRoute, version: u64, sent_at: Instant) {
     let table = inner.table.borrow().clone();
-    if table
-        .service(way.service)
-        .is_some_and(|known| TrafficSplit::from_labels(&known.service.labels).is_some())
-    {
+    if table.service(way.service).is_some_and(|known| known.service.policy.split.is_some()) {
         inner.http.stats.record(
             way.service,
             Some(version),
@@ -149,8 +145,7 @@ fn sticky_endpoint(inner: &TrafficState, way: MeshRoute, cookie: &str) -> Option
     let table = inner.table.borrow().clone();
     let known = table.service(way.service)?;
     let endpoint = known.endpoints.iter().find(|one| cookie_value(one.task.0) == cookie)?;
-    let has_share = TrafficSplit::from_labels(&known.service.labels)
-        .is_none_or(|split| split.has_share(endpoint.version));
+    let has_share = known.service.policy.split.is_none_or(|split| split.has_share(endpoint.version));
     (endpoint.state == EndpointState::Serving
         && has_share
         && inner.reachability(endpoint.node) != Reachability::Doubtful)

@@ -24,7 +24,7 @@ use common::engine_api::service::{Service, ServiceSpec};
 use common::engine_api::stack::StackResult;
 use common::engine_api::task::Task;
 use common::error_chain::Report;
-use common::object::project::MOUNTS_LABEL;
+use common::policy::stack::MOUNTS_LABEL;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 

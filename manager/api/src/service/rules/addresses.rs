@@ -2,26 +2,16 @@
 
 use std::net::IpAddr;
 
-use cluster_state::decide::schedule;
 use cluster_state::store::Tables;
 use cluster_state::store::addresses::AddressHolder;
-use common::object::fixed_address::{
-    check_fixed_address, check_fixed_modes, fixed_address_on, fixed_addresses,
-};
-use common::object::job_policy::OverlapPolicy;
-use common::object::{NetworkId, ServiceId, ServiceMode, ServiceSpec};
+use common::object::{NetworkId, ServiceId, ServiceSpec};
+use common::policy::fixed_address::{check_fixed_address, fixed_address_on};
 
 use crate::http::error::ApiError;
 
 /// Returns an error if the service `id` cannot get a fixed address of `spec`, whose networks must be resolved.
 pub fn check(tables: &Tables, id: ServiceId, spec: &ServiceSpec) -> Result<(), ApiError> {
-    for address in fixed_addresses(&spec.labels) {
-        // Runs that overlap would have several tasks, like a global job.
-        let mode = match schedule::policy(tables, spec) {
-            Some(policy) if policy.overlap == OverlapPolicy::Allow => ServiceMode::GlobalJob,
-            policy => policy.map_or(spec.mode, |policy| policy.mode),
-        };
-        check_fixed_modes(mode, spec.endpoint_mode()).map_err(ApiError::invalid)?;
+    for &address in &spec.policy().fixed_addresses {
         let networks = spec.task.cluster_networks().filter_map(|network| tables.networks.get(network));
         let mut subnets = networks.flat_map(|network| network.subnets.iter().map(move |own| (network, own)));
         let Some((network, subnet)) = subnets.find(|(_, own)| own.subnet.contains(address)) else {

@@ -33,11 +33,12 @@ use cluster_state::decide::{
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::limits::SERVICE_BYTES_MAX;
 use common::object::replica_data::{scale_up_warning, unmount_warning};
-use common::object::rollout_policy::RolloutPolicy;
-use common::object::scaling::{ReplicaRange, replicas, set_scaled_replicas};
+use common::object::scaling::{replicas, set_scaled_replicas};
 use common::object::service::{UpdateState, UpdateStatus};
 use common::object::stack::STACK_LABEL;
 use common::object::{Service, ServiceId, ServiceSpec, Task, Version};
+use common::policy::rollout::RolloutPolicy;
+use common::policy::scaling::ReplicaRange;
 use common::time::Timestamp;
 use common::wire::codec::encoded_bytes;
 
@@ -101,7 +102,7 @@ pub fn create(
     mut spec: ServiceSpec,
     now: Timestamp,
 ) -> Result<ProposedChange, ApiError> {
-    check(&spec)?;
+    check(tables, &spec)?;
     keep_replicas_in_range(&mut spec, None);
     references::resolve(tables, &mut spec.task, None)?;
     ports::check_free(tables, &spec, None)?;
@@ -223,7 +224,7 @@ fn check_version(service: &Service, read_at: Option<Version>) -> Result<(), ApiE
 }
 
 fn check_replacement(tables: &Tables, service: &Service, spec: &ServiceSpec) -> Result<(), ApiError> {
-    check(spec)?;
+    check(tables, spec)?;
     let current = service.spec();
     redact::check_update(&current.task.container.env, &spec.task.container.env)?;
     if spec.endpoint != current.endpoint {

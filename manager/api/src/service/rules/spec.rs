@@ -5,20 +5,16 @@ use std::collections::BTreeSet;
 
 use cluster_state::store::Tables;
 use common::limits::SERVICE_SPEC_BYTES_MAX;
-use common::object::backup_policy::check_backup_labels;
 use common::object::container::{ContainerSpec, Mount, MountKind};
-use common::object::data_labels::{ineffective_labels, is_data_label};
-use common::object::job_policy::check_schedule_labels;
-use common::object::labels::check_labels;
 use common::object::placement::{Constraint, LabelKey};
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
-use common::object::rollout_policy::check_rollout;
-use common::object::scaling::check_scaling;
 use common::object::service::RuntimeKind;
-use common::object::slot_order::SlotOrder;
 use common::object::template::check_templates;
 use common::object::{ServiceMode, ServiceSpec, TaskSpec};
+use common::policy::conflicts::check_spec;
+use common::policy::ineffective::ineffective_labels;
+use common::policy::slot_order::SlotOrder;
 use common::wire::codec::encoded_bytes;
 
 use super::{image, name, ports, references};
@@ -33,18 +29,15 @@ const PREFERENCES_MAX: usize = 16;
 const NANO_CPUS_MIN: i64 = 1_000_000;
 const MEMORY_BYTES_MIN: i64 = 4 << 20;
 
-/// Checks everything in a service spec that can be checked without other objects.
-pub fn check(spec: &ServiceSpec) -> Result<(), ApiError> {
+/// Checks everything in a service spec that can be checked without other objects, except for the settings of the cluster.
+pub fn check(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
     name::check(&spec.name)?;
     check_task(&spec.task)?;
     check_mode(spec)?;
     check_project_mounts(spec)?;
     ports::check(spec.endpoint.as_ref())?;
-    check_labels(&spec.labels).map_err(ApiError::invalid)?;
-    check_backup_labels(spec).map_err(ApiError::invalid)?;
-    check_schedule_labels(spec).map_err(ApiError::invalid)?;
-    check_scaling(spec).map_err(ApiError::invalid)?;
-    check_rollout(spec).map_err(ApiError::invalid)?;
+    let schedulers = tables.cluster().map(|cluster| cluster.job_labels).unwrap_or_default();
+    check_spec(spec, schedulers).map_err(|error| ApiError::invalid(error.to_string()))?;
     references::check(&spec.task)?;
     let bytes = encoded_bytes(spec);
     if bytes > SERVICE_SPEC_BYTES_MAX {
@@ -152,11 +145,7 @@ fn format_like_go(value: f64) -> String {
 
 fn check_mounts(container: &ContainerSpec) -> Result<(), ApiError> {
     let mut targets = BTreeSet::new();
-    for Mount { kind, target, volume, .. } in &container.mounts {
-        // With an invalid label, the user would rely on a standby copy, a lease or a backup that does not exist.
-        let mut labels = volume.as_ref().map(|options| options.labels.clone()).unwrap_or_default();
-        labels.retain(|label, _| is_data_label(label));
-        check_labels(&labels).map_err(ApiError::invalid)?;
+    for Mount { kind, target, .. } in &container.mounts {
         if target.is_empty() {
             return Err(ApiError::invalid(format!(
                 "invalid mount config for type {:?}: field Target must not be empty",

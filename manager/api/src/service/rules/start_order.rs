@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use cluster_state::store::Tables;
 use common::object::ServiceSpec;
-use common::object::dependency::ServiceDependency;
 
 use crate::http::error::ApiError;
 
@@ -25,7 +24,7 @@ pub fn check(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
     let mut names = BTreeSet::new();
     let mut index = 0;
     while let Some(dependent) = reached.get(index).map(|service| service.spec) {
-        for dependency in ServiceDependency::from_labels(&dependent.labels) {
+        for dependency in dependent.policy().dependencies.iter() {
             let Some(found) = dependency.full_names(&dependent.labels).find_map(find) else { continue };
             if std::ptr::eq(found, spec) {
                 return Err(cycle(&reached, index));
@@ -59,9 +58,9 @@ fn cycle(reached: &[ReachedService], last: usize) -> ApiError {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::dependency::AFTER_LABEL;
     use common::object::stack::STACK_LABEL;
     use common::object::{Service, ServiceId};
+    use common::policy::dependency::AFTER_LABEL;
     use common::time::Timestamp;
 
     use super::*;

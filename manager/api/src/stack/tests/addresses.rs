@@ -1,6 +1,6 @@
 //! Fixed addresses: which requests are rejected, and how addresses move between the services of a stack.
 
-use common::object::fixed_address::{FIXED_ADDRESS_LABEL, fixed_addresses};
+use common::policy::fixed_address::FIXED_ADDRESS_LABEL;
 
 use super::*;
 
@@ -50,7 +50,7 @@ fn fixed_addresses_can_move_to_another_service_in_one_deployment() {
     {
         stack.deploy(with_addresses(web, db)).unwrap_or_else(|error| panic!("{web} {db}: {}", error.message));
         for name in ["shop_web", "shop_db"] {
-            for address in fixed_addresses(&stack.service(name).spec().labels) {
+            for &address in &stack.service(name).spec().policy().fixed_addresses {
                 set_virtual_ip(&stack, name, address);
             }
         }

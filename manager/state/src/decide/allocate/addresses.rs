@@ -16,11 +16,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use common::object::dependency::AFTER_LABEL;
-use common::object::fixed_address::fixed_address_on;
 use common::object::ports::EndpointMode;
 use common::object::task_error::TaskError;
 use common::object::{Network, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
+use common::policy::fixed_address::fixed_address_on;
 
 use super::super::pass::PlanningPass;
 use super::super::up_to_date::ServiceContext;
@@ -52,7 +51,7 @@ impl AddressAllocator {
         // `swarm.after`, for another service.
         let has_new_tasks = |service: &&std::sync::Arc<Service>| {
             service.versions().map(|version| &version.spec).any(|spec| {
-                spec.address_networks(ingress).next().is_some() || spec.labels.contains_key(AFTER_LABEL)
+                spec.address_networks(ingress).next().is_some() || !spec.policy().dependencies.is_empty()
             })
         };
         for service in tables.services.iter().filter(has_new_tasks) {

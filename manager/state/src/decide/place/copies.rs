@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::volume::LostDataPolicy;
 use common::object::volume_job::VolumeJob;
 use common::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
+use common::policy::data::LostDataPolicy;
 
 use super::data::DataUser;
 use super::task_data::policy_of;

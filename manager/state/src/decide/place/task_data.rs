@@ -6,12 +6,11 @@ use std::collections::BTreeSet;
 
 use common::object::data_stamp::{AssignedData, DataRequirement, ExpectedData};
 use common::object::replica_data::exclusive_data;
-use common::object::volume::{
-    LostDataPolicy, discards_anonymous_volumes, local_data, local_data_of_slot, lost_data_policy,
-};
+use common::object::volume::{local_data, local_data_of_slot};
 use common::object::{
     LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, Task, TaskSlot, VolumeCopy,
 };
+use common::policy::data::{LostDataPolicy, discards_anonymous_volumes, lost_data_policy};
 
 use super::data::{DataLocation, DataUsers};
 use crate::store::Tables;

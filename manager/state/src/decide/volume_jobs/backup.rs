@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::backup_name::BackupName;
-use common::object::backup_policy::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::volume::local_data_of_slot;
 use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
 use common::object::{LocalData, NodeId, Service, ServiceMode, TaskState, VolumeCopy};
+use common::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
 use common::time::Timestamp;
 use common::wire::backups::TaskCommand;
 
@@ -35,8 +35,8 @@ const BACKUP_JOBS_PER_NODE_MAX: usize = 2;
 pub fn policy<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<(&'a Arc<Service>, BackupPolicy)> {
     let policies = copy.users.iter().filter_map(|(name, slots)| {
         let service = tables.service_by_name(name).filter(|service| !service.removed)?;
-        let uses = |slot: &&u64| local_data_of_slot(service.spec(), service.id, **slot).contains(&copy.data);
-        Some((service, BackupPolicy::of(service.spec(), service.id, *slots.iter().find(uses)?, &copy.data)))
+        let uses = |slot: &u64| local_data_of_slot(service.spec(), service.id, *slot).contains(&copy.data);
+        slots.iter().any(uses).then(|| (service, BackupPolicy::of(service.spec(), &copy.data)))
     });
     policies.min_by_key(|(service, policy)| {
         (policy.schedule.is_none(), !service.current.privileged, policy.mode != BackupMode::Command)
@@ -142,15 +142,15 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
     let Some(copy) = stored.copies.first().filter(|_| uses_command(&stored.job.kind)) else {
         return Ok(None);
     };
-    let label = if matches!(stored.job.kind, VolumeJobKind::Restore(_)) {
-        RESTORE_COMMAND_LABEL
-    } else {
-        BACKUP_COMMAND_LABEL
-    };
-    let found =
-        policy(tables, copy).and_then(|(service, _)| Some((service, service.spec().labels.get(label)?)));
-    let (service, line) =
-        found.ok_or_else(|| format!("the service of the {} needs the label {label}", copy.data))?;
+    let is_restore = matches!(stored.job.kind, VolumeJobKind::Restore(_));
+    let found = policy(tables, copy).and_then(|(service, _)| {
+        let labels = &service.spec().policy().backup;
+        Some((service, if is_restore { labels.restore_command.as_ref()? } else { labels.command.as_ref()? }))
+    });
+    let (service, line) = found.ok_or_else(|| match is_restore {
+        true => format!("the service of the {} needs the label {RESTORE_COMMAND_LABEL}", copy.data),
+        false => format!("the service of the {} needs the label {BACKUP_COMMAND_LABEL}", copy.data),
+    })?;
     let mut tasks = tasks_using(tables, &copy.data, copy.node).filter(|task| task.service == service.id);
     let (name, task) =
         (service.name(), tasks.find(|task| task.should_run() && task.status.state == TaskState::Running));

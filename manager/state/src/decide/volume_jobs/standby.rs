@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::volume::copy_interval;
 use common::object::volume_job::{JobFailure, VolumeJobKind, VolumeJobPhase};
 use common::object::{LocalData, VolumeCopy};
+use common::policy::data::copy_interval;
 use common::time::Timestamp;
 
 use super::StoredJob;

@@ -1,4 +1,4 @@
-//! Reads the labels of the schedulers swarm-cronjob and Ofelia. Pure.
+//! Reads the labels of the schedulers swarm-cronjob and Ofelia.
 //!
 //! A service with an unsupported label is not scheduled at all, because its job could otherwise do something different.
 
@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::job_policy::{JobPolicy, MissedPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
-use super::schedule::{CronSchedule, split_time_zone};
-use super::stack::STACK_LABEL;
-use super::words::words;
-use super::{ServiceMode, ServiceSpec};
+use super::job::{JobPolicy, MissedPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
+use crate::object::schedule::{CronSchedule, split_time_zone};
+use crate::object::stack::STACK_LABEL;
+use crate::object::words::words;
+use crate::object::{ServiceMode, ServiceSpec};
 
 const CRONJOB_PREFIX: &str = "swarm.cronjob.";
 const OFELIA_PREFIX: &str = "ofelia.job-";
@@ -164,7 +164,7 @@ mod tests {
         let pairs = labels.split(';').filter_map(|label| label.split_once('='));
         spec.labels =
             pairs.chain([(STACK_LABEL, "shop")]).map(|(name, value)| (name.into(), value.into())).collect();
-        spec.task.container.labels = spec.labels.clone();
+        spec.task.container.labels = spec.labels.to_map();
         spec
     }
 

@@ -1,21 +1,20 @@
-//! Finds the labels for backups, copies and other protection of data that have no effect. Pure.
+//! Finds the labels for backups, copies and other protection of data that have no effect.
 //!
 //! Commands that deploy a service show the result as warnings, and `swarm doctor` shows it as a problem.
 //!
-//! Not here: labels that make a spec invalid (`labels`, `backup_policy`), and volumes of a Compose file that no service
+//! Not here: labels that make a spec invalid (`check`, `conflicts`), and volumes of a Compose file that no service
 //! mounts, which only the client sees.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use super::backup_policy::{
-    BACKUP_LABEL, DEFAULT_TARGET, RESTORE_COMMAND_LABEL, TARGET_LABEL, can_be_copied,
+use super::backup::{DEFAULT_TARGET, can_be_copied};
+use super::data::{
+    LOST_LABEL, WRITERS_LABEL, copy_interval, is_data_label, setting_of_data, setting_of_mount,
 };
-use super::container::{ContainerSpec, Mount};
-use super::lease::{WRITERS_LABEL, leased_data};
-use super::volume::{LOST_LABEL, label};
-use super::volume_job::COPY_LABEL;
-use super::{Cluster, LocalData, ServiceSpec};
+use crate::object::container::{ContainerSpec, Mount};
+use crate::object::lease::leased_data;
+use crate::object::{Cluster, LocalData, ServiceSpec};
 
 /// A label that has no effect. The texts are messages for users.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
@@ -39,13 +38,6 @@ pub enum IneffectiveLabel {
     AnonymousVolume { path: String },
     #[error("the standby copy cannot start the service, because it also needs the folder {path} of its node")]
     NodeFolder { path: String },
-}
-
-/// Returns `true` if the label configures how data is protected.
-pub fn is_data_label(label: &str) -> bool {
-    [BACKUP_LABEL, RESTORE_COMMAND_LABEL, COPY_LABEL, "swarm.volume."]
-        .iter()
-        .any(|start| label.starts_with(start))
 }
 
 /// Returns the labels of a service, its containers and its volumes that do not protect data as they request.
@@ -85,7 +77,10 @@ pub fn ineffective_labels(spec: &ServiceSpec, cluster: Option<&Cluster>) -> BTre
 pub fn is_inside_protected_volume(spec: &ServiceSpec, path: &str) -> bool {
     let outer = spec.task.container.mounts.iter().filter(|mount| Path::new(path).starts_with(&mount.target));
     let mut data = outer.filter_map(LocalData::of_mount);
-    data.any(|data| [BACKUP_LABEL, COPY_LABEL].iter().any(|name| label(spec, &data, name).is_some()))
+    data.any(|data| {
+        let schedule = setting_of_data(spec, &data, |policy| policy.backup.schedule.as_ref());
+        schedule.is_some() || copy_interval(spec, &data).is_some()
+    })
 }
 
 fn data_labels(labels: &BTreeMap<String, String>) -> impl Iterator<Item = (&String, &String)> {
@@ -114,8 +109,9 @@ fn missing_mount(spec: &ServiceSpec, mounts: &[Mount], label: &str, value: &str)
 /// Returns the backup target that labels select for a mount, if they request backups or name a target.
 fn backup_target<'a>(spec: &'a ServiceSpec, mount: &'a Mount) -> Option<&'a str> {
     LocalData::of_mount(mount).filter(|data| can_be_copied(spec, data))?;
-    let label = |name| mount.label(name).or(spec.labels.get(name));
-    label(TARGET_LABEL).map(String::as_str).or(label(BACKUP_LABEL).map(|_| DEFAULT_TARGET))
+    let named = setting_of_mount(mount, &spec.labels, |policy| policy.backup.target.as_deref());
+    let schedule = setting_of_mount(mount, &spec.labels, |policy| policy.backup.schedule.as_ref());
+    named.or(schedule.map(|_| DEFAULT_TARGET))
 }
 
 #[cfg(test)]
@@ -144,13 +140,13 @@ mod tests {
         for (source, owner, label, expected) in cases {
             let (name, value) = label.split_once('=').unwrap();
             let labels = |of: &str| BTreeMap::from_iter((of == owner).then(|| (name.into(), value.into())));
-            let mut spec = ServiceSpec { labels: labels("service"), ..ServiceSpec::default() };
+            let mut spec = ServiceSpec { labels: labels("service").into(), ..ServiceSpec::default() };
             spec.task.container.labels = labels("container");
             spec.task.container.mounts = vec![Mount {
                 kind: if source.starts_with('/') { MountKind::Bind } else { MountKind::Volume },
                 source: source.into(),
                 target: "/d".into(),
-                volume: Some(VolumeOptions { labels: labels("volume"), ..VolumeOptions::default() }),
+                volume: Some(VolumeOptions { labels: labels("volume").into(), ..VolumeOptions::default() }),
                 ..Mount::default()
             }];
             let found: Vec<String> =

@@ -3,10 +3,11 @@
 //!
 //! Not here: whether a condition is met, which depends on tasks (`manager::decide`).
 
-use std::collections::BTreeMap;
-
-use super::stack::STACK_LABEL;
-use super::words::words;
+use super::Labels;
+use super::table::{Label, LabelReader, LabelledObject, set_list};
+use crate::object::stack::STACK_LABEL;
+use crate::object::words::words;
+use crate::object::{AccessRole, FeatureLevel};
 
 /// Service label with the dependencies of a service, such as `db:healthy,migrate:completed`.
 pub const AFTER_LABEL: &str = "swarm.after";
@@ -14,12 +15,24 @@ pub const AFTER_LABEL: &str = "swarm.after";
 /// Beginning of the reason that the tasks of a waiting service show, such as `waiting for db to be healthy`.
 pub const WAITING_FOR: &str = "waiting for";
 
+pub(super) const LABELS: &[Label] = &[Label {
+    name: AFTER_LABEL,
+    objects: &[LabelledObject::Service],
+    role: AccessRole::Operator,
+    level: FeatureLevel::FIRST,
+    values: "services with the condition started, healthy or completed, such as db:healthy,migrate:completed",
+    help: "delays the first start until other services are started, healthy or completed",
+    read: LabelReader::Whole(|policy, text| {
+        set_list(&mut policy.dependencies, text.split(',').map(ServiceDependency::parse).collect())
+    }),
+}];
+
 /// A service that another service waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ServiceDependency<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceDependency {
     /// Name of the required service, as written in the label. The name of the stack can be omitted if both services
     /// belong to the same stack.
-    pub name: &'a str,
+    pub name: String,
     pub condition: DependencyCondition,
 }
 
@@ -43,28 +56,22 @@ words!(
     Completed = "completed",
 );
 
-impl<'a> ServiceDependency<'a> {
+impl ServiceDependency {
     /// Parses one entry of the label `swarm.after`, such as `db` or `db:healthy`. Returns `None` if the entry is
     /// invalid.
-    pub fn parse(entry: &'a str) -> Option<Self> {
+    fn parse(entry: &str) -> Option<Self> {
         let (name, condition) = match entry.trim().split_once(':') {
             Some((name, condition)) => (name, condition.parse().ok()?),
             None => (entry.trim(), DependencyCondition::default()),
         };
         let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        (!name.is_empty() && name.bytes().all(is_name)).then_some(Self { name, condition })
-    }
-
-    /// Returns the dependencies of a service. Ignores invalid entries, because `check_labels` has already rejected
-    /// them.
-    pub fn from_labels(labels: &'a BTreeMap<String, String>) -> impl Iterator<Item = Self> {
-        labels.get(AFTER_LABEL).into_iter().flat_map(|value| value.split(',')).filter_map(Self::parse)
+        (!name.is_empty() && name.bytes().all(is_name)).then(|| Self { name: name.into(), condition })
     }
 
     /// Returns the possible full names of the required service: first its name in the stack of the waiting service,
     /// then the name as written in the label. `labels` are the labels of the waiting service.
-    pub fn full_names(self, labels: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    pub fn full_names(&self, labels: &Labels) -> impl Iterator<Item = String> + use<> {
         let in_stack = labels.get(STACK_LABEL).map(|stack| format!("{stack}_{}", self.name));
-        in_stack.into_iter().chain([self.name.to_owned()])
+        in_stack.into_iter().chain([self.name.clone()])
     }
 }

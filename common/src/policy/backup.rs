@@ -1,4 +1,4 @@
-//! The labels that configure backups of volumes, and which backups are kept. Pure.
+//! The labels that configure backups of volumes, and which backups are kept.
 //!
 //! Not here: when a backup starts (`manager/state/src/decide/volume_jobs/backup.rs`).
 
@@ -7,11 +7,13 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::backup_name::BackupName;
-use super::schedule::CronSchedule;
-use super::volume::{local_data, local_data_of_slot};
-use super::words::words;
-use super::{LocalData, ServiceId, ServiceSpec};
+use super::data::setting_of_data;
+use super::table::{Label, LabelReader, LabelledObject, not_blank, set};
+use crate::object::backup_name::BackupName;
+use crate::object::schedule::CronSchedule;
+use crate::object::volume::is_volume_name;
+use crate::object::words::words;
+use crate::object::{AccessRole, FeatureLevel, LocalData, ServiceSpec};
 use crate::time::Timestamp;
 
 pub const BACKUP_LABEL: &str = "swarm.backup";
@@ -22,6 +24,75 @@ pub const BACKUP_COMMAND_LABEL: &str = "swarm.backup.command";
 pub const RESTORE_COMMAND_LABEL: &str = "swarm.restore.command";
 /// Name of the target if no label selects one.
 pub const DEFAULT_TARGET: &str = "default";
+
+pub(super) const LABELS: &[Label] = &[
+    Label {
+        name: BACKUP_LABEL,
+        objects: &[LabelledObject::Service, LabelledObject::Volume],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "a cron schedule in UTC, such as 0 3 * * * or @daily",
+        help: "backs up the volumes on this schedule",
+        read: LabelReader::Whole(|policy, text| set(&mut policy.backup.schedule, text.parse().ok())),
+    },
+    Label {
+        name: TARGET_LABEL,
+        objects: &[LabelledObject::Service, LabelledObject::Volume],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "a name from `swarm volume target ls`",
+        help: "selects where backups are stored",
+        read: LabelReader::Whole(|policy, text| {
+            set(&mut policy.backup.target, is_volume_name(text).then(|| text.into()))
+        }),
+    },
+    Label {
+        name: KEEP_LABEL,
+        objects: &[LabelledObject::Service, LabelledObject::Volume],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "numbers of backups, days, weeks and months, such as 3 7d 4w 6m",
+        help: "selects the backups that are kept",
+        read: LabelReader::Whole(|policy, text| set(&mut policy.backup.keep, text.parse().ok())),
+    },
+    Label {
+        name: MODE_LABEL,
+        objects: &[LabelledObject::Service, LabelledObject::Volume],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "command, pause, stop or live",
+        help: "determines how a backup gets consistent data",
+        read: LabelReader::Whole(|policy, text| set(&mut policy.backup.mode, text.parse().ok())),
+    },
+    Label {
+        name: BACKUP_COMMAND_LABEL,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "a shell command, such as pg_dump -Fc -U postgres shop",
+        help: "backs up the output of this command in a task instead of the files of the volumes",
+        read: LabelReader::Whole(|policy, text| set(&mut policy.backup.command, not_blank(text))),
+    },
+    Label {
+        name: RESTORE_COMMAND_LABEL,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "a shell command that reads a backup from its standard input",
+        help: "restores the output of the backup command in a task",
+        read: LabelReader::Whole(|policy, text| set(&mut policy.backup.restore_command, not_blank(text))),
+    },
+];
+
+#[derive(Debug, Default)]
+pub struct BackupLabels {
+    pub(super) schedule: Option<CronSchedule>,
+    pub(super) target: Option<String>,
+    keep: Option<Retention>,
+    mode: Option<BackupMode>,
+    pub command: Option<String>,
+    pub restore_command: Option<String>,
+}
 
 /// How one volume is backed up. Labels of the volume take precedence over labels of the service.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,52 +143,18 @@ impl Default for BackupPolicy {
 }
 
 impl BackupPolicy {
-    /// Returns the policy that the labels of a service define for a volume of one slot.
-    pub fn of(spec: &ServiceSpec, service: ServiceId, slot: u64, data: &LocalData) -> Self {
-        let mut mounts = spec.task.container.mounts.iter();
-        let mount = mounts.find(|mount| {
-            mount.source == data.name()
-                || mount.source.contains("{{") && {
-                    let mut single = spec.clone();
-                    single.task.container.mounts = vec![(*mount).clone()];
-                    local_data_of_slot(&single, service, slot).contains(data)
-                }
-        });
-        let own = mount.and_then(|mount| mount.volume.as_ref());
-        let label = |name: &str| own.and_then(|own| own.labels.get(name)).or_else(|| spec.labels.get(name));
+    /// Returns the policy that the labels of a service define for one of its volumes.
+    pub fn of(spec: &ServiceSpec, data: &LocalData) -> Self {
         let default = Self::default();
-        let mode =
-            if spec.labels.contains_key(BACKUP_COMMAND_LABEL) { BackupMode::Command } else { default.mode };
+        let mode = if spec.policy().backup.command.is_some() { BackupMode::Command } else { default.mode };
         Self {
-            schedule: label(BACKUP_LABEL).and_then(|text| text.parse().ok()),
-            target: label(TARGET_LABEL).cloned().unwrap_or(default.target),
-            keep: label(KEEP_LABEL).and_then(|text| text.parse().ok()).unwrap_or(default.keep),
-            mode: label(MODE_LABEL).and_then(|text| text.parse().ok()).unwrap_or(mode),
+            schedule: setting_of_data(spec, data, |policy| policy.backup.schedule.clone()),
+            target: setting_of_data(spec, data, |policy| policy.backup.target.clone())
+                .unwrap_or(default.target),
+            keep: setting_of_data(spec, data, |policy| policy.backup.keep).unwrap_or(default.keep),
+            mode: setting_of_data(spec, data, |policy| policy.backup.mode).unwrap_or(mode),
         }
     }
-}
-
-/// Returns an error if users would rely on backups that the labels of this service can never cause.
-pub fn check_backup_labels(spec: &ServiceSpec) -> Result<(), String> {
-    let is_recorded = |data: &LocalData| can_be_copied(spec, data);
-    let mut is_possible =
-        !spec.labels.contains_key(BACKUP_LABEL) || local_data(&spec.task.container).iter().any(is_recorded);
-    for mount in &spec.task.container.mounts {
-        let has =
-            |label: &str| mount.volume.as_ref().is_some_and(|options| options.labels.contains_key(label));
-        if let Some(label) =
-            [BACKUP_COMMAND_LABEL, RESTORE_COMMAND_LABEL].into_iter().find(|label| has(label))
-        {
-            return Err(format!(
-                "{label} is a label of services: remove it from the volume {}",
-                mount.source
-            ));
-        }
-        is_possible &= !has(BACKUP_LABEL) || LocalData::of_mount(mount).as_ref().is_some_and(is_recorded);
-    }
-    is_possible.then_some(()).ok_or_else(|| {
-        format!("the label {BACKUP_LABEL} needs a named volume with the driver local, in a service that is not global")
-    })
 }
 
 /// Returns `true` if backups and standby copies of this data of a service are possible.
@@ -177,6 +214,7 @@ mod tests {
     use super::*;
     use crate::object::ServiceMode;
     use crate::object::container::{Mount, MountKind, VolumeOptions};
+    use crate::policy::conflicts::check_spec;
 
     fn backup(time: &str) -> BackupName {
         BackupName::parse(&format!("data/2026{time}0000Z_db.1_0000000000000001.files.age")).unwrap()
@@ -236,15 +274,14 @@ mod tests {
     fn labels_of_volumes_take_precedence_also_with_templates() {
         let mut spec = spec("data-{{.Task.Slot}}", MODE_LABEL, "live");
         spec.labels = [(BACKUP_COMMAND_LABEL.into(), "dump".into())].into();
-        let mode =
-            |name: &str| BackupPolicy::of(&spec, ServiceId(1), 2, &LocalData::Volume(name.into())).mode;
+        let mode = |name: &str| BackupPolicy::of(&spec, &LocalData::Volume(name.into())).mode;
         assert_eq!([mode("data-2"), mode("other")], [BackupMode::Live, BackupMode::Command]);
     }
 
     #[test]
     fn labels_without_an_effect_are_rejected() {
         let valid = spec("data", BACKUP_LABEL, "@daily");
-        assert_eq!(check_backup_labels(&valid), Ok(()));
+        assert_eq!(check_spec(&valid, Default::default()), Ok(()));
         let invalid = [
             ServiceSpec { mode: ServiceMode::Global, ..valid },
             ServiceSpec { labels: [(BACKUP_LABEL.into(), "@daily".into())].into(), ..ServiceSpec::default() },
@@ -253,7 +290,7 @@ mod tests {
             spec("data", BACKUP_COMMAND_LABEL, "dump"),
         ];
         for spec in invalid {
-            assert!(check_backup_labels(&spec).is_err(), "{spec:?}");
+            assert!(check_spec(&spec, Default::default()).is_err(), "{spec:?}");
         }
     }
 }

@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::*;
 use crate::object::container::Mount;
-use crate::object::labels::check_labels;
-use crate::object::{Service, ServiceId};
+use crate::object::{Service, ServiceId, ServiceMode};
+use crate::policy::conflicts::check_spec;
+use crate::time::Timestamp;
 
 /// Creates a spec from labels such as `=2..10 | .cpu=70%`, whose names omit `swarm.scale`.
 fn spec(labels: &str) -> ServiceSpec {
@@ -33,9 +34,9 @@ fn labels_must_fit_each_other() {
     ];
     for (labels, expected) in cases {
         let spec = spec(labels);
-        match (check_labels(&spec.labels).and_then(|()| check_scaling(&spec)), expected) {
+        match (check_spec(&spec, Default::default()), expected) {
             (Ok(()), None) => {}
-            (Err(error), Some(part)) if error.contains(part) => {}
+            (Err(error), Some(part)) if error.to_string().contains(part) => {}
             (result, _) => panic!("{labels}: {result:?}"),
         }
     }
@@ -46,10 +47,10 @@ fn service_with_data_has_at_most_one_replica() {
     let check = |labels| {
         let mut spec = spec(labels);
         spec.task.container.mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
-        check_scaling(&spec)
+        check_spec(&spec, Default::default())
     };
     assert_eq!(check("=0..1 | .query=queue"), Ok(()));
-    assert!(check("=1..2").unwrap_err().contains("would not have the volume data"));
+    assert!(check("=1..2").unwrap_err().to_string().contains("would not have the volume data"));
 }
 
 #[test]

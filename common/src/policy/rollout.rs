@@ -1,20 +1,15 @@
-//! The labels `swarm.rollout.*`, which turn the updates of a service into canary or blue-green rollouts. Pure.
+//! The labels `swarm.rollout.*`, which turn the updates of a service into canary or blue-green rollouts.
 //!
-//! Not here: the progress of a rollout (`rollout`), and the decisions (`rollout` and `decide::rollout` in
+//! Not here: the progress of a rollout (`object::rollout`), and the decisions (`rollout` and `decide::rollout` in
 //! `manager/state`).
 
 use std::fmt;
 use std::time::Duration;
 
-use super::fixed_address::FIXED_ADDRESS_LABEL;
-use super::http_labels::is_route_path;
-use super::labels::ConfigLabel;
-use super::ports::{EndpointMode, PublishMode};
-use super::slot_order::SlotOrder;
-use super::volume::{has_single_writer, local_data};
-use super::{ServiceMode, ServiceSpec};
+use super::http_syntax::is_route_path;
+use super::table::{Label, LabelReader, LabelledObject, not_blank, set};
+use crate::object::{AccessRole, FeatureLevel, ServiceMode, ServiceSpec};
 
-pub const ROLLOUT_PREFIX: &str = "swarm.rollout.";
 pub const CANARY_LABEL: &str = "swarm.rollout.canary";
 pub const WEIGHT_LABEL: &str = "swarm.rollout.weight";
 pub const HOLD_LABEL: &str = "swarm.rollout.hold";
@@ -31,50 +26,81 @@ const HOLD_DEFAULT: Duration = Duration::from_secs(120);
 /// Only applies to blue-green rollouts. A canary would need room for a second task in every slot to keep the old tasks.
 const KEEP_DEFAULT: Duration = Duration::from_secs(300);
 
-pub const ROLLOUT_LABELS: [ConfigLabel; 6] = [
-    ConfigLabel {
+pub(super) const LABELS: &[Label] = &[
+    Label {
         name: CANARY_LABEL,
-        has_port_suffix: false,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
         values: "a number of tasks, a percentage of the replicas such as 10%, or off",
         help: "starts these new tasks next to the old ones before an update continues. 100% is a blue-green rollout",
-        is_valid: |value| value == "off" || CanarySize::parse(value).is_some(),
+        read: LabelReader::Whole(|policy, text| {
+            text == "off" || set(&mut policy.rollout.canary, CanarySize::parse(text))
+        }),
     },
-    ConfigLabel {
+    Label {
         name: WEIGHT_LABEL,
-        has_port_suffix: false,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
         values: "rising percentages below 100%, such as 5%,25%",
         help: "sets the share of the traffic that the new tasks receive in each step",
-        is_valid: |value| parse_weights(value).is_some(),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.rollout.weights, parse_weights(text))),
     },
-    ConfigLabel {
+    Label {
         name: HOLD_LABEL,
-        has_port_suffix: false,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
         values: "a duration of up to 7 days, such as 2m, or manual",
         help: "sets how long each step lasts",
-        is_valid: |value| parse_hold(value).is_some(),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.rollout.hold, parse_hold(text))),
     },
-    ConfigLabel {
+    Label {
         name: GATE_LABEL,
-        has_port_suffix: false,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
         values: "limits such as failures<1%,http5xx<1%,latency<500ms,restarts=0, and at most one path=8080/check",
         help: "withdraws new tasks that exceed a limit and are clearly worse than the old tasks",
-        is_valid: |value| parse_gates(value).is_some(),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.rollout.gates, parse_gates(text))),
     },
-    ConfigLabel {
+    Label {
         name: KEEP_LABEL,
-        has_port_suffix: false,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
         values: "a duration of up to 7 days, such as 10m or 0s",
         help: "keeps the old tasks running without traffic after the last step, for a fast rollback",
-        is_valid: |value| parse_duration(value).is_some(),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.rollout.keep, parse_duration(text))),
     },
-    ConfigLabel {
+    Label {
         name: QUERY_LABEL,
-        has_port_suffix: false,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
         values: "a PromQL query, in which @tasks stands for the IDs of tasks",
         help: "provides the number for a gate such as query<0.01",
-        is_valid: |value| !value.trim().is_empty(),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.rollout.query, not_blank(text))),
     },
 ];
+
+#[derive(Debug, Default)]
+pub struct RolloutLabels {
+    canary: Option<CanarySize>,
+    weights: Option<Vec<u8>>,
+    /// `Some(None)` if a user ends each step.
+    hold: Option<Option<Duration>>,
+    pub gates: Option<Vec<RolloutGate>>,
+    keep: Option<Duration>,
+    pub query: Option<String>,
+}
+
+impl RolloutLabels {
+    pub(super) fn has_canary(&self) -> bool {
+        self.canary.is_some()
+    }
+}
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct RolloutPolicy {
@@ -107,7 +133,7 @@ pub enum RolloutGate {
     Query(f64),
 }
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum CanarySize {
     Tasks(u64),
     Percent(u8),
@@ -116,8 +142,8 @@ enum CanarySize {
 impl RolloutPolicy {
     /// Returns `None` if updates of the service are rolling updates.
     pub fn of(spec: &ServiceSpec) -> Option<Self> {
-        let label = |name: &str| spec.labels.get(name).map(String::as_str);
-        let size = CanarySize::parse(label(CANARY_LABEL)?)?;
+        let labels = &spec.policy().rollout;
+        let size = labels.canary?;
         let ServiceMode::Replicated { replicas } = spec.mode else { return None };
         let (canaries, weight) = match size {
             CanarySize::Percent(100) => (replicas, 0),
@@ -128,7 +154,7 @@ impl RolloutPolicy {
                 (tasks, percent.clamp(1, 50) as u8)
             }
         };
-        let weights = label(WEIGHT_LABEL).and_then(parse_weights).unwrap_or_else(|| vec![weight]);
+        let weights = labels.weights.clone().unwrap_or_else(|| vec![weight]);
         // Without traffic, gates detect nothing, so only a user can judge the new tasks.
         let hold = (weights != [0]).then_some(HOLD_DEFAULT);
         let keep = if size == CanarySize::Percent(100) { KEEP_DEFAULT } else { Duration::ZERO };
@@ -136,9 +162,9 @@ impl RolloutPolicy {
             replicas,
             canaries,
             weights,
-            hold: label(HOLD_LABEL).and_then(parse_hold).unwrap_or(hold),
-            gates: label(GATE_LABEL).and_then(parse_gates),
-            keep: label(KEEP_LABEL).and_then(parse_duration).unwrap_or(keep),
+            hold: labels.hold.unwrap_or(hold),
+            gates: labels.gates.clone(),
+            keep: labels.keep.unwrap_or(keep),
         })
     }
 
@@ -204,40 +230,6 @@ impl CanarySize {
     }
 }
 
-/// Checks that old and new tasks of the service can run at the same time, and that the mesh can divide their traffic.
-pub fn check_rollout(spec: &ServiceSpec) -> Result<(), String> {
-    if spec.labels.get(CANARY_LABEL).is_none_or(|value| value == "off") {
-        return Ok(());
-    }
-    let gates = spec.labels.get(GATE_LABEL).and_then(|value| parse_gates(value)).unwrap_or_default();
-    if gates.iter().any(|gate| matches!(gate, RolloutGate::Query(_))) != spec.labels.contains_key(QUERY_LABEL)
-    {
-        return Err(format!(
-            "service {}: a gate such as query<0.01 and the label {QUERY_LABEL} only work together. Set both or neither",
-            spec.name
-        ));
-    }
-    let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-    let reason = if !matches!(spec.mode, ServiceMode::Replicated { .. }) {
-        "it is not a replicated service"
-    } else if !local_data(&spec.task.container).is_empty() || has_single_writer(spec) {
-        "old and new tasks would write to the same data"
-    } else if spec.labels.contains_key(FIXED_ADDRESS_LABEL) {
-        "old and new tasks would have the same fixed address"
-    } else if SlotOrder::is_requested(spec) {
-        "its tasks are replaced in the order of their slots"
-    } else if spec.endpoint_mode() != EndpointMode::Vip || ports.any(|port| port.mode == PublishMode::Host) {
-        "its clients connect to tasks directly, with endpoint mode dnsrr or a port in mode host"
-    } else {
-        return Ok(());
-    };
-    Err(format!(
-        "service {} cannot have canary or blue-green rollouts: {reason}. Use rolling updates with --canary off, or \
-         remove the label {CANARY_LABEL}",
-        spec.name
-    ))
-}
-
 /// Formats a duration of a label, such as `2m`.
 pub fn duration_text(duration: Duration) -> String {
     humantime::format_duration(duration).to_string()
@@ -269,12 +261,11 @@ fn parse_duration(value: &str) -> Option<Duration> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::container::Mount;
-    use super::super::labels::check_labels;
     use super::*;
+    use crate::policy::check::check_labels;
 
     fn spec(replicas: u64, name: &str, value: &str) -> ServiceSpec {
-        let labels = [(format!("{ROLLOUT_PREFIX}{name}"), value.to_owned())].into();
+        let labels = [(format!("swarm.rollout.{name}"), value.to_owned())].into();
         ServiceSpec { labels, mode: ServiceMode::Replicated { replicas }, ..ServiceSpec::default() }
     }
 
@@ -292,7 +283,7 @@ mod tests {
         ];
         for (name, valid, invalid) in cases {
             for value in valid.iter().chain(invalid) {
-                let result = check_labels(&spec(1, name, value).labels);
+                let result = check_labels(LabelledObject::Service, &spec(1, name, value).labels);
                 assert_eq!(result.is_ok(), valid.contains(value), "{name}={value}: {result:?}");
             }
         }
@@ -315,17 +306,5 @@ mod tests {
             assert_eq!(actual, (canaries, weight, is_manual, additional), "{value} of {replicas}");
         }
         assert_eq!(RolloutPolicy::of(&spec(3, "canary", "off")), None);
-    }
-
-    #[test]
-    fn service_with_local_data_is_refused() {
-        let mut spec = spec(3, "canary", "1");
-        assert_eq!(check_rollout(&spec), Ok(()));
-        spec.task.container.mounts.push(Mount {
-            source: "db".into(),
-            target: "/db".into(),
-            ..Mount::default()
-        });
-        assert!(check_rollout(&spec).unwrap_err().contains("the same data"));
     }
 }

@@ -1,17 +1,12 @@
-//! The `swarm.http.*` labels of services, and the syntax of their values. Pure.
-//!
-//! Not here: the routes that result from the labels (`http` in `manager/state`).
+//! The syntax of domains, paths, headers and other values in the labels of routes, including those for Traefik.
 
 use std::net::IpAddr;
-use std::num::{NonZeroU16, NonZeroU32};
 use std::time::Duration;
 
 use hyper::header::{HeaderName, HeaderValue};
 
-use super::Cidr;
-use super::labels::{ConfigLabel, parses};
+use crate::object::Cidr;
 
-pub const HTTP_PREFIX: &str = "swarm.http.";
 /// Maximum number of domains, addresses, headers or users in one label.
 pub const LIST_ITEMS_MAX: usize = 100;
 /// Headers that describe a connection or the length of a message, and that labels therefore cannot set.
@@ -19,45 +14,6 @@ const RESERVED_HEADERS: [&str; 7] =
     ["connection", "content-length", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
 /// Highest accepted cost of a bcrypt hash. A check with this cost takes about a quarter of a second.
 const BCRYPT_COST_MAX: u8 = 12;
-
-macro_rules! http_labels {
-    ($($name:literal, $values:expr, $is_valid:expr, $help:literal;)+) => {
-        pub const HTTP_LABELS: &[ConfigLabel] = &[$(ConfigLabel {
-            name: concat!("swarm.http.", $name),
-            has_port_suffix: !matches!($name.as_bytes(), b"port"),
-            values: $values,
-            help: $help,
-            is_valid: $is_valid,
-        }),+];
-    };
-}
-
-const SWITCH: &str = "true or false";
-const HEADERS: &str = "headers such as X-Frame-Options: DENY | Server:";
-
-http_labels! {
-    "host", "domains in lower case, such as shop.example.com,*.example.org", |value| parse_hosts(value).is_some(),
-        "routes requests for these domains to the service";
-    "path", "a path such as /api", is_route_path, "routes only requests below this path";
-    "port", "a port number", parses::<NonZeroU16>, "selects the port on which the tasks listen";
-    "scheme", "http or h2c", |value| matches!(value, "http" | "h2c"), "selects the protocol of the tasks";
-    "tls", "auto, off, secret:NAME or secret:CERTIFICATE,KEY",
-        |value| matches!(value, "auto" | "off") || parse_secrets(value).is_some(),
-        "selects the source of the certificate";
-    "redirect", SWITCH, parses::<bool>, "redirects HTTP to HTTPS";
-    "strip", SWITCH, parses::<bool>, "removes the path of the route from requests";
-    "sticky", SWITCH, parses::<bool>, "sends all requests of a browser to the same task";
-    "auth", "secret:NAME", |value| parse_secrets(value).is_some(), "requires a password from this htpasswd file";
-    "allow", "addresses and ranges, such as 10.0.0.0/8,192.0.2.7", |value| parse_ranges(value).is_some(),
-        "rejects clients with other addresses";
-    "rate", "a number of requests per second", parses::<NonZeroU32>, "limits the requests of each client";
-    "max-body", "a size, such as 512k or 10m", |value| parse_size(value).is_some(), "limits the size of requests";
-    "timeout", "a duration, such as 30s or 5m", |value| parse_duration(value).is_some(),
-        "limits the time until a task begins its response";
-    "request-headers", HEADERS, |value| parse_headers(value).is_some(), "sets or removes headers of requests";
-    "response-headers", HEADERS, |value| parse_headers(value).is_some(), "sets or removes headers of responses";
-    "log", SWITCH, parses::<bool>, "writes each request to the log of the daemon";
-}
 
 fn list<'a, T>(items: impl Iterator<Item = &'a str>, parse: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
     let items = items.map(str::trim).filter(|item| !item.is_empty()).take(LIST_ITEMS_MAX + 1);
@@ -146,8 +102,10 @@ pub fn parse_users(value: &str) -> Option<Vec<(String, String)>> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::labels::check_labels;
     use super::*;
+    use crate::policy::check::check_labels;
+    use crate::policy::http::HTTP_PREFIX;
+    use crate::policy::table::LabelledObject;
 
     #[test]
     fn values_are_checked() {
@@ -166,7 +124,10 @@ mod tests {
         ];
         for (label, valid, invalid) in cases {
             for value in valid.iter().chain(invalid) {
-                let result = check_labels(&[(format!("{HTTP_PREFIX}{label}"), value.to_string())].into());
+                let result = check_labels(
+                    LabelledObject::Service,
+                    &[(format!("{HTTP_PREFIX}{label}"), value.to_string())].into(),
+                );
                 assert_eq!(result.is_ok(), valid.contains(value), "{label}={value}: {result:?}");
             }
         }

@@ -1,0 +1,140 @@
+//! The properties of a spec that the table in `conflicts` combines.
+
+use super::backup::can_be_copied;
+use super::job::{JobPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
+use super::other_schedulers::foreign_job;
+use super::rollout::RolloutGate;
+use super::scaling::{ReplicaRange, SCALE_LABEL, ScalePolicy, ScaleSignal};
+use super::slot_order::SlotOrder;
+use crate::object::container::Mount;
+use crate::object::ports::{EndpointMode, PublishMode};
+use crate::object::volume::{has_single_writer, local_data};
+use crate::object::{LocalData, ServiceMode, ServiceSpec};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpecProperty {
+    NotReplicated,
+    NotJob,
+    /// More than one task can run at the same time.
+    SeveralTasks,
+    OrderedSlots,
+    Dnsrr,
+    HostPort,
+    FixedAddress,
+    DataOnNode,
+    SingleWriter,
+    /// The service or one of its volumes has a schedule for backups.
+    Backup,
+    NoVolumeForBackup,
+    Schedule,
+    /// Any label `swarm.schedule*`.
+    ScheduleOption,
+    NoSchedule,
+    TooManyCompletions,
+    Scaling,
+    ScalingAboveOne,
+    ScalingToZero,
+    /// Any label `swarm.scale*`.
+    ScaleOption,
+    NoScaleRange,
+    NothingWakes,
+    MemoryShareOfNothing,
+    TargetWithoutQuery,
+    ScheduleOutsideRange,
+    Canary,
+    QueryOrGateAlone,
+}
+
+impl SpecProperty {
+    /// Returns `None` if the spec does not have the property. Otherwise, returns the subject for the message, which is
+    /// empty if the property has none. `job` is the policy of a scheduled job.
+    pub(super) fn find(self, spec: &ServiceSpec, job: Option<&JobPolicy>) -> Option<String> {
+        let policy = spec.policy();
+        let (scaling, rollout) = (&policy.scaling, &policy.rollout);
+        let mut mounts = spec.task.container.mounts.iter();
+        let holds = match self {
+            Self::NotReplicated => !matches!(spec.mode, ServiceMode::Replicated { .. }),
+            Self::NotJob => !spec.mode.is_job(),
+            Self::SeveralTasks => has_several_tasks(spec, job),
+            Self::OrderedSlots => SlotOrder::is_requested(spec),
+            Self::Dnsrr => spec.endpoint_mode() == EndpointMode::Dnsrr,
+            Self::HostPort => {
+                let mut ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+                ports.any(|port| port.mode == PublishMode::Host)
+            }
+            Self::FixedAddress => !policy.fixed_addresses.is_empty(),
+            Self::DataOnNode => return local_data(&spec.task.container).first().map(ToString::to_string),
+            Self::SingleWriter => has_single_writer(spec),
+            Self::Backup => policy.backup.schedule.is_some() || mounts.any(requests_backups),
+            Self::NoVolumeForBackup => {
+                let is_copied =
+                    |mount: &Mount| LocalData::of_mount(mount).is_some_and(|data| can_be_copied(spec, &data));
+                !mounts.clone().any(is_copied)
+                    || mounts.any(|mount| requests_backups(mount) && !is_copied(mount))
+            }
+            Self::Schedule => policy.job.schedule.is_some(),
+            Self::ScheduleOption => return policy.first_label(SCHEDULE_LABEL).map(Into::into),
+            Self::NoSchedule => policy.job.schedule.is_none() && foreign_job(spec).is_none(),
+            Self::TooManyCompletions => {
+                let ServiceMode::ReplicatedJob { completions, .. } = spec.mode else { return None };
+                return (completions > RUN_TASKS_MAX)
+                    .then(|| format!("{completions}, at most {RUN_TASKS_MAX}"));
+            }
+            Self::Scaling => scaling.range.is_some(),
+            Self::ScalingAboveOne => scaling.range.is_some_and(|range| range.max() > 1),
+            Self::ScalingToZero => scaling.range.is_some_and(|range| range.min() == 0),
+            Self::ScaleOption => return policy.first_label(SCALE_LABEL).map(Into::into),
+            Self::NoScaleRange => scaling.range.is_none(),
+            Self::NothingWakes => !can_wake(spec),
+            Self::MemoryShareOfNothing => {
+                let mut targets = ScalePolicy::of(spec)?.targets.into_iter();
+                scaling.memory_share.is_some()
+                    && !targets.any(|(signal, _)| signal == ScaleSignal::MemoryBytes)
+            }
+            Self::TargetWithoutQuery => scaling.query_target.is_some() && scaling.query.is_none(),
+            Self::ScheduleOutsideRange => {
+                let range = scaling.range?;
+                let is_outside =
+                    |inner: &ReplicaRange| !range.contains(inner.min()) || !range.contains(inner.max());
+                return scaling
+                    .schedule
+                    .iter()
+                    .map(|(_, inner)| *inner)
+                    .find(is_outside)
+                    .map(|inner| inner.to_string());
+            }
+            Self::Canary => rollout.has_canary(),
+            Self::QueryOrGateAlone => {
+                let mut gates = rollout.gates.iter().flatten();
+                gates.any(|gate| matches!(gate, RolloutGate::Query(_))) != rollout.query.is_some()
+            }
+        };
+        holds.then(String::new)
+    }
+}
+
+fn requests_backups(mount: &Mount) -> bool {
+    mount.policy().is_some_and(|policy| policy.backup.schedule.is_some())
+}
+
+fn has_several_tasks(spec: &ServiceSpec, job: Option<&JobPolicy>) -> bool {
+    let runs_overlap = job.is_some_and(|job| job.overlap == OverlapPolicy::Allow);
+    match job.map_or(spec.mode, |job| job.mode) {
+        ServiceMode::Replicated { replicas: tasks }
+        | ServiceMode::ReplicatedJob { concurrent_max: tasks, .. } => tasks > 1 || runs_overlap,
+        ServiceMode::Global | ServiceMode::GlobalJob => true,
+    }
+}
+
+/// Returns `true` if a connection, a query or the time can start a service without tasks.
+fn can_wake(spec: &ServiceSpec) -> bool {
+    let scaling = &spec.policy().scaling;
+    let has_address = spec.endpoint_mode() == EndpointMode::Vip && !spec.task.networks.is_empty();
+    // This includes the labels for Traefik.
+    let has_domain = spec.labels.keys().any(|label| label.contains(".http."));
+    spec.publishes_in_ingress()
+        || has_address
+        || has_domain
+        || scaling.query.is_some()
+        || !scaling.schedule.is_empty()
+}
