@@ -60,6 +60,8 @@ pub enum Subject {
     Troubleshooting,
     /// Move from Docker's Swarm mode
     Migrating,
+    /// Look up the labels of services, volumes, nodes and networks
+    Labels,
     #[command(external_subcommand)]
     Command(Vec<String>),
 }
@@ -82,6 +84,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Security) => page(include_str!("../../guide/security.md")),
         Some(Subject::Troubleshooting) => page(include_str!("../../guide/troubleshooting.md")),
         Some(Subject::Migrating) => page(include_str!("../../guide/migrating.md")),
+        Some(Subject::Labels) => page(&super::help_labels::markdown()),
         Some(Subject::Command(path)) => command_help(&path)?,
     };
     let text = if io::stdout().is_terminal() { text.ansi().to_string() } else { text.to_string() };

@@ -17,6 +17,7 @@ pub mod events;
 pub mod exec;
 pub mod gossip;
 pub mod help;
+mod help_labels;
 pub mod http;
 pub mod image;
 pub mod info;
