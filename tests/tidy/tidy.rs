@@ -5,6 +5,7 @@
 
 mod cycles;
 mod dependencies;
+mod labels;
 mod programs;
 mod proposals;
 
@@ -84,6 +85,7 @@ fn workspace_follows_all_rules() {
         pure_code_has_no_side_effects(&files),
         external_crates_have_one_owner(&files),
         proposals::api_proposes_in_one_place(&files),
+        labels::only_the_policy_reads_labels(&files),
         dependencies::crates_only_have_allowed_dependencies(&files),
         long_files_have_a_reason(&files),
         files_have_a_module_header(&files),
@@ -108,8 +110,6 @@ fn pure_code_has_no_side_effects(files: &[SourceFile]) -> Violations {
     let is_pure = |file: &&SourceFile| {
         is_within(&file.path, &folders) || header(&file.text).split(' ').any(|word| word == PURE_FILE)
     };
-    let is_test =
-        |path: &str| path.ends_with("_test.rs") || path.contains("/tests/") || path.ends_with("/tests.rs");
     for file in rust(files).filter(|file| !is_test(&file.path)).filter(is_pure) {
         let code = without_comments_and_strings(&file.text);
         for (number, line) in without_tests(&code).lines().enumerate() {
@@ -131,6 +131,13 @@ fn pure_code_has_no_side_effects(files: &[SourceFile]) -> Violations {
         }
     }
     complaints
+}
+
+fn is_test(path: &str) -> bool {
+    path.starts_with("tests/")
+        || path.contains("/tests/")
+        || path.ends_with("_test.rs")
+        || path.ends_with("/tests.rs")
 }
 
 fn external_crates_have_one_owner(files: &[SourceFile]) -> Violations {
