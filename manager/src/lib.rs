@@ -5,16 +5,13 @@
 //!   should change. They are in a crate of their own, `manager/state`.
 //! - `api` and `audit`: the HTTP API and its audit log, in the crate `manager/api`.
 //! - `raft`: replicates the state between the managers. `forward`: writes and reads from any manager.
-//! - `control`: the leader's loop that carries out the decisions.
+//! - `control`: the leader's loop that makes and writes the decisions. `effects`: the I/O that they request.
 //! - `contacts`: nodes through which a manager finds the others. `copies`: detects node identities that are in use
 //!   twice.
 //! - `dispatch`: sessions with nodes. `secret_driver`: secrets from external providers. `ca`: certificates and join
 //!   tokens.
-//! - `images`: distributes images between nodes without a registry. `volumes`: moves and copies volumes.
+//! - `images`: distributes images between nodes without a registry.
 //! - `blobs`: stores large project files outside of the Raft log.
-//! - `https`: orders the certificates of domains.
-//! - `rollout_gates`: checks the gates of canary and blue-green rollouts.
-//! - `scaling`: scales services automatically. `prometheus`: sends PromQL queries.
 //! - `metrics`: Prometheus metrics of the manager.
 
 mod blobs;
@@ -23,17 +20,13 @@ pub mod contacts;
 pub mod control;
 mod copies;
 pub mod dispatch;
+pub mod effects;
 pub mod forward;
-pub mod https;
 pub mod images;
 pub mod manager;
 pub mod metrics;
-mod prometheus;
 pub mod raft;
-mod rollout_gates;
-mod scaling;
 pub mod secret_driver;
-mod volumes;
 
 pub use cluster_api::{self as api, audit};
-pub use cluster_state::{decide, http, load, problems, rollout, root_ca, store};
+pub use cluster_state::{decide, http, load, problems, rollout, root_ca, scaling, store};

@@ -56,7 +56,6 @@ use crate::raft::{
 };
 use crate::secret_driver::SecretDrivers;
 use crate::store::{ClusterStore, FeedError, ObjectWrite, ProposedChange};
-use crate::volumes;
 
 /// How long a stopping leader waits for another manager to take over the leadership.
 const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
@@ -161,6 +160,7 @@ impl ManagerHandle {
             };
             let control = ControlLoop {
                 forward: manager.forward.clone(),
+                control: Arc::new(manager.clone()),
                 gossip: manager.gossip.clone(),
                 identity: manager.identity.clone(),
                 sessions: manager.sessions.clone(),
@@ -171,21 +171,6 @@ impl ManagerHandle {
             manager.tasks.spawn_until_stopped(manager.clone().follow_cluster());
             manager.tasks.spawn_until_stopped(manager.clone().follow_leadership());
             manager.tasks.spawn_until_stopped(manager.clone().follow_blobs());
-            manager
-                .tasks
-                .spawn_until_stopped(volumes::run_jobs(Arc::new(manager.clone()), manager.tasks.clone()));
-            let domains = crate::https::manage_domains(Arc::new(manager.clone()), manager.tasks.clone());
-            manager.tasks.spawn_until_stopped(domains);
-            let scaling = crate::scaling::ScalingLoop {
-                control: Arc::new(manager.clone()),
-                clock: manager.forward.clock.clone(),
-                load: manager.forward.load.clone(),
-                wakes: manager.sessions.wakes.clone(),
-            };
-            manager.tasks.spawn_until_stopped(scaling.run());
-            let (clock, load) = (manager.forward.clock.clone(), manager.forward.load.clone());
-            let rollouts = crate::rollout_gates::watch_rollouts(Arc::new(manager.clone()), clock, load);
-            manager.tasks.spawn_until_stopped(rollouts);
             Ok(manager)
         })
     }

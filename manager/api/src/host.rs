@@ -143,10 +143,6 @@ pub trait ClusterControl: Send + Sync + 'static {
     /// Only a successful write in the same term proves that the state was current.
     fn tables_if_leader(&self) -> Option<(Tables, RaftLeaderTerm)>;
 
-    /// Returns `true` until this manager learns that its term `lead` has ended. Work in progress must use this function,
-    /// because `tables_if_leader` also returns `None` while the other managers respond late.
-    fn leads_in(&self, lead: RaftLeaderTerm) -> bool;
-
     /// Writes all of `changes` or none, if this manager still leads in the term `lead`. If the term has ended, writes
     /// nothing and returns `None`.
     fn propose_in_term(

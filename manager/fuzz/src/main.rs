@@ -20,7 +20,11 @@ const TARGETS: [FuzzTarget; 9] = [
     FuzzTarget { name: "api", run: api::run, seeds: api::seeds },
     FuzzTarget { name: "service-spec", run: manager::api::fuzz::service_spec, seeds: api::spec_seeds },
     FuzzTarget { name: "http-labels", run: manager::http::fuzz, seeds: manager::http::fuzz_seeds },
-    FuzzTarget { name: "acme-response", run: manager::https::fuzz, seeds: manager::https::fuzz_seeds },
+    FuzzTarget {
+        name: "acme-response",
+        run: manager::effects::acme::fuzz,
+        seeds: manager::effects::acme::fuzz_seeds,
+    },
 ];
 
 libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| common_fuzz::run(data));

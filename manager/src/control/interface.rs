@@ -10,11 +10,15 @@ use common::time::{Monotonic, Timestamp};
 use common::transport::Peer;
 use gossip::{GossipNode, GossipUpdate};
 
+use super::{ControlEffect, EffectEvent};
 use crate::decide::liveness::SessionActivity;
 use crate::decide::roles::RoleStep;
 use crate::decide::rotate_root::RotationStep;
+use crate::decide::volume_jobs::StoredJob;
 use crate::decide::{NodeReason, ServiceReason};
 use crate::dispatch::SessionEvent;
+use crate::http::orders::OrderFailure;
+use crate::load::LeaderLoad;
 use crate::raft::MemberStatus;
 use crate::store::{ClusterStore, ProposedChange};
 
@@ -32,9 +36,10 @@ pub struct ControlSettings {
 
 impl ControlSettings {
     pub fn new(me: Peer) -> Self {
-        // Nodes come first, so that the tasks of a lost node are replaced in the same pass.
-        let topics =
-            &[ControlTopic::Nodes, ControlTopic::Roles, ControlTopic::Cluster, ControlTopic::Services];
+        use ControlTopic::*;
+        // Nodes come first, so that the tasks of a lost node are replaced in the same pass. The topics that can wait come
+        // after the services.
+        let topics = &[Nodes, Roles, Cluster, Services, Scaling, Rollouts, VolumeJobs, Certificates];
         Self { me, topics, tasks_max: DECISION_TASKS_MAX, full_pass_period: FULL_PASS_PERIOD }
     }
 }
@@ -50,6 +55,14 @@ pub enum ControlTopic {
     Cluster,
     /// Services and tasks.
     Services,
+    /// The replicas of services that are scaled automatically.
+    Scaling,
+    /// The gates of canary and blue-green rollouts.
+    Rollouts,
+    /// Moves, copies, backups and restores of volumes.
+    VolumeJobs,
+    /// The owners and the certificates of domains.
+    Certificates,
 }
 
 /// An event that starts a pass. Changes in the store need no event, because the state machine reads the change feed.
@@ -65,6 +78,7 @@ pub enum ControlEvent {
     RoleStepEnded {
         succeeded: bool,
     },
+    Effect(EffectEvent),
 }
 
 /// The time and the leader's observations at the moment of a call. The state machine only reads them.
@@ -83,6 +97,8 @@ pub struct ControlView<'a> {
     pub members: &'a [MemberStatus],
     /// Index of the last entry in the leader's Raft log.
     pub last_log: u64,
+    /// The load that the nodes have reported.
+    pub load: LeaderLoad,
 }
 
 impl<'a> ControlView<'a> {
@@ -98,6 +114,7 @@ impl<'a> ControlView<'a> {
             has_majority: true,
             members: &[],
             last_log: 0,
+            load: LeaderLoad::default(),
         }
     }
 
@@ -117,6 +134,8 @@ pub struct ControlDecision {
     pub probes: Vec<NodeId>,
     /// Step to start in the background. Its result must be passed as `ControlEvent::RoleStepEnded`.
     pub role_step: Option<PlannedRoleStep>,
+    /// Effects to start before the proposals are written. Their events must be passed as `ControlEvent::Effect`.
+    pub effects: Vec<ControlEffect>,
     pub reasons: Vec<ControlReason>,
 }
 
@@ -141,4 +160,10 @@ pub enum ControlReason {
     /// All managers have supported a higher feature level for `FINISH_DELAY`, or the level has just risen.
     Upgrade,
     Service(ServiceReason),
+    VolumeJobEnded(Box<StoredJob>),
+    /// The result is the time at which the new certificate expires.
+    OrderEnded {
+        domain: String,
+        result: Result<Timestamp, OrderFailure>,
+    },
 }

@@ -3,6 +3,8 @@
 //! A new leader first applies everything that was committed before its term. Then it accepts sessions, announces its
 //! leadership by gossip, and checks every node once.
 
+use std::sync::Arc;
+
 use common::identity::NodeIdentity;
 use common::limits::CONTROL_RETRY;
 use common::object::Version;
@@ -17,15 +19,19 @@ use tracing::{debug, info};
 use super::ControlSettings;
 use super::term::LeaderTerm;
 use super::traffic_probes::TrafficProbes;
+use crate::api::ClusterControl;
 use crate::contacts::contacts;
 use crate::dispatch::follow::wake_sessions;
 use crate::dispatch::session::SessionLeadership;
 use crate::dispatch::{SessionEvent, Sessions};
+use crate::effects::EffectRunner;
 use crate::forward::Forward;
 
 /// The control loop of the leader, with the parts of the manager that it uses.
 pub struct ControlLoop {
     pub forward: Forward,
+    /// Gives effects their access to the nodes.
+    pub control: Arc<dyn ClusterControl>,
     pub gossip: GossipHandle,
     pub identity: watch::Receiver<NodeIdentity>,
     pub sessions: Sessions,
@@ -106,7 +112,8 @@ impl ControlLoop {
             self.sessions.clone(),
             beside.clone(),
         );
-        control.with_probes(probes).run(term, &mut self.events).await;
+        let effects = EffectRunner::new(self.control.clone(), beside.clone(), self.tasks.clone());
+        control.with_background_work(probes, effects).run(term, &mut self.events).await;
         beside.stop().await;
         info!(term, "stopped leading");
     }

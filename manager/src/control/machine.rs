@@ -16,10 +16,16 @@ use common::random::Random;
 use common::time::{Monotonic, Timestamp};
 use gossip::{GossipEvent, GossipUpdate};
 
+use super::certificates::{CertificateControl, OrderStep};
 use super::cluster::decide_cluster;
 use super::nodes::NodeControl;
 use super::roles::RoleControl;
-use super::{ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView};
+use super::rollouts::RolloutControl;
+use super::scaling::ScalingControl;
+use super::volume_jobs::VolumeJobControl;
+use super::{
+    ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, EffectEvent,
+};
 use crate::decide::{Ctx, Planner};
 use crate::dispatch::SessionEvent;
 use crate::dispatch::session::SessionId;
@@ -42,6 +48,10 @@ pub struct ControlMachine {
     roles: RoleControl,
     is_cluster_dirty: bool,
     planner: Planner,
+    scaling: ScalingControl,
+    rollouts: RolloutControl,
+    volume_jobs: VolumeJobControl,
+    certificates: CertificateControl,
     /// Session and number of the reports that the planner has received, but that may not be in the store yet.
     unwritten_reports: Vec<(SessionId, u64)>,
     written_reports: Vec<(SessionId, u64)>,
@@ -75,6 +85,10 @@ impl ControlMachine {
             roles: RoleControl::default(),
             is_cluster_dirty: false,
             planner: Planner::new(tables),
+            scaling: ScalingControl::new(),
+            rollouts: RolloutControl::new(),
+            volume_jobs: VolumeJobControl::new(),
+            certificates: CertificateControl::new(),
             unwritten_reports: Vec::new(),
             written_reports: Vec::new(),
         }
@@ -137,6 +151,10 @@ impl ControlMachine {
                 let reasons = decision.reasons.into_iter().map(ControlReason::Service).collect();
                 ControlDecision { proposals: decision.proposals, reasons, ..ControlDecision::default() }
             }
+            ControlTopic::Scaling => self.scaling.decide(&tables, view),
+            ControlTopic::Rollouts => self.rollouts.decide(&tables, view),
+            ControlTopic::VolumeJobs => self.volume_jobs.decide(&tables, view, random),
+            ControlTopic::Certificates => self.certificates.decide(&tables, view),
         };
         self.writing = Some(PendingDecision { topic, proposals_left: decision.proposals.len(), has_failed });
         self.end_decision_if_written();
@@ -147,9 +165,17 @@ impl ControlMachine {
     pub fn proposal_ended(&mut self, store: &ClusterStore, changes: &[ProposedChange], is_written: bool) {
         let Some(writing) = &mut self.writing else { return };
         writing.proposals_left -= 1;
-        writing.has_failed |= !is_written;
-        if !is_written && writing.topic == ControlTopic::Services {
-            self.planner.proposal_failed(changes);
+        match writing.topic {
+            _ if is_written => {}
+            ControlTopic::Nodes | ControlTopic::Roles | ControlTopic::Cluster => writing.has_failed = true,
+            ControlTopic::Services => {
+                writing.has_failed = true;
+                self.planner.proposal_failed(changes);
+            }
+            // These topics have their own pauses, so that their failures do not delay the next pass.
+            ControlTopic::Scaling | ControlTopic::Rollouts => {}
+            ControlTopic::VolumeJobs => self.volume_jobs.proposal_failed(changes),
+            ControlTopic::Certificates => self.certificates.proposal_failed(),
         }
         // A large decision contains more changes than the change feed keeps, so read the feed in between.
         self.read_feed(store);
@@ -185,6 +211,7 @@ impl ControlMachine {
                 ControlEvent::Gossip(GossipUpdate::Missed) => self.check_all_but_services(store),
                 ControlEvent::Traffic { node, responds } => self.nodes.record_traffic(node, responds),
                 ControlEvent::RoleStepEnded { succeeded } => self.roles.step_ended(succeeded, now),
+                ControlEvent::Effect(event) => self.handle_effect_event(event),
             }
         }
         if now >= self.next_full_pass {
@@ -204,6 +231,10 @@ impl ControlMachine {
             ControlTopic::Cluster => self.is_cluster_dirty.then_some(now),
             ControlTopic::Services if !self.unwritten_reports.is_empty() => Some(now),
             ControlTopic::Services => self.planner.next_at().map(|at| now.plus(at.since(wall))),
+            ControlTopic::Scaling => self.scaling.next_at(),
+            ControlTopic::Rollouts => self.rollouts.next_at(),
+            ControlTopic::VolumeJobs => self.volume_jobs.next_at(now, wall),
+            ControlTopic::Certificates => self.certificates.next_at(now, wall),
         };
         at.map(|at| at.max(now))
     }
@@ -216,6 +247,10 @@ impl ControlMachine {
             ControlTopic::Cluster => self.is_cluster_dirty |= has_failed,
             ControlTopic::Services if !has_failed => self.written_reports.append(&mut self.unwritten_reports),
             ControlTopic::Services | ControlTopic::Roles => {}
+            ControlTopic::Scaling
+            | ControlTopic::Rollouts
+            | ControlTopic::VolumeJobs
+            | ControlTopic::Certificates => {}
         }
         if let Some(pass) = &mut self.pass {
             pass.has_failed |= has_failed;
@@ -229,8 +264,25 @@ impl ControlMachine {
         if let SessionEvent::Reports { from, number, reports } = event {
             reports.into_iter().for_each(|report| self.planner.report(from.node, report));
             self.unwritten_reports.push((from, number));
+        } else if let SessionEvent::Wake(service) = event {
+            self.scaling.wake(service);
         } else if self.settings.topics.contains(&ControlTopic::Nodes) {
             self.nodes.handle_session_event(event, now);
+        }
+    }
+
+    fn handle_effect_event(&mut self, event: EffectEvent) {
+        match event {
+            EffectEvent::ScaleQueried { service, result } => self.scaling.query_ended(service, result),
+            EffectEvent::GateQueried { service, results } => self.rollouts.query_ended(service, results),
+            EffectEvent::PathChecked { check, is_good } => self.rollouts.path_checked(check, is_good),
+            EffectEvent::JobStep { id, step } => self.volume_jobs.step_reported(id, step),
+            EffectEvent::ChallengeOffered { domain, challenge } => {
+                self.certificates.step_reported(domain, OrderStep::Challenge(challenge))
+            }
+            EffectEvent::OrderEnded { domain, result } => {
+                self.certificates.step_reported(domain, OrderStep::End(result))
+            }
         }
     }
 
@@ -283,7 +335,12 @@ impl ControlMachine {
 
     fn record_change(&mut self, store: &ClusterStore, change: &AppliedChange) {
         self.planner.record_change(change);
-        if let AppliedChange::Node { before, after } = change {
+        self.volume_jobs.record_change(change);
+        self.certificates.record_change(change);
+        if let AppliedChange::Service { after, .. } = change {
+            self.scaling.record_change(after.as_deref());
+            self.rollouts.record_change(after.as_deref());
+        } else if let AppliedChange::Node { before, after } = change {
             let (before, after) = (before.as_deref(), after.as_deref());
             self.nodes.record_change(before, after);
             self.roles.record_change(before, after);
@@ -301,5 +358,9 @@ impl ControlMachine {
         store.snapshot().nodes.iter().for_each(|node| self.nodes.wake.node(node.id));
         self.roles.check();
         self.is_cluster_dirty = true;
+        self.scaling.check();
+        self.rollouts.check();
+        self.volume_jobs.check();
+        self.certificates.check();
     }
 }

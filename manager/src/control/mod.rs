@@ -3,28 +3,39 @@
 //!
 //! The loop is a state machine without I/O, which the simulations also run:
 //! - `machine`: what to decide and when, and what follows from the result of a write. `interface`: its inputs and
-//!   outputs.
+//!   outputs. `effect`: the I/O that decisions request.
 //! - `nodes`, `roles`, `cluster`: the parts for node objects, the Raft group and the cluster object. The part for
 //!   services is `decide::Planner`.
-//! - `wake`: which nodes to check, and when.
+//! - `scaling`, `rollouts`, `volume_jobs`, `certificates`: the parts for these features.
+//! - `wake`: which nodes to check, and when. `paced`: limits how often events cause a check.
 //!
 //! The shell around it waits, writes and logs:
 //! - `leader`: starts and stops the loop together with the leadership.
-//! - `term`: runs the state machine during one term.
+//! - `term`: runs the state machine during one term. `reasons`: logs its decisions.
 //! - `steps`: carries out changes to the Raft group in the background.
 //! - `traffic_probes`: checks the traffic processes of nodes whose daemons are silent.
+//!
+//! Not here: the code that carries out the effects (`effects`).
 
+mod certificates;
 mod cluster;
+mod effect;
 mod interface;
 pub mod leader;
 mod machine;
 mod nodes;
+mod paced;
+mod reasons;
 mod roles;
+mod rollouts;
+mod scaling;
 mod steps;
 pub mod term;
 mod traffic_probes;
+mod volume_jobs;
 mod wake;
 
+pub use effect::{CertificateRequest, ControlEffect, EffectEvent};
 pub use interface::{
     ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
 };

@@ -84,7 +84,7 @@ impl NodeControl {
                 self.copies.insert(node, RejectedCopy { addr, at: now });
                 self.wake.node(node);
             }
-            SessionEvent::Reports { .. } => {}
+            SessionEvent::Reports { .. } | SessionEvent::Wake(_) => {}
         }
     }
 

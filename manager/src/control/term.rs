@@ -13,15 +13,14 @@ use futures_util::stream::{self, StreamExt};
 use gossip::{GossipHandle, GossipSubscription, GossipUpdate};
 use tokio::sync::mpsc;
 use tracing::field::Empty;
-use tracing::{Instrument, Span, debug, info, info_span};
+use tracing::{Instrument, Span, debug, info_span};
 
+use super::reasons::log;
 use super::steps::RoleStepRunner;
 use super::traffic_probes::TrafficProbes;
-use super::{
-    ControlDecision, ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlTopic, ControlView,
-};
-use crate::decide::rotate_root::RotationStep;
+use super::{ControlDecision, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
 use crate::dispatch::{SessionEvent, Sessions};
+use crate::effects::EffectRunner;
 use crate::forward::Forward;
 use crate::metrics;
 use crate::store::{ProposedChange, Tables};
@@ -37,6 +36,8 @@ pub struct LeaderTerm {
     gossip: Option<GossipHandle>,
     /// `None` in benchmarks.
     probes: Option<TrafficProbes>,
+    /// `None` in benchmarks.
+    effects: Option<EffectRunner>,
     steps: RoleStepRunner,
     tasks: BackgroundTasks,
 }
@@ -51,11 +52,11 @@ impl LeaderTerm {
     ) -> Self {
         let machine = ControlMachine::new(settings, &forward.store.snapshot(), forward.clock.monotonic());
         let steps = RoleStepRunner::new(forward.clone(), tasks.child());
-        Self { machine, forward, sessions, gossip, probes: None, steps, tasks }
+        Self { machine, forward, sessions, gossip, probes: None, effects: None, steps, tasks }
     }
 
-    pub(super) fn with_probes(self, probes: TrafficProbes) -> Self {
-        Self { probes: Some(probes), ..self }
+    pub(super) fn with_background_work(self, probes: TrafficProbes, effects: EffectRunner) -> Self {
+        Self { probes: Some(probes), effects: Some(effects), ..self }
     }
 
     /// Runs the control loop until the leadership of this term ends or the manager stops.
@@ -87,14 +88,20 @@ impl LeaderTerm {
                     None => break,
                 },
                 Some(result) = async { Some(self.probes.as_mut()?.next_result().await) } => self.machine.receive(result),
+                Some(event) = async { Some(self.effects.as_mut()?.next_event().await) } => {
+                    self.machine.receive(ControlEvent::Effect(event));
+                }
                 () = self.forward.store.feed().wait_for(Version(self.machine.processed_version().0 + 1)) => {}
                 succeeded = self.steps.finished() => self.machine.receive(ControlEvent::RoleStepEnded { succeeded }),
                 () = pause(wait) => {}
                 () = self.tasks.stopping() => break,
             }
-            // Handle all session events that have arrived in the meantime in the same pass.
+            // Handle all events that have arrived in the meantime in the same pass.
             while let Ok(event) = events.try_recv() {
                 self.machine.receive(ControlEvent::Session(event));
+            }
+            while let Some(event) = self.effects.as_mut().and_then(EffectRunner::waiting_event) {
+                self.machine.receive(ControlEvent::Effect(event));
             }
         }
         self.steps.stop().await;
@@ -113,6 +120,9 @@ impl LeaderTerm {
             span.record("proposals", decision.proposals.len());
             decision.probes.into_iter().for_each(|node| self.sessions.probe(node));
             decision.role_step.into_iter().for_each(|step| self.steps.begin(step));
+            if let Some(effects) = &mut self.effects {
+                decision.effects.into_iter().for_each(|effect| effects.start(effect));
+            }
             // The messages about the cluster object report completed changes, so they are logged after the write.
             let (before, after) = match topic == ControlTopic::Cluster {
                 true => (Vec::new(), decision.reasons),
@@ -141,6 +151,7 @@ impl LeaderTerm {
             has_majority: forward.raft.is_followed(),
             members: &raft.members,
             last_log: raft.last_log.unwrap_or_default(),
+            load: forward.load.clone(),
         };
         let decided = self.machine.decide(topic, &view, &mut SystemRandom);
         if topic == ControlTopic::Services {
@@ -174,24 +185,6 @@ impl LeaderTerm {
             is_complete &= result.is_ok();
         }
         is_complete
-    }
-}
-
-fn log(reason: ControlReason) {
-    match reason {
-        ControlReason::NodeState(why) => info!(node.id = %why.node, change = why.text, "node state decided"),
-        ControlReason::RoleDelayed(why) => {
-            info!(node.id = %why.node, reason = why.text, "role change delayed")
-        }
-        ControlReason::Rotation { step, left } => match step {
-            RotationStep::RequestRenewal(nodes) => {
-                info!(nodes = nodes.len(), left, "requested certificate renewal for root CA rotation");
-            }
-            RotationStep::Finish { missing } => info!(missing, "root CA rotation completed"),
-            RotationStep::DropIntermediates => info!("removed intermediate certificates"),
-        },
-        ControlReason::Upgrade => info!("finishing the upgrade of the cluster"),
-        ControlReason::Service(why) => info!(%why, "decided"),
     }
 }
 

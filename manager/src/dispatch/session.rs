@@ -14,7 +14,7 @@ use common::identity::{ValueEncryptionError, ValueEncryptionKey};
 use common::limits::FRAME_BYTES_MAX;
 use common::object::cluster::Authority;
 use common::object::sensitive::SensitiveBytes;
-use common::object::{Node, NodeDescription, NodeId};
+use common::object::{Node, NodeDescription, NodeId, ServiceId};
 use common::random::SystemRandom;
 use common::rate_limit::RateLimiter;
 use common::time::Clock;
@@ -40,7 +40,7 @@ use crate::decide::health::ClockComparison;
 use crate::decide::liveness::SessionActivity;
 use crate::load::LeaderLoad;
 use crate::metrics;
-use crate::scaling::WakeRequests;
+use crate::scaling::is_scaled;
 use crate::secret_driver::{SecretDriverResult, SecretDrivers};
 use crate::store::{ClusterStore, Tables};
 
@@ -72,6 +72,8 @@ pub enum SessionEvent {
     },
     /// The node is stopping, or is leaving the cluster.
     Goodbye(NodeId, GoodbyeReason),
+    /// A connection waits for the first task of a service that was scaled to zero.
+    Wake(ServiceId),
     /// Another machine tried to use the identity of the node, and was refused.
     Copied {
         node: NodeId,
@@ -112,7 +114,6 @@ pub struct Sessions {
     events: mpsc::Sender<SessionEvent>,
     next_number: Arc<AtomicU64>,
     load: LeaderLoad,
-    pub(crate) wakes: WakeRequests,
     routes: RouteCache,
     store: ClusterStore,
     drivers: SecretDrivers,
@@ -161,11 +162,8 @@ impl Sessions {
     ) -> (Self, mpsc::Receiver<SessionEvent>) {
         let (events, receiver) = mpsc::channel(SESSION_EVENTS_MAX);
         let lead = watch::Sender::new(SessionLeadership::Follower(None));
-        let (open, addresses, next_number, load, wakes, routes) = Default::default();
-        (
-            Self { open, addresses, lead, events, next_number, load, wakes, routes, store, drivers, clock },
-            receiver,
-        )
+        let (open, addresses, next_number, load, routes) = Default::default();
+        (Self { open, addresses, lead, events, next_number, load, routes, store, drivers, clock }, receiver)
     }
 
     /// Returns the load that nodes have reported since this manager became the leader.
@@ -376,8 +374,8 @@ impl Sessions {
                     }
                 }
                 NodeMessage::Wake(service) => {
-                    if self.store.snapshot().services.get(service).is_some() {
-                        self.wakes.add(service);
+                    if self.store.snapshot().services.get(service).is_some_and(|found| is_scaled(found)) {
+                        self.send_event(SessionEvent::Wake(service)).await;
                     }
                 }
                 NodeMessage::Goodbye(parting) => {

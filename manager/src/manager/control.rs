@@ -75,10 +75,6 @@ impl ClusterControl for ManagerHandle {
         Some((self.forward.store.snapshot(), lead))
     }
 
-    fn leads_in(&self, lead: RaftLeaderTerm) -> bool {
-        self.forward.raft.leads_in(lead)
-    }
-
     fn propose(&self, changes: Vec<ProposedChange>) -> BoxFuture<'_, Result<Version, ControlError>> {
         Box::pin(async { self.forward.propose(changes).await.map_err(to_control) })
     }

@@ -67,12 +67,6 @@ impl RaftHandle {
         (followed && caught_up).then_some(RaftLeaderTerm { term: lead.term, raft_id: lead.node_id })
     }
 
-    /// Returns `true` until this manager learns that its term `lead` has ended. Late responses do not end a term.
-    pub fn leads_in(&self, lead: RaftLeaderTerm) -> bool {
-        let current = self.shared.instance().raft.as_leader().map(|leader| leader.to_committed_leader_id());
-        current.is_ok_and(|current| current == CommittedLeaderId::new(lead.term, lead.raft_id))
-    }
-
     /// Returns `true` if this manager is the leader and a majority has responded recently.
     pub fn has_majority(&self) -> bool {
         self.shared.has_majority()

@@ -10,10 +10,12 @@ use common::policy::rollout::CANARY_LABEL;
 use common::random::{Random, SeededRandom};
 use common::time::{Monotonic, Timestamp};
 use common::wire::assignment::TaskReport;
-use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
+use manager::control::{
+    ControlEffect, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, EffectEvent,
+};
 use manager::dispatch::SessionEvent;
 use manager::dispatch::session::SessionId;
-use manager::rollout::RolloutWatch;
+use manager::load::LeaderLoad;
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
@@ -30,19 +32,23 @@ const NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 pub struct ServiceWorld {
     pub store: ClusterStore,
     pub control: ControlMachine,
-    pub rollouts: RolloutWatch,
+    pub load: LeaderLoad,
+    /// Effects that the leader has requested, and that the test has not carried out yet.
+    pub effects: Vec<ControlEffect>,
     pub now: Timestamp,
     pub nodes: BTreeMap<String, NodeId>,
     pub images: BTreeMap<String, TaskBehaviour>,
     /// Minimum and maximum number of tasks of each service that served at the same time, since `forget_served`.
     pub served: BTreeMap<ServiceId, (usize, usize)>,
     pub(super) workers: BTreeMap<NodeId, SimulatedWorker>,
-    pub(super) data: DataNodes,
+    pub data: DataNodes,
     pub(super) random: SeededRandom,
     index: u64,
     settings: ControlSettings,
     /// Interval of failing proposals: with 5, about one of five proposals is not written. 0 disables failures.
     pub failing: u64,
+    /// `false` if the other managers respond late to the leader.
+    pub has_majority: bool,
     pub passes: usize,
     /// Number of changes in the largest proposal.
     pub largest: usize,
@@ -51,13 +57,14 @@ pub struct ServiceWorld {
 impl ServiceWorld {
     pub fn new(seed: u64) -> Self {
         let store = ClusterStore::new();
-        let topics = &[ControlTopic::Services]; // the tests set the states of the nodes
+        let topics = &[ControlTopic::Services, ControlTopic::Rollouts]; // the tests set the states of the nodes
         let settings =
             ControlSettings { topics, full_pass_period: NEVER, ..ControlSettings::new(peer(NodeId(0))) };
         Self {
             control: ControlMachine::new(settings, &store.snapshot(), Monotonic::default()),
             store,
-            rollouts: RolloutWatch::default(),
+            load: LeaderLoad::default(),
+            effects: Vec::new(),
             now: EPOCH,
             nodes: BTreeMap::new(),
             images: BTreeMap::new(),
@@ -68,9 +75,28 @@ impl ServiceWorld {
             index: 0,
             settings,
             failing: 0,
+            has_majority: true,
             passes: 0,
             largest: 0,
         }
+    }
+
+    /// Creates a cluster whose leader also decides about scaling, volume jobs and certificates.
+    pub fn with_all_features(seed: u64) -> Self {
+        use ControlTopic::*;
+        let mut world = Self::new(seed);
+        world.settings.topics = &[Services, Scaling, Rollouts, VolumeJobs, Certificates];
+        world.new_leader();
+        world
+    }
+
+    pub fn report(&mut self, event: EffectEvent) {
+        self.control.receive(ControlEvent::Effect(event));
+    }
+
+    /// Returns `true` if no decision is due before the next event.
+    pub fn is_idle(&self) -> bool {
+        self.control.next_at(self.monotonic()).is_some_and(|at| at.since(self.monotonic()) > NEVER / 2)
     }
 
     pub fn service(&self, name: &str) -> Arc<Service> {
@@ -79,7 +105,8 @@ impl ServiceWorld {
 
     /// Replaces the leader. The new one only has the state in the store, and pending reports are lost.
     pub fn new_leader(&mut self) {
-        self.rollouts = RolloutWatch::default();
+        self.load.clear();
+        self.effects.clear();
         self.control = ControlMachine::new(self.settings, &self.store.snapshot(), self.monotonic());
     }
 
@@ -91,45 +118,68 @@ impl ServiceWorld {
 
     /// Runs the cluster for this duration.
     pub fn run(&mut self, duration: Duration) {
-        let until = self.now.plus(duration);
-        while let Some(next) = self.step().filter(|next| *next <= until) {
-            self.now = next;
-        }
-        self.now = until;
-        self.step();
+        self.run_while(duration, |_| true);
     }
 
-    /// Runs the cluster until no event is due within the next hour. Returns `false` if this takes more than an hour.
+    /// Runs the cluster for this duration, or until the leader requests an effect.
+    pub fn run_until_effect(&mut self, duration: Duration) {
+        self.run_while(duration, |world| world.effects.is_empty());
+    }
+
+    fn run_while(&mut self, duration: Duration, continues: impl Fn(&Self) -> bool) {
+        let until = self.now.plus(duration);
+        loop {
+            let of_workers = self.step();
+            if self.now >= until || !continues(self) {
+                return;
+            }
+            self.now = self.next_event(of_workers).map_or(until, |next| next.min(until));
+        }
+    }
+
+    /// Runs the cluster until no task changes within the next hour. Returns `false` if this takes more than an hour.
+    /// Does not wait for the end of a rollout's step.
     pub fn settle(&mut self) -> bool {
         let until = self.now.plus(SETTLE_TIME_MAX);
         loop {
-            let quiet_until = self.now.plus(SETTLE_TIME_MAX);
-            match self.step() {
-                None => return true,
-                Some(next) if next > quiet_until => return true,
-                Some(next) if next > until => return false,
-                Some(next) => self.now = next,
+            let of_workers = self.step();
+            let of_tasks = of_workers.into_iter().chain(self.control.planner().next_at()).min();
+            if of_tasks.is_none_or(|next| next > self.now.plus(SETTLE_TIME_MAX)) {
+                return true;
+            }
+            match self.next_event(of_workers) {
+                Some(next) if next <= until => self.now = next,
+                Some(_) | None => return false,
             }
         }
     }
 
-    /// Processes everything that is due now, and returns the time of the next event.
+    /// Processes everything that is due now, and returns the time of the next event on a worker.
     fn step(&mut self) -> Option<Timestamp> {
         for _ in 0..DECISIONS_PER_MOMENT_MAX {
             let next = self.run_workers();
             if self.pass().is_none() {
-                let due = self.control.next_at(self.monotonic()).map(|at| EPOCH.plus(at.0));
-                return next.into_iter().chain(due).min();
+                return next;
             }
         }
         panic!("decisions cause each other endlessly at {}", self.now);
     }
 
+    fn next_event(&self, of_workers: Option<Timestamp>) -> Option<Timestamp> {
+        let due = self.control.next_at(self.monotonic()).map(|at| EPOCH.plus(at.0));
+        of_workers.into_iter().chain(due).min()
+    }
+
     /// Makes the next decision, writes it, and returns its proposals. Returns `None` if no decision is due.
     pub fn pass(&mut self) -> Option<Vec<Vec<ProposedChange>>> {
-        let view = ControlView::new(&self.store, self.monotonic(), self.now);
+        let view = ControlView {
+            load: self.load.clone(),
+            has_majority: self.has_majority,
+            ..ControlView::new(&self.store, self.monotonic(), self.now)
+        };
         let (decision, _) = next_decision(&mut self.control, &view, &mut self.random)?;
         self.passes += 1;
+        self.effects.extend(decision.effects);
         for changes in &decision.proposals {
             self.largest = self.largest.max(changes.len());
             let fails = self.failing > 0 && self.random.next_u64().is_multiple_of(self.failing);
@@ -147,7 +197,7 @@ impl ServiceWorld {
         outcome
     }
 
-    pub(super) fn monotonic(&self) -> Monotonic {
+    pub fn monotonic(&self) -> Monotonic {
         Monotonic(self.now.since(EPOCH))
     }
 

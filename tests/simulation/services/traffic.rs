@@ -7,11 +7,12 @@ use anyhow::{Context, Result, bail};
 use common::limits::LOAD_PERIOD;
 use common::object::rollout::TrafficSplit;
 use common::object::{NodeId, Task};
-use common::time::Monotonic;
 use common::wire::load::{LoadReport, RequestSample};
-use manager::load::LeaderLoad;
 
 use super::cluster::{ServiceWorld, serves};
+
+/// Time from the arrival of a report until the end of its period. No check of the gates happens at the same instant.
+const REPORT_AGE: Duration = Duration::from_millis(1);
 
 /// How the tasks of an image respond.
 #[derive(Clone, Copy, Default)]
@@ -55,14 +56,10 @@ impl SimulatedTraffic {
             let requests = self.samples(world, name);
             total += requests.iter().map(|sample| sample.requests).sum::<u64>();
             failed += requests.iter().map(|sample| sample.errors).sum::<u64>();
-            world.run(LOAD_PERIOD);
-            let (load, tables, now) = (LeaderLoad::default(), world.store.snapshot(), world.monotonic());
-            load.record(NodeId(1), LoadReport { requests, ..LoadReport::default() }, &tables, now);
-            let traffic = load.rollout_traffic(&tables, Monotonic::default());
-            for change in world.rollouts.decide(&tables, &traffic, now, world.now) {
-                world.write(vec![change]).expect("the service has not changed");
-            }
-            world.run(Duration::ZERO);
+            world.run(LOAD_PERIOD - REPORT_AGE);
+            let report = LoadReport { requests, ..LoadReport::default() };
+            world.load.record(NodeId(1), report, &world.store.snapshot(), world.monotonic());
+            world.run(REPORT_AGE);
         }
         (total, failed)
     }

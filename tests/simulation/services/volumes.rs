@@ -42,7 +42,7 @@ pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
 /// Starts all standby copies that are due.
 pub fn start_standby(world: &mut ServiceWorld) -> Result<()> {
     while let Some(changes) =
-        volume_jobs::start_due_standby(&world.store.snapshot(), world.random.next_u64(), world.now)
+        volume_jobs::start_next(&world.store.snapshot(), world.random.next_u64(), world.now)
     {
         world.write(changes)?;
     }

@@ -175,10 +175,6 @@ impl ClusterControl for FakeCluster {
         self.check_leader().is_ok().then(|| (outdated.unwrap_or_else(|| self.store.snapshot()), lead))
     }
 
-    fn leads_in(&self, _: RaftLeaderTerm) -> bool {
-        self.check_leader().is_ok()
-    }
-
     fn propose_in_term(
         &self,
         _: RaftLeaderTerm,

@@ -254,7 +254,6 @@ async fn write_is_rejected_after_its_leadership_term() {
     let lead = raft.leader_term();
     raft.propose_in_term(lead, &create_node(1, 0)).await.unwrap();
     let earlier = lead.map(|lead| RaftLeaderTerm { term: lead.term - 1, ..lead });
-    assert!(raft.leads_in(lead.unwrap()) && !raft.leads_in(earlier.unwrap()));
     let refused = raft.propose_in_term(earlier, &create_node(2, 0)).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
 
@@ -262,7 +261,6 @@ async fn write_is_rejected_after_its_leadership_term() {
     let refused = raft.propose_in_term(lead, &create_node(2, 0)).await;
     assert!(matches!(refused, Err(ProposeError::NotLeader { .. })), "{refused:?}");
     assert_eq!(raft.leader_term(), None);
-    assert!(!raft.leads_in(lead.unwrap()));
     for (raft_id, member) in &group.members {
         let has = |id: u128| member.store.snapshot().nodes.get(NodeId(id)).is_some();
         assert!(!has(2), "member {raft_id} has applied a refused write");

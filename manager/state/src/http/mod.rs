@@ -4,7 +4,7 @@
 //! - `claims`: decides which service gets a domain. `table`: adds secrets and certificates, and finds problems.
 //! - `orders`: decides when certificates are ordered.
 //!
-//! Not here: sending the table (`dispatch`), ACME (`https` of the manager), and requests (`worker::traffic::http`).
+//! Not here: sending the table (`dispatch`), ACME (`effects::acme` of the manager), and requests (`worker::traffic::http`).
 
 mod claims;
 mod labels;
@@ -96,6 +96,12 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
         | AppliedChange::VolumeCopy { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
+}
+
+/// Returns `true` if the change can affect the owners of domains, or the orders of certificates.
+pub fn affects_domains(change: &AppliedChange) -> bool {
+    matches!(change, AppliedChange::Cluster { .. })
+        || matches!(change, AppliedChange::Service { before, after } if before.iter().chain(after).any(|service| has_labels(service)))
 }
 
 /// Returns `true` if nodes listen on this TCP port for the routes of a service other than `except`.

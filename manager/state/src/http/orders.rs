@@ -21,7 +21,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 const PROBLEM_CHARS_MAX: usize = 300;
 
 /// Why an order has failed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct OrderFailure {
     pub reason: String,
     /// The pause that the server demands.
@@ -44,6 +44,17 @@ pub fn due(state: &HttpState, domain: &str, now: Timestamp) -> Option<ChallengeK
         |issued: &IssuedCertificate| now < issued.renew_at && issued.directory == account.directory;
     let is_due = now >= managed.retry_at && !managed.issued.as_ref().is_some_and(is_current);
     challenge_kind(account, domain, managed.attempts).filter(|_| is_due)
+}
+
+/// Returns the next time at which the result of `due` or `unused` can change without a write.
+pub fn next_at(state: &HttpState, wanted: &BTreeSet<String>, now: Timestamp) -> Option<Timestamp> {
+    let times = state.certificates.iter().flat_map(|(domain, managed)| {
+        let end = |issued: &IssuedCertificate| {
+            if wanted.contains(domain) { issued.renew_at } else { issued.expires_at }
+        };
+        managed.issued.as_ref().map(end).into_iter().chain([managed.retry_at])
+    });
+    times.filter(|at| *at > now).min()
 }
 
 fn challenge_kind(account: &AcmeAccount, domain: &str, attempts: u32) -> Option<ChallengeKind> {

@@ -56,15 +56,18 @@ struct StepWindow {
 
 /// Returns the services whose rollout is in one of its steps.
 pub fn services_in_steps(tables: &Tables) -> impl Iterator<Item = (&Arc<Service>, &RolloutStatus)> {
-    tables.services.iter().filter_map(|service| {
-        let status = service.rollout.as_deref()?;
-        let is_forward = service.update.as_ref().is_some_and(|update| !update.state.is_rollback());
-        (matches!(status.phase, RolloutPhase::Step(_)) && is_forward && !service.removed)
-            .then_some((service, status))
-    })
+    tables.services.iter().filter_map(|service| Some((service, current_step(service)?)))
+}
+
+/// Returns the rollout of a service if it is in one of its steps.
+pub fn current_step(service: &Service) -> Option<&RolloutStatus> {
+    let status = service.rollout.as_deref()?;
+    let is_forward = service.update.as_ref().is_some_and(|update| !update.state.is_rollback());
+    (matches!(status.phase, RolloutPhase::Step(_)) && is_forward && !service.removed).then_some(status)
 }
 
 /// A request that the leader sends for the gate `path`.
+#[derive(Clone, Debug)]
 pub struct PathCheck {
     pub task: Arc<Task>,
     pub port: u16,

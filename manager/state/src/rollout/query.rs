@@ -14,6 +14,7 @@ pub(super) const EARLIER_RESULTS_WEIGHT: f64 = 0.8;
 const QUERY_TASKS_MAX: usize = 100;
 
 /// The queries for one rollout.
+#[derive(Debug)]
 pub struct QueryCheck {
     pub service: ServiceId,
     pub new: String,

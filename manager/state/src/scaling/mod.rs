@@ -36,10 +36,11 @@ pub struct Autoscaler {
 
 /// Returns the services that are scaled automatically.
 pub fn scaled_services(tables: &Tables) -> impl Iterator<Item = &Arc<Service>> {
-    tables
-        .services
-        .iter()
-        .filter(|service| !service.removed && service.spec().policy().scaling.range.is_some())
+    tables.services.iter().filter(|service| is_scaled(service))
+}
+
+pub fn is_scaled(service: &Service) -> bool {
+    !service.removed && service.spec().policy().scaling.range.is_some()
 }
 
 impl Autoscaler {

@@ -81,19 +81,23 @@ pub fn start_due(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<Propose
     }))
 }
 
-fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
+pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
     let scheduled = scheduled_at(tables, copy)?;
     let Some(JobFailure { first_at, last_at, .. }) = copy.backups.failure else { return Some(scheduled) };
     let retry = last_at.plus(last_at.since(first_at).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
     Some(policy_or_default(tables, copy).schedule?.next_after(last_at)?.min(retry).max(scheduled))
 }
 
+/// Returns the time until which no scheduled backup replaces the job of a user.
+pub(super) fn result_kept_until(job: &VolumeJob) -> Option<Timestamp> {
+    let is_automatic =
+        matches!(job.kind, VolumeJobKind::Standby | VolumeJobKind::Backup { is_scheduled: true, .. });
+    (!is_automatic && !job.is_active()).then(|| job.since.plus(RESULT_PAUSE))
+}
+
 fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>, now: Timestamp) -> bool {
-    let is_finished = |job: &VolumeJob| {
-        let is_automatic =
-            matches!(job.kind, VolumeJobKind::Standby | VolumeJobKind::Backup { is_scheduled: true, .. });
-        !job.is_active() && (is_automatic || now >= job.since.plus(RESULT_PAUSE))
-    };
+    let is_finished =
+        |job: &VolumeJob| !job.is_active() && result_kept_until(job).is_none_or(|until| now >= until);
     tables.is_ready(copy.node)
         && has_room(tables, copy.node)
         && group(tables, copy).iter().all(|other| other.job.as_ref().is_none_or(is_finished))

@@ -123,7 +123,7 @@ fn standby_copy_follows_a_scheduled_backup() {
     let mut view = cluster(&[("swarm.backup", "* * * * *"), ("swarm.copy", "5m")]);
     assert!(starts_at(&mut view, 1));
     step(&mut view, 1, JobStep::Finish { copied_at: NOW });
-    assert!(super::start_due_standby(&view.tables, 2, view.now).is_some());
+    assert!(super::standby::start_due_standby(&view.tables, 2, view.now).is_some());
 }
 
 #[test]
@@ -135,14 +135,14 @@ fn failed_standby_copies_are_retried_with_growing_pauses() {
         (1, false), (1, false), (2, false), (4, false), (8, false), (16, false), (32, false), (60, false), (60, true),
         (5, false), (1, true),
     ];
-    let first = super::start_due_standby(&view.tables, 0, view.now).unwrap();
+    let first = super::standby::start_due_standby(&view.tables, 0, view.now).unwrap();
     write(&mut view, first);
     step(&mut view, 0, JobStep::Fail("disk full".into()));
     for (id, (minutes, succeeds)) in (1..).zip(cases) {
         let early = view.now.plus(Duration::from_secs(minutes * 60 - 1));
-        assert!(super::start_due_standby(&view.tables, id, early).is_none(), "job {id}");
+        assert!(super::standby::start_due_standby(&view.tables, id, early).is_none(), "job {id}");
         view.now = early.plus(Duration::from_secs(1));
-        let changes = super::start_due_standby(&view.tables, id, view.now).unwrap();
+        let changes = super::standby::start_due_standby(&view.tables, id, view.now).unwrap();
         write(&mut view, changes);
         let end = if succeeds {
             JobStep::Finish { copied_at: view.now }

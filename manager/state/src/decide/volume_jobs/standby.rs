@@ -45,7 +45,7 @@ pub(super) fn record_result(stored: &mut StoredJob, now: Timestamp) {
     }
 }
 
-fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
+pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
     if copy.is_outdated || copy.active_job().is_some() || !matches!(copy.data, LocalData::Volume(_)) {
         return None;
     }

@@ -9,8 +9,10 @@ use hyper::{Request, Uri, header};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::timeout;
+use tracing::warn;
 
-use crate::api::HttpClient;
+use crate::api::{ClusterControl, HttpClient};
+use crate::rollout::QueryCheck;
 use crate::store::Tables;
 
 const QUERY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -18,8 +20,16 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Length to which the error message of the server is cut.
 const MESSAGE_CHARS_MAX: usize = 200;
 
+/// Returns the results of a gate's query for the old and the new tasks, or `None` if a query fails.
+pub async fn query_versions(control: &dyn ClusterControl, check: &QueryCheck) -> Option<(f64, f64)> {
+    // Without old tasks to compare with, only the limit applies.
+    let old = if let Some(old) = &check.old { query(control, old).await } else { Ok(0.0) };
+    let both = query(control, &check.new).await.and_then(|new| Ok((old?, new)));
+    both.inspect_err(|error| warn!(service.id = %check.service, error, "query of a rollout failed")).ok()
+}
+
 /// Returns the URL of the server, or an error for users.
-pub fn server(tables: &Tables) -> Result<Uri, String> {
+fn server(tables: &Tables) -> Result<Uri, String> {
     let url = tables.cluster().and_then(|cluster| cluster.spec.labels.policy().prometheus.as_ref());
     let url = url.and_then(|url| url.parse::<Uri>().ok()).filter(|url| url.host().is_some());
     url.ok_or_else(|| {
@@ -28,8 +38,8 @@ pub fn server(tables: &Tables) -> Result<Uri, String> {
 }
 
 /// Returns the single number that is the result of a query.
-pub async fn query(server: Result<Uri, String>, query: &str) -> Result<f64, String> {
-    let server = server?;
+pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, String> {
+    let server = server(&control.local_tables())?;
     let host = server.authority().map_or("", |authority| authority.as_str());
     let request = Request::post(format!("{}/api/v1/query", server.path().trim_end_matches('/')))
         .header(header::HOST, host)

@@ -8,8 +8,7 @@ use common::wire::backups::{BackupOrder, RestoredVolume};
 use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;
 
-use super::CHECK_PERIOD;
-use super::transfer::JobRunner;
+use super::{JobRunner, PROGRESS_PERIOD};
 use crate::api::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
 use crate::decide::volume_jobs::{JobStep, StoredJob, backup, restore, restored_stamp};
 
@@ -46,16 +45,16 @@ impl JobRunner {
         }
         self.follow(&mut node, VolumeReport::Ready, stored).await?;
         // Stopped tasks start again while the node compresses its copy.
-        self.record(JobStep::Finishing { total_bytes: 0 }).await?;
+        self.record(JobStep::Finishing { total_bytes: 0 }).await;
         let VolumeReport::Size(Some(total_bytes)) = self.next_result(&mut node, stored).await? else {
             return Err("unexpected response from the source".into());
         };
-        self.record(JobStep::Finishing { total_bytes }).await?;
+        self.record(JobStep::Finishing { total_bytes }).await;
 
         let mut upload = storage.upload(&name, total_bytes).await?;
         let (mut rest, mut recorded_at) = (Vec::new(), Instant::now());
         for offset in (0..total_bytes).step_by(upload.part_bytes as usize) {
-            self.record_progress(offset, total_bytes, &mut recorded_at).await?;
+            self.record_progress(offset, total_bytes, &mut recorded_at).await;
             let length = upload.part_bytes.min(total_bytes - offset);
             upload.write(node.receive_bytes(length as usize, &mut rest).await?).await?;
         }
@@ -117,7 +116,7 @@ impl JobRunner {
         node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
         let mut recorded_at = Instant::now();
         for offset in (0..job.size_bytes).step_by(BACKUP_PART_BYTES as usize) {
-            self.record_progress(offset, job.size_bytes, &mut recorded_at).await?;
+            self.record_progress(offset, job.size_bytes, &mut recorded_at).await;
             let part =
                 storage.read(&job.backup, offset, BACKUP_PART_BYTES.min(job.size_bytes - offset)).await?;
             node.send_bytes(&part).await?;
@@ -125,34 +124,28 @@ impl JobRunner {
         if is_dump {
             match self.next_result(&mut node, stored).await? {
                 VolumeReport::Kept => {
-                    self.record(JobStep::Keep { began_at }).await?;
+                    self.record(JobStep::Keep { began_at }).await;
                     self.follow(&mut node, VolumeReport::Ready, stored).await?;
                 }
                 VolumeReport::Ready => {}
                 _ => return Err("unexpected response from the source".into()),
             }
-            self.record(JobStep::Finishing { total_bytes: 0 }).await?;
+            self.record(JobStep::Finishing { total_bytes: 0 }).await;
         } else {
             self.follow(&mut node, VolumeReport::Ready, stored).await?;
             self.stop_tasks().await?;
             // The record comes first, because the node can also complete the replacement after this job has failed.
-            self.record(JobStep::Keep { began_at }).await?;
+            self.record(JobStep::Keep { began_at }).await;
         }
         node.proceed().await?;
         self.follow(&mut node, VolumeReport::Done, stored).await?;
         Ok(JobStep::Finish { copied_at: self.control.now() })
     }
 
-    async fn record_progress(
-        &self,
-        sent_bytes: u64,
-        total_bytes: u64,
-        recorded_at: &mut Instant,
-    ) -> Result<(), String> {
-        if recorded_at.elapsed() >= CHECK_PERIOD {
-            self.record(JobStep::Progress { sent_bytes, total_bytes }).await?;
+    async fn record_progress(&self, sent_bytes: u64, total_bytes: u64, recorded_at: &mut Instant) {
+        if recorded_at.elapsed() >= PROGRESS_PERIOD {
+            self.record(JobStep::Progress { sent_bytes, total_bytes }).await;
             *recorded_at = Instant::now();
         }
-        Ok(())
     }
 }

@@ -1,0 +1,172 @@
+//! The part of the control loop for domains: stores their owners, starts the orders of certificates, and stores the results.
+//!
+//! Pure. A new leader repeats an interrupted order.
+//!
+//! Not here: when an order is due (`http::orders` of the state), and the requests to the ACME server (`effects::acme`).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use common::limits::CONTROL_RETRY;
+use common::object::Cluster;
+use common::object::http::{ChallengeKind, DomainChallenge, HttpState, IssuedCertificate};
+use common::time::{Monotonic, Timestamp};
+
+use super::paced::PacedCheck;
+use super::{CertificateRequest, ControlDecision, ControlEffect, ControlReason, ControlView};
+use crate::http::orders::{self, OrderFailure};
+use crate::http::{self, DomainClaims};
+use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
+
+/// Minimum time between two checks of all routes.
+const CHECK_PAUSE: Duration = Duration::from_millis(500);
+/// Maximum number of orders at the same time. Further ones wait.
+const ORDERS_MAX: usize = 4;
+
+pub struct CertificateControl {
+    /// The next step of each order, or `None` while its effect works.
+    orders: BTreeMap<String, Option<OrderStep>>,
+    /// `true` if the last decision has proposed all steps in `orders`, and this write has not failed.
+    are_steps_written: bool,
+    /// Steps that have arrived since the last decision.
+    reported: Vec<(String, OrderStep)>,
+    retry_at: Monotonic,
+    decided_at: Monotonic,
+    check: PacedCheck,
+    /// Time at which an order becomes due, or an unused certificate can be deleted.
+    next_check: Option<Timestamp>,
+}
+
+/// A step of an order that must be stored before the order continues.
+pub enum OrderStep {
+    /// The attempt is stored first, so that new leaders also respect the limits of the certificate authority.
+    Begin(ChallengeKind),
+    Challenge(DomainChallenge),
+    End(Result<IssuedCertificate, OrderFailure>),
+}
+
+impl CertificateControl {
+    pub fn new() -> Self {
+        Self {
+            orders: BTreeMap::new(),
+            are_steps_written: false,
+            reported: Vec::new(),
+            retry_at: Monotonic::default(),
+            decided_at: Monotonic::default(),
+            check: PacedCheck::new(CHECK_PAUSE),
+            next_check: None,
+        }
+    }
+
+    pub fn check(&mut self) {
+        self.check.request();
+    }
+
+    pub fn record_change(&mut self, change: &AppliedChange) {
+        if http::affects_domains(change) {
+            self.check();
+        }
+    }
+
+    pub fn step_reported(&mut self, domain: String, step: OrderStep) {
+        self.reported.push((domain, step));
+    }
+
+    pub fn proposal_failed(&mut self) {
+        self.are_steps_written = false;
+        self.retry_at = self.decided_at.plus(CONTROL_RETRY);
+        self.check();
+    }
+
+    pub fn next_at(&self, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
+        let has_steps = !self.reported.is_empty() || self.orders.values().any(Option::is_some);
+        let due = self.next_check.map(|at| now.plus(at.since(wall)));
+        let times = [has_steps.then_some(now), self.check.next_at(), due];
+        times.into_iter().flatten().min().map(|at| at.max(self.retry_at))
+    }
+
+    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+        self.decided_at = view.now;
+        if self.next_check.take_if(|at| *at <= view.wall).is_some() {
+            self.check();
+        }
+        let mut decision = ControlDecision::default();
+        let Some(cluster) = tables.cluster() else {
+            self.check.take_if_due(view.now);
+            return decision;
+        };
+        if self.are_steps_written {
+            self.continue_orders(&cluster.http, &mut decision);
+        }
+        self.orders.extend(self.reported.drain(..).map(|(domain, step)| (domain, Some(step))));
+        let mut state = cluster.http.clone();
+        if self.check.take_if_due(view.now) {
+            self.check_domains(tables, &mut state, view.wall);
+        }
+        for (domain, step) in &self.orders {
+            step.iter().for_each(|step| step.apply(&mut state, domain, view.wall));
+        }
+        self.are_steps_written = true;
+        if state != cluster.http {
+            let next = Cluster { http: state, ..Cluster::clone(cluster) };
+            decision.proposals.push(vec![ProposedChange::Cluster(ObjectWrite::update(next))]);
+        }
+        decision
+    }
+
+    /// Lets the effects continue whose steps are stored.
+    fn continue_orders(&mut self, state: &HttpState, decision: &mut ControlDecision) {
+        for (domain, step) in std::mem::take(&mut self.orders) {
+            match step {
+                None => {}
+                Some(OrderStep::Begin(challenge)) => {
+                    // An admin can have removed the account in the meantime.
+                    let Some(account) = state.settings.acme.clone() else { continue };
+                    let request = CertificateRequest { domain: domain.clone(), account, challenge };
+                    decision.effects.push(ControlEffect::StartOrder(request));
+                }
+                Some(OrderStep::Challenge(_)) => {
+                    decision.effects.push(ControlEffect::ContinueOrder(domain.clone()))
+                }
+                Some(OrderStep::End(result)) => {
+                    let result = result.map(|issued| issued.expires_at);
+                    decision.reasons.push(ControlReason::OrderEnded { domain, result });
+                    // Another domain can wait for this place.
+                    self.check.request();
+                    continue;
+                }
+            }
+            self.orders.insert(domain, None);
+        }
+    }
+
+    /// Updates the owners, removes unused certificates, and begins the orders that are due.
+    fn check_domains(&mut self, tables: &Tables, state: &mut HttpState, now: Timestamp) {
+        let claims = DomainClaims::of(tables);
+        let wanted = claims.managed_domains();
+        state.owners = claims.owners;
+        for domain in orders::unused(state, &wanted, now) {
+            state.certificates.remove(&domain);
+        }
+        self.next_check = orders::next_at(state, &wanted, now);
+        for domain in wanted {
+            if self.orders.len() < ORDERS_MAX
+                && !self.orders.contains_key(&domain)
+                && let Some(challenge) = orders::due(state, &domain, now)
+            {
+                self.orders.insert(domain, Some(OrderStep::Begin(challenge)));
+            }
+        }
+    }
+}
+
+impl OrderStep {
+    fn apply(&self, state: &mut HttpState, domain: &str, now: Timestamp) {
+        let managed = state.certificates.entry(domain.into()).or_default();
+        match self {
+            Self::Begin(_) => orders::begin(managed, now),
+            Self::Challenge(challenge) => managed.challenge = Some(challenge.clone()),
+            Self::End(result) => orders::finish(managed, result, now),
+        }
+    }
+}

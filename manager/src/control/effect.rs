@@ -1,0 +1,68 @@
+//! The I/O that decisions request, and the events with which it reports back.
+//!
+//! Pure. Not here: the code that carries out the effects (`effects`).
+
+use common::object::ServiceId;
+use common::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
+
+use crate::decide::volume_jobs::{JobStep, StoredJob};
+use crate::http::orders::OrderFailure;
+use crate::rollout::{PathCheck, QueryCheck};
+use crate::scaling::QueryResult;
+
+/// Work in the background. An effect never writes to the store, and ends with the term of the leader.
+#[derive(Debug)]
+pub enum ControlEffect {
+    /// Reports `EffectEvent::ScaleQueried`.
+    QueryScale { service: ServiceId, query: String },
+    /// Reports `EffectEvent::GateQueried`.
+    QueryGate(QueryCheck),
+    /// Reports `EffectEvent::PathChecked`.
+    CheckPath(PathCheck),
+    /// Reports each `EffectEvent::JobStep`, and then waits for `ContinueJob`.
+    StartJob(Box<StoredJob>),
+    /// The last step of the job is stored. If this step was `JobStep::Stop`, the tasks have also stopped.
+    ContinueJob(u64),
+    /// Cancels the job if it still runs.
+    EndJob(u64),
+    /// Can report `EffectEvent::ChallengeOffered`, and then waits for `ContinueOrder`. Ends with `EffectEvent::OrderEnded`.
+    StartOrder(CertificateRequest),
+    /// The challenge for this domain is stored, so all nodes receive it.
+    ContinueOrder(String),
+}
+
+#[derive(Debug)]
+pub struct CertificateRequest {
+    pub domain: String,
+    pub account: AcmeAccount,
+    pub challenge: ChallengeKind,
+}
+
+#[derive(Clone, Debug)]
+pub enum EffectEvent {
+    ScaleQueried {
+        service: ServiceId,
+        result: QueryResult,
+    },
+    /// The results for the old and the new tasks, or `None` if a query has failed.
+    GateQueried {
+        service: ServiceId,
+        results: Option<(f64, f64)>,
+    },
+    PathChecked {
+        check: PathCheck,
+        is_good: bool,
+    },
+    JobStep {
+        id: u64,
+        step: JobStep,
+    },
+    ChallengeOffered {
+        domain: String,
+        challenge: DomainChallenge,
+    },
+    OrderEnded {
+        domain: String,
+        result: Result<IssuedCertificate, OrderFailure>,
+    },
+}

@@ -1,0 +1,48 @@
+//! When the leader starts a scheduled backup or a standby copy, so that it never has to poll.
+
+use common::object::{Node, Service};
+use common::time::Timestamp;
+
+use super::{backup, standby};
+use crate::store::{AppliedChange, ProposedChange, Tables};
+
+/// Returns the changes that start the next job that is due, with the ID `id`, or that record why it cannot start.
+pub fn start_next(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
+    backup::start_due(tables, id, now).or_else(|| standby::start_due_standby(tables, id, now))
+}
+
+/// Returns the next time at which the result of `start_next` can change without a write.
+pub fn next_start(tables: &Tables, now: Timestamp) -> Option<Timestamp> {
+    let times = tables.volume_copies.iter().flat_map(|copy| {
+        [
+            backup::due_at(tables, copy),
+            copy.job.as_ref().and_then(backup::result_kept_until),
+            standby::due_at(tables, copy),
+        ]
+    });
+    times.flatten().filter(|at| *at > now).min()
+}
+
+/// Returns `true` if the change can affect the result of `start_next`.
+pub fn can_make_due(change: &AppliedChange) -> bool {
+    match change {
+        AppliedChange::VolumeCopy { .. } => true,
+        AppliedChange::Service { before, after } => {
+            let spec = |service: &Service| (service.current.number, service.removed);
+            let has_mounts = |service: &Service| !service.spec().task.container.mounts.is_empty();
+            before.as_deref().map(spec) != after.as_deref().map(spec)
+                && before.iter().chain(after).any(|service| has_mounts(service))
+        }
+        AppliedChange::Node { before, after } => {
+            let state = |node: &Node| node.status.state;
+            before.as_deref().map(state) != after.as_deref().map(state)
+        }
+        AppliedChange::Cluster { .. }
+        | AppliedChange::Task { .. }
+        | AppliedChange::Payload { .. }
+        | AppliedChange::Network { .. }
+        | AppliedChange::StackRevision { .. }
+        | AppliedChange::Attachment { .. }
+        | AppliedChange::TrialRecord { .. } => false,
+    }
+}
