@@ -1,25 +1,46 @@
-//! Checks that no handler of the API can write to the store without the check of its proposal.
+//! Rule: only the control loop and one function of the API propose changes to the store.
+//!
+//! No handler of the API can therefore skip the check of its proposal, and no effect can race with a decision.
 
 use tidy::{contains_identifier, without_comments_and_strings, without_tests};
 
-use crate::{SourceFile, Violations, is_within, rust};
+use crate::{SourceFile, Violations, is_test, is_within, rust};
 
-/// The function that authorizes each proposal, and the definitions of the methods.
-const PERMITTED: [&str; 3] =
-    ["manager/api/src/context/change.rs", "manager/api/src/host.rs", "manager/api/src/tests/"];
+const PERMITTED: [&str; 11] = [
+    "manager/api/src/context/change.rs",
+    "manager/src/control/term.rs",
+    // A change of the Raft group and its record in the store are one step of the control loop.
+    "manager/src/control/steps.rs",
+    // These files define the methods.
+    "manager/api/src/host.rs",
+    "manager/src/forward.rs",
+    "manager/src/manager/control.rs",
+    "manager/src/raft/",
+    // The control loop only starts when the first objects of a cluster exist.
+    "manager/src/manager.rs",
+    // These requests of nodes each write one object: joining, renewing a certificate, attaching a container, and leaving.
+    "manager/src/ca/serve.rs",
+    "manager/src/dispatch/attach.rs",
+    "cli/daemon/src/host/leave.rs",
+];
 
-pub fn api_proposes_in_one_place(files: &[SourceFile]) -> Violations {
-    let of_api = rust(files).filter(|file| file.path.starts_with("manager/api/src/"));
-    let proposing = of_api.filter(|file| !is_within(&file.path, &PERMITTED)).filter(|file| {
+pub fn changes_are_proposed_in_few_places(files: &[SourceFile]) -> Violations {
+    let others = rust(files).filter(|file| !is_test(&file.path) && !is_within(&file.path, &PERMITTED));
+    let proposing = others.filter(|file| file.text.contains("propose")).filter(|file| {
         let code = without_comments_and_strings(&file.text);
         ["propose", "propose_in_term"].iter().any(|method| contains_identifier(without_tests(&code), method))
     });
-    proposing.map(|file| format!("{}: proposes without a check: use `context::change`", file.path)).collect()
+    let complaint = "proposes a change: use `context::change`, or a decision of the control loop";
+    proposing.map(|file| format!("{}: {complaint}", file.path)).collect()
 }
 
 #[test]
-fn a_handler_that_proposes_is_reported() {
+fn a_handler_or_an_effect_that_proposes_is_reported() {
     let file = |path: &str| SourceFile { path: path.into(), text: "control.propose(changes).await?;".into() };
-    let files = [file("manager/api/src/payload/handlers.rs"), file("manager/api/src/context/change.rs")];
-    assert_eq!(api_proposes_in_one_place(&files).len(), 1);
+    let paths = [
+        "manager/api/src/payload/handlers.rs",
+        "manager/src/effects/mod.rs",
+        "manager/api/src/context/change.rs",
+    ];
+    assert_eq!(changes_are_proposed_in_few_places(&paths.map(file)).len(), 2);
 }

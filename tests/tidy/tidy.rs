@@ -84,7 +84,7 @@ fn workspace_follows_all_rules() {
     let rules = [
         pure_code_has_no_side_effects(&files),
         external_crates_have_one_owner(&files),
-        proposals::api_proposes_in_one_place(&files),
+        proposals::changes_are_proposed_in_few_places(&files),
         labels::only_the_policy_reads_labels(&files),
         dependencies::crates_only_have_allowed_dependencies(&files),
         long_files_have_a_reason(&files),
