@@ -20,7 +20,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use common::engine_api::load::ServiceLoad;
 use common::limits::LOAD_PERIOD;
-use common::object::{NodeId, ServiceId, TaskId};
+use common::object::scaling::replicas;
+use common::object::{NodeId, ServiceId, Task, TaskId, TaskState};
 use common::time::{Clock, Monotonic, Timestamp};
 use common::wire::load::LoadReport;
 use serde::{Deserialize, Serialize};
@@ -106,7 +107,13 @@ impl LeaderLoad {
                 let load = windows.task(task.node?, task.id, now)?.to_api();
                 Some(TaskUsage { load, serving_for: wall.since(task.status.applied_at) })
             });
-            usages.insert(service.id, ServiceUsage { tasks: tasks.collect(), ..ServiceUsage::default() });
+            let is_running = |task: &&Arc<Task>| task.should_run() && task.status.state == TaskState::Running;
+            let running = tables.tasks_of_service(service.id).filter(is_running).count() as u64;
+            let not_running = replicas(service.spec()).unwrap_or_default().saturating_sub(running);
+            usages.insert(
+                service.id,
+                ServiceUsage { tasks: tasks.collect(), not_running, ..ServiceUsage::default() },
+            );
         }
         for sample in windows.requests(now) {
             if let Some(usage) = usages.get_mut(&sample.service) {

@@ -17,6 +17,8 @@ const WARM_UP_TIME: Duration = Duration::from_secs(30);
 pub struct ServiceUsage {
     /// The serving tasks with a recent measurement.
     pub tasks: Vec<TaskUsage>,
+    /// Number of replicas that have no running task, for example because it fits no node. They have no load.
+    pub not_running: u64,
     /// Requests for the domains of the service.
     pub requests_per_second: f64,
     /// `None` without a query, and before its first result.
@@ -46,9 +48,11 @@ pub(super) struct Recommendation {
 
 impl ServiceUsage {
     pub(super) fn total(&self, signal: ScaleSignal, target: f64, replicas: u64) -> SignalTotal {
+        // If no task runs, the load is unknown.
+        let expected = replicas.saturating_sub(self.not_running).max(replicas.min(1));
         let sum = |value: &dyn Fn(&TaskUsage) -> Option<f64>| {
             let known = || self.tasks.iter().filter_map(value);
-            SignalTotal { amount: known().sum(), is_complete: known().count() as u64 >= replicas }
+            SignalTotal { amount: known().sum(), is_complete: known().count() as u64 >= expected }
         };
         match signal {
             ScaleSignal::Cpus => {
