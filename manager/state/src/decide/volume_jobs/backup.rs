@@ -8,7 +8,7 @@ use common::object::backup_name::BackupName;
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::volume::local_data_of_slot;
 use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, Service, ServiceMode, TaskState, VolumeCopy};
+use common::object::{LocalData, NodeId, Service, TaskState, VolumeCopy};
 use common::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
 use common::time::Timestamp;
 use common::wire::backups::TaskCommand;
@@ -17,6 +17,7 @@ use super::StoredJob;
 use super::group::{group, tasks_using};
 use super::rules::reachable;
 use super::steps::{JobRequest, new_job, start, write_job};
+use super::stop::can_stop_tasks;
 use crate::store::{ProposedChange, Tables};
 
 /// Limits of the pause after a failed backup, which doubles with each failure. The schedule can start a backup earlier.
@@ -191,7 +192,7 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> R
         .filter(|_| stops_tasks)
         .flat_map(|copy| tasks_using(tables, &copy.data, copy.node));
     let mut services = tasks.filter_map(|task| tables.services.get(task.service));
-    match services.find(|service| !matches!(service.spec().mode, ServiceMode::Replicated { .. })) {
+    match services.find(|service| !can_stop_tasks(service)) {
         Some(service) => Err(format!(
             "{} is using the volume, and tasks of jobs and global services cannot be stopped",
             service.name()

@@ -6,6 +6,7 @@ use std::time::Duration;
 use common::object::backup_name::BackupName;
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::container::Mount;
+use common::object::service::JobStatus;
 use common::object::volume_job::{RestoreJob, VolumeJobPhase};
 use common::object::{
     LocalData, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
@@ -244,4 +245,19 @@ fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data(
     step(&mut view, id, JobStep::Finishing { total_bytes: 1 });
     assert!(matches!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Failed { .. }));
     assert_eq!(problems(&view), "restore-failed");
+}
+
+#[test]
+fn backup_that_stops_tasks_is_refused_while_a_job_of_another_scheduler_runs() {
+    let mut view = cluster(&[("swarm.backup", "@hourly"), ("swarm.backup.mode", "stop")]);
+    add_service(&mut view, 2, "cleanup", &[], false);
+    let mut service = Service::clone(view.tables.services.get(ServiceId(2)).unwrap());
+    service.job = Some(JobStatus { iteration: 1, last_execution: NOW });
+    view.tables.set(service.id, Some(Arc::new(service)));
+    assert!(starts_at(&mut view, 60));
+    let phase = StoredJob::find(&view.tables, 60).unwrap().job.phase;
+    assert!(
+        matches!(&phase, VolumeJobPhase::Failed { reason } if reason.contains("cleanup is using")),
+        "{phase:?}"
+    );
 }

@@ -4,9 +4,10 @@ use common::object::container::MountKind;
 use common::object::service::RuntimeKind;
 use common::object::volume::{is_volume_name, local_data};
 use common::object::volume_job::VolumeJobKind;
-use common::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, ServiceMode, VolumeCopy};
+use common::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, VolumeCopy};
 
 use super::group::{CopyUser, group, tasks_using, users};
+use super::stop::can_stop_tasks;
 use super::{StoredJob, backup};
 use crate::decide::place;
 use crate::store::Tables;
@@ -110,7 +111,7 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
 /// Checks that the slot can start on another node with all of its data.
 fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<(), String> {
     let (service, name) = (&user.spec.name, user.name());
-    if user.service.job.is_some() || !matches!(user.spec.mode, ServiceMode::Replicated { .. }) {
+    if !can_stop_tasks(user.service) {
         let mut tasks = tables.tasks_of_service(user.service.id);
         if tasks.any(|task| task.is_on_node() && task.node == Some(source.id)) {
             return Err(format!(

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use common::object::volume_job::{VolumeJob, VolumeJobPhase};
-use common::object::{ServiceId, ServiceMode, Task, TaskSlot, VolumeCopy};
+use common::object::{Service, ServiceId, ServiceMode, Task, TaskSlot, VolumeCopy};
 
 use super::StoredJob;
 use super::group::tasks_using;
@@ -44,14 +44,17 @@ pub(in crate::decide) fn stop_tasks(
     waits
 }
 
+/// Returns `true` if a job can stop the tasks of this service, and replace them afterwards. Labels of other schedulers can
+/// make a replicated service a job.
+pub(super) fn can_stop_tasks(service: &Service) -> bool {
+    service.job.is_none() && matches!(service.spec().mode, ServiceMode::Replicated { .. })
+}
+
 /// Replaces a task regardless of its restart policy, because it has not ended by itself.
 pub(in crate::decide) fn replace_task(pass: &mut PlanningPass, task: &Task, reason: &str) {
     let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
     // Tasks of other modes make the move fail (`rules`).
-    if service.removed
-        || service.job.is_some()
-        || !matches!(service.spec().mode, ServiceMode::Replicated { .. })
-    {
+    if service.removed || !can_stop_tasks(&service) {
         return;
     }
     pass.because(task.service, Some(task.id), reason);
