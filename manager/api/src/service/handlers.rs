@@ -8,8 +8,7 @@ use std::sync::Arc;
 use cluster_state::decide::OrderReason;
 use cluster_state::decide::place::FreeResources;
 use cluster_state::problems::{PortWarnings, closed_ports};
-use cluster_state::store::ObjectWrite;
-use cluster_state::store::{ProposedChange, Tables};
+use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::engine_api::convert::{
     insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api,
 };
@@ -17,10 +16,10 @@ use common::engine_api::service::{
     Service as ApiService, ServiceCreated, ServiceSpec as ApiServiceSpec, ServiceUpdated,
 };
 use common::limits::REGISTRY_AUTH_BYTES_MAX;
-use common::object::ServiceMode;
 use common::object::registry::registry_of;
+use common::object::scaling::{replicas, set_scaled_replicas};
 use common::object::sensitive::Sensitive;
-use common::object::{AccessRole, Service, ServiceId, ServiceSpec, TaskSpec};
+use common::object::{AccessRole, Service, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
 use common::random::SystemRandom;
 use common::time::Timestamp;
 use hyper::StatusCode;
@@ -129,6 +128,8 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let back = call.query().get("rollback").to_owned();
     let spec: ApiServiceSpec = call.json(context).await?;
     let name = &call.name;
+    // `docker stack deploy` sends no number of replicas if the Compose file has none.
+    let omits_replicas = spec.mode.replicated.as_ref().is_none_or(|mode| mode.replicas.is_none());
     // As in Docker, the request must contain a valid spec, even if a rollback then ignores it.
     let mut spec = service_spec_from_api(spec)?;
     let current =
@@ -153,6 +154,9 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let read_at = (seen != Some(version)).then_some(read_at);
         let mut wanted = wanted.clone();
         if let RequestedSpec::New(spec) = &mut wanted {
+            if omits_replicas {
+                set_scaled_replicas(Arc::make_mut(spec), replicas(service.spec()));
+            }
             let task = &mut Arc::make_mut(spec).task;
             keep_image_content(task, &service.spec().task);
             task.registry_auth = match &auth {

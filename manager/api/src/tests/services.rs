@@ -262,6 +262,20 @@ async fn rollback_can_restore_any_stored_spec() {
 }
 
 #[tokio::test]
+async fn update_without_a_number_keeps_the_replicas_of_automatic_scaling() {
+    let (api, _cluster) = served();
+    let mut web = spec("web", "nginx");
+    web["Labels"] = json!({"swarm.scale": "1..10"});
+    web["Mode"] = json!({"Replicated": {"Replicas": 8}});
+    create_service(&api, &web).await;
+    for (sent, expected) in [(json!({}), 8), (json!({"Replicas": 1}), 1)] {
+        update_service(&api, "web", "", |spec| spec["Mode"]["Replicated"] = sent).await;
+        let shown = api.get("/services/web").await.json();
+        assert_eq!(shown["Spec"]["Mode"]["Replicated"]["Replicas"], expected);
+    }
+}
+
+#[tokio::test]
 async fn job_runs_again_after_each_update() {
     let (api, cluster) = served();
     let mut job = spec("job", "alpine");

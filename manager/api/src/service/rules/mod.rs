@@ -189,8 +189,8 @@ pub fn update(
     Ok(ProposedChange::Service(ObjectWrite::update(value)))
 }
 
-/// Replaces a number of replicas that is outside of the range of automatic scaling. This is no error, because Docker's
-/// client sends one replica for a Compose file that has no number.
+/// Replaces a number of replicas that is outside of the range of automatic scaling. This is no error, because a
+/// spec without a number has one replica.
 fn keep_replicas_in_range(spec: &mut ServiceSpec, current: Option<&ServiceSpec>) {
     if let Some((range, requested)) = ReplicaRange::of(spec).zip(replicas(spec))
         && !range.contains(requested)
