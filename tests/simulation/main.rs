@@ -4,6 +4,7 @@
 //! - `clusters`: whole clusters with the real agents of the nodes.
 //! - `stacks`: deployments during which the leader is killed.
 //! - `rollouts`: canary and blue-green rollouts, with new leaders and faults.
+//! - `features`: scaling, volume jobs, leases and certificates, with new leaders and failing writes.
 //! - `schedules`: scheduled jobs, with killed leaders and clocks that jump.
 //! - `upgrades`: clusters with two versions of the program.
 //! - `formats`: encoded samples of all stored objects and messages. Not a simulation, but it needs the same crates.
@@ -13,6 +14,7 @@
 mod clusters;
 mod decide;
 mod decisions;
+mod features;
 mod formats;
 mod gossip;
 mod invariants;

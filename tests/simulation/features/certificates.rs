@@ -1,0 +1,110 @@
+//! Domains get and renew their certificates from an authority that sometimes fails, and that limits failures.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use common::object::http::{AcmeAccount, DomainChallenge, IssuedCertificate};
+use common::object::sensitive::Sensitive;
+use common::random::{Random, SeededRandom};
+use common::time::Timestamp;
+use harness::sample;
+use manager::control::{ControlEffect, EffectEvent};
+use manager::http;
+
+use super::{create_cluster, one_in, spec};
+use crate::services::cluster::ServiceWorld;
+use crate::simulator::seeds;
+
+const HOUR: Duration = Duration::from_secs(3600);
+const VALID_TIME: Duration = Duration::from_secs(9 * 24 * 3600);
+/// The limit of Let's Encrypt for each domain.
+const ORDERS_PER_HOUR_MAX: usize = 5;
+/// More domains than orders that run at the same time. The authority never reaches `bad`.
+const DOMAINS: [&str; 6] = ["a", "b", "bad", "c", "d", "e"];
+
+struct SimulatedAuthority {
+    random: SeededRandom,
+    orders: BTreeMap<String, Vec<Timestamp>>,
+    challenges: BTreeMap<String, DomainChallenge>,
+}
+
+impl SimulatedAuthority {
+    fn respond(&mut self, world: &ServiceWorld, effect: ControlEffect) -> EffectEvent {
+        match effect {
+            ControlEffect::StartOrder(request) => {
+                let (domain, token) = (request.domain, self.random.next_u64().to_string());
+                let times = self.orders.entry(domain.clone()).or_default();
+                times.retain(|at| world.now.since(*at) < HOUR);
+                times.push(world.now);
+                assert!(times.len() <= ORDERS_PER_HOUR_MAX, "too many orders for {domain}");
+                let challenge = DomainChallenge { key_authorization: token.clone(), token };
+                self.challenges.insert(domain.clone(), challenge.clone());
+                EffectEvent::ChallengeOffered { domain, challenge }
+            }
+            ControlEffect::ContinueOrder(domain) => {
+                let on_nodes = http::table(&world.store.snapshot()).challenges;
+                assert_eq!(on_nodes[&domain].as_ref(), Some(&self.challenges[&domain]));
+                let issued = IssuedCertificate {
+                    pem: Sensitive::new(domain.clone()),
+                    directory: String::new(),
+                    renew_at: world.now.plus(VALID_TIME / 3 * 2),
+                    expires_at: world.now.plus(VALID_TIME),
+                };
+                let fails = domain == "bad" || one_in(&mut self.random, 4);
+                EffectEvent::OrderEnded { domain, result: if fails { Err("no".into()) } else { Ok(issued) } }
+            }
+            other => panic!("unexpected effect {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn certificates_never_expire() {
+    seeds(sample::rounds(2, 20), |seed| {
+        let mut world = start(seed);
+        let random = SeededRandom::new(seed, "authority");
+        let mut authority =
+            SimulatedAuthority { random, orders: BTreeMap::new(), challenges: BTreeMap::new() };
+        let (first_checked, end) = (world.now.plus(HOUR * 48), world.now.plus(VALID_TIME * 3));
+        world.failing = 5;
+        while world.now < end {
+            world.run_until_effect(VALID_TIME);
+            for effect in std::mem::take(&mut world.effects) {
+                let event = authority.respond(&world, effect);
+                world.report(event);
+            }
+            if one_in(&mut authority.random, 10) {
+                world.new_leader();
+            }
+            let routes = http::status(&world.store.snapshot(), world.now).routes;
+            for route in routes.iter().filter(|route| route.host != "bad" && world.now > first_checked) {
+                assert!(route.expires_at > world.now.to_rfc3339(), "{route:?}");
+            }
+        }
+
+        DOMAINS.iter().for_each(|name| world.edit_service(name, |service| service.removed = true));
+        world.new_leader();
+        world.run(VALID_TIME * 2);
+        let tables = world.store.snapshot();
+        let state = &tables.cluster().unwrap().http;
+        assert!(state.owners.is_empty() && state.certificates.is_empty() && world.is_idle(), "{state:?}");
+    });
+}
+
+fn start(seed: u64) -> ServiceWorld {
+    let mut world = ServiceWorld::with_all_features(seed);
+    create_cluster(&mut world, |cluster| {
+        cluster.http.settings.acme = Some(AcmeAccount {
+            directory: String::new(),
+            email: String::new(),
+            roots_pem: String::new(),
+            challenge: None,
+            dns_program: String::new(),
+            key_pem: Sensitive::new(String::new()),
+        });
+    });
+    world.add_node("n1", |_| {});
+    world.run(HOUR);
+    DOMAINS.iter().for_each(|name| world.create_service(spec(name, &[("http.host", name)])));
+    world
+}
