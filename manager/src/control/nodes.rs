@@ -139,6 +139,7 @@ impl NodeControl {
             proposals: decision.changes.chunks(PROPOSAL_CHANGES_MAX).map(<[_]>::to_vec).collect(),
             probes: decision.probes,
             role_step: None,
+            effects: Vec::new(),
             reasons: decision.reasons.into_iter().map(ControlReason::NodeState).collect(),
         }
     }
