@@ -3,7 +3,7 @@
 //! Not here: labels that are valid but do not fit each other (`conflicts`).
 
 use super::data::is_data_label;
-use super::table::{self, LabelledObject, PREFIX};
+use super::table::{self, LabelledObject, RESERVED_PREFIX};
 use super::{Labels, Policy};
 use crate::object::{AccessRole, closest_word};
 
@@ -13,7 +13,9 @@ const LABELS_OF_OTHER_TOOLS: [&str; 2] = ["swarm.cronjob.", "swarm.autoscaler"];
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidLabel {
-    #[error("unknown label {name}: did you mean {closest}? Names with the prefix {PREFIX} are reserved")]
+    #[error(
+        "unknown label {name}: did you mean {closest}? Names with the prefix {RESERVED_PREFIX} are reserved"
+    )]
     Unknown { name: String, closest: &'static str },
     #[error("label {name}: the suffix after {known} must be a port number")]
     Suffix { name: String, known: &'static str },
@@ -41,7 +43,8 @@ pub fn check_changed_labels(
         | LabelledObject::Node
         | LabelledObject::Network
         | LabelledObject::Cluster => {
-            name.starts_with(PREFIX) && !LABELS_OF_OTHER_TOOLS.iter().any(|start| name.starts_with(start))
+            name.starts_with(RESERVED_PREFIX)
+                && !LABELS_OF_OTHER_TOOLS.iter().any(|start| name.starts_with(start))
         }
     };
     let mut changed =

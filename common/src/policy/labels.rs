@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use serde::{Deserialize, Serialize};
 
 use super::Policy;
-use super::table::PREFIX;
+use super::table::RESERVED_PREFIX;
 
 type LabelMap = BTreeMap<String, String>;
 
@@ -26,7 +26,7 @@ impl Labels {
     pub fn policy(&self) -> &Policy {
         // Most objects have no such labels, and need no memory for a policy.
         static EMPTY: LazyLock<Arc<Policy>> = LazyLock::new(Arc::default);
-        self.policy.get_or_init(|| match self.values.keys().any(|name| name.starts_with(PREFIX)) {
+        self.policy.get_or_init(|| match self.values.keys().any(|name| name.starts_with(RESERVED_PREFIX)) {
             true => Arc::new(Policy::read(&self.values)),
             false => EMPTY.clone(),
         })

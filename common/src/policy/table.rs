@@ -6,7 +6,7 @@ use super::{
 };
 use crate::object::{AccessRole, FeatureLevel};
 
-pub const PREFIX: &str = "swarm.";
+pub const RESERVED_PREFIX: &str = "swarm.";
 
 /// The labels of each feature, with the heading in the help. The order has no other effect.
 pub const SECTIONS: [(&str, &[Label]); 12] = [
@@ -77,7 +77,7 @@ pub fn all() -> impl Iterator<Item = &'static Label> {
 
 /// Returns the definition of a label, and the port in its suffix.
 pub(super) fn find(name: &str) -> Option<(&'static Label, Option<u16>)> {
-    if !name.starts_with(PREFIX) {
+    if !name.starts_with(RESERVED_PREFIX) {
         return None;
     }
     if let Some(label) = all().find(|label| label.name == name) {
