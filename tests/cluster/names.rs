@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster, options};
@@ -253,4 +254,35 @@ async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks(
         let output = ask(from, to).await.unwrap();
         assert_eq!(output.stdout, to, "without a manager: {output:?}");
     }
+}
+
+#[tokio::test]
+async fn container_waits_for_the_rules_of_its_node_and_then_resolves_names() {
+    let test = "container_waits_for_the_rules_of_its_node_and_then_resolves_names";
+    let Some((hosts, engines)) = hosts_with_engines(1, test).await else { return };
+    // The first attempt to redirect the connections of containers fails, as it does on an overloaded machine.
+    let programs = tempfile::tempdir().unwrap();
+    let path = std::env::var("PATH").unwrap();
+    let script = format!(
+        r#"#!/bin/sh
+        rules=$(cat)
+        case $rules in *"redirect to"*) mkdir "$0.failed" 2>/dev/null && exit 1 ;; esac
+        echo "$rules" | PATH='{path}' nft "$@""#
+    );
+    let nft = programs.path().join("nft");
+    std::fs::write(&nft, script).unwrap();
+    std::fs::set_permissions(&nft, PermissionsExt::from_mode(0o755)).unwrap();
+    let options = (hosts.options().remove(0))
+        .with_argument(&format!("--engine=unix://{}", engines[0].socket().display()))
+        .with_environment("PATH", &format!("{}:{path}", programs.path().display()));
+    let cluster = TestCluster::with_options(1, vec![options]).await.unwrap();
+    create_network(&cluster, "front").await;
+    cluster.client(0).create_service(&page_service("web", &["front"], 0, &cluster)).await.unwrap();
+    let container = cluster.wait_for_running("web", 1, LATER).await.unwrap().remove(0).container;
+    assert!(programs.path().join("nft.failed").exists());
+    let responds = async || {
+        let page = engines[0].docker().run_successfully(&["exec", &container, "sh", "-c", PAGE, "web"]).await;
+        page.map_err(|error| format!("{error:#}"))
+    };
+    assert_eq!(cluster.wait_until("web reaches itself by name", SOON, responds).await.unwrap(), "web");
 }

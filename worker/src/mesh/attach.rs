@@ -139,7 +139,6 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
         let problem = done.await.err();
-        // Without the rules, containers cannot reach the DNS server, and must keep the DNS servers of the engine.
         let lacks_rules = problem.is_some() && applied.containers.is_none();
         problems.extend(problem);
         let wanted = isolated.process_rules(&places);
@@ -155,9 +154,13 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             let there = open.iter().filter(move |((_, task), _)| task.is_some() == of_processes);
             there.map(|((at, _), open)| (*at, open.has_dns_server))
         };
-        attached
-            .containers
-            .set_served(served(false).map(|(at, has_server)| (at, has_server && !lacks_rules)));
+        match (lacks_rules, nix::unistd::geteuid().is_root()) {
+            (false, _) => attached.containers.set_served(served(false)),
+            // New containers wait for the next attempt, because their DNS server cannot be changed later.
+            (true, true) => attached.containers.set_served([]),
+            // No attempt can succeed, so containers keep the DNS servers of the engine.
+            (true, false) => attached.containers.set_served(served(false).map(|(at, _)| (at, false))),
+        }
         attached.processes.set_served(served(true));
         let pause = if problems.is_empty() { ATTACH_CHECK_PERIOD } else { ATTACH_RETRY };
         inner.problems.set_tasks(problems);

@@ -34,6 +34,8 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use serde::{Deserialize, Serialize};
 
+use crate::mesh::dns::NetworkNotReady;
+
 /// A task as a runtime receives it, with expanded templates and its final name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskSetup {
@@ -160,6 +162,12 @@ pub enum RunError {
     /// The step would fail again on this node, however often it is repeated.
     #[error("{0}")]
     Fatal(TaskError),
+}
+
+impl From<NetworkNotReady> for RunError {
+    fn from(error: NetworkNotReady) -> Self {
+        Self::Temporary(error.to_string().into())
+    }
 }
 
 impl RunError {

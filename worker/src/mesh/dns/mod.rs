@@ -41,7 +41,7 @@ use tokio::time::timeout;
 use self::forward::Forwarder;
 pub use self::forward::{ForwardedQuery, MeshExchange, exchange_on_stream};
 use self::message::{DecodedMessage, DnsQuery};
-pub use self::task_directory::TaskDirectory;
+pub use self::task_directory::{NetworkNotReady, TaskDirectory};
 use super::names::{DnsClient, NameAnswer, Zone};
 use super::redirect::socket::mark;
 

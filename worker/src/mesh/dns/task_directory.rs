@@ -15,8 +15,12 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// How long the start of a task waits until the DNS server and the connection redirection of its network are ready.
-/// They usually are, unless the daemon has just started.
-const TASK_NETWORK_READY_WAIT: Duration = Duration::from_secs(5);
+/// They usually are, unless the daemon has just started. On an overloaded machine, the mesh can need a second attempt.
+const TASK_NETWORK_READY_WAIT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("waiting for the network rules of this node. `swarm doctor` shows why they are missing")]
+pub struct NetworkNotReady;
 
 #[derive(Debug, Default)]
 pub struct TaskDirectory {
@@ -45,14 +49,16 @@ impl TaskDirectory {
         self.served.send_if_modified(|known| known.replace(served.clone()) != Some(served));
     }
 
-    /// Returns `at` if the mesh runs a DNS server for tasks at this address, and `None` otherwise. If the mesh has not
-    /// started its listeners at this address yet, waits up to `TASK_NETWORK_READY_WAIT`.
-    pub async fn resolver(&self, at: IpAddr) -> Option<IpAddr> {
+    /// Returns `at` if the mesh runs a DNS server for tasks at this address, and `None` if it cannot. If the mesh does not
+    /// serve this address yet, waits up to `TASK_NETWORK_READY_WAIT`.
+    pub async fn resolver(&self, at: IpAddr) -> Result<Option<IpAddr>, NetworkNotReady> {
         let mut served = self.served.subscribe();
         let known = served.wait_for(|served| served.as_ref().is_none_or(|served| served.contains_key(&at)));
-        let known = timeout(TASK_NETWORK_READY_WAIT, known).await.ok()?.ok()?;
+        let Ok(Ok(known)) = timeout(TASK_NETWORK_READY_WAIT, known).await else {
+            return Err(NetworkNotReady);
+        };
         let has_names = known.as_ref().is_some_and(|served| served.get(&at) == Some(&true));
-        has_names.then_some(at)
+        Ok(has_names.then_some(at))
     }
 
     /// Sets the current addresses of a task, which are empty while the task is not running. An address that another
@@ -129,17 +135,17 @@ mod tests {
     async fn a_task_waits_until_it_is_known_what_it_finds() {
         let at = IpAddr::from([172, 18, 0, 1]);
         let started = tokio::time::Instant::now();
-        assert_eq!(TaskDirectory::default().resolver(at).await, None);
+        assert_eq!(TaskDirectory::default().resolver(at).await, Ok(None));
         assert!(started.elapsed().is_zero(), "there is no wait if the tasks are never served");
         let door = TaskDirectory::awaiting_mesh();
-        assert_eq!(door.resolver(at).await, None, "the mesh did not become ready in time");
+        assert_eq!(door.resolver(at).await, Err(NetworkNotReady));
         let (asked, ()) = tokio::join!(door.resolver(at), async {
             tokio::time::sleep(TASK_NETWORK_READY_WAIT / 2).await;
             door.set_served([(at, true)]);
         });
-        assert_eq!(asked, Some(at));
+        assert_eq!(asked, Ok(Some(at)));
         door.set_served([(at, false)]);
-        assert_eq!(door.resolver(at).await, None);
+        assert_eq!(door.resolver(at).await, Ok(None));
     }
 
     #[test]

@@ -89,7 +89,7 @@ impl Attachments {
         let node = self.containers.known.node;
         let place = AttachmentSettings {
             network: names::network_name(node),
-            resolver: self.names.resolver(held.address).await,
+            resolver: self.names.resolver(held.address).await?,
             labels: names::attachment_labels(node, setup.task)
                 .into_iter()
                 .chain([names::address_label(setup)])

@@ -229,7 +229,7 @@ impl DockerRuntime {
                 let made = async {
                     let held = network.hold().await?;
                     let has_services = setup.spec.cluster_networks().next().is_some();
-                    let resolver = names.resolver(held.address).await.filter(|_| has_services);
+                    let resolver = names.resolver(held.address).await?.filter(|_| has_services);
                     let container = container::container(&setup, &mounts, resolver)?;
                     containers.create_from(&setup, container, image).await
                 };
@@ -308,7 +308,7 @@ impl TaskRuntime for DockerRuntime {
                     gateway = Some(address);
                     // After a restart of the machine, the container still exists, but not the packet filter rules that
                     // isolate it. The mesh creates them before it serves the containers.
-                    names.resolver(address).await;
+                    names.resolver(address).await?;
                 }
                 // Create the secrets and configs again, because they are stored in memory. After a restart of the
                 // machine, the container still exists, but these files do not.
