@@ -72,7 +72,8 @@ fn commands_in_the_documentation_are_valid() {
 #[test]
 fn every_page_of_the_guide_is_a_topic() {
     let name = |page: &PathBuf| page.file_stem().map(|name| name.to_string_lossy().into_owned());
-    let pages: BTreeSet<String> = pages().iter().filter_map(name).collect();
+    let mut pages: BTreeSet<String> = pages().iter().filter_map(name).collect();
+    pages.insert("labels".into()); // generated from the table of labels
     let program = arguments::tree();
     let topics: BTreeSet<String> = topics(&program).map(|topic| topic.get_name().into()).collect();
     assert_eq!(topics, pages);

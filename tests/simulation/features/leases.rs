@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use common::object::container::{DriverConfig, Mount, VolumeOptions};
-use common::object::{NodeId, ServiceMode, TaskId};
+use common::object::{NodeId, ServiceMode, Task, TaskId, TaskState};
 use common::random::{Random, SeededRandom};
 use common::time::Monotonic;
 use common::wire::lease::{LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest};
@@ -74,5 +74,12 @@ fn cluster() -> Tables {
     db.mode = ServiceMode::Global;
     world.create_service(db);
     assert!(world.settle());
-    world.store.snapshot()
+    // The scheduler starts only one task. Leases must also hold if tasks still run on nodes that count as lost.
+    let mut tables = world.store.snapshot();
+    for task in world.store.snapshot().tasks.iter() {
+        let mut task = Task::clone(task);
+        task.status.state = TaskState::Running;
+        tables.set(task.id, Some(task.into()));
+    }
+    tables
 }

@@ -317,6 +317,7 @@ impl RandomOperations {
         assert_eq!(self.world.pass(), NOTHING, "second full pass");
         self.world.new_leader();
         assert_eq!(self.world.pass(), NOTHING, "first pass of a new leader");
+        assert_eq!(self.world.pass(), NOTHING, "first check of the gates");
         let passes = self.world.passes;
         self.world.run(Duration::from_secs(600));
         assert_eq!(self.world.passes, passes, "the planner must not run while nothing changes");
