@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::Context;
 use common::identity::{IdentityFile, NodeIdentity, file as identity_file};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 use worker::traffic::process as traffic;
 
@@ -203,7 +204,11 @@ impl TestDaemon {
     /// Suspends the daemon and its traffic process with SIGSTOP. Other nodes get no response, but the sockets remain open.
     pub fn pause(&self) -> anyhow::Result<()> {
         traffic::signal(&self.state_folder(), Signal::SIGSTOP);
-        self.signal(Signal::SIGSTOP)
+        self.signal(Signal::SIGSTOP)?;
+        // On a busy machine, other threads can still respond until the thread that receives the signal runs.
+        let daemon = Id::Pid(Pid::from_raw(i32::try_from(self.id().context("the daemon has ended")?)?));
+        waitid(daemon, WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)?;
+        Ok(())
     }
 
     pub fn resume(&self) -> anyhow::Result<()> {
