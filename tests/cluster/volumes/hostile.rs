@@ -44,9 +44,10 @@ async fn the_clone_of_a_reserved_volume_is_reserved() {
     let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
     test.cluster.client(0).create_service(&service).await.unwrap();
     test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
+    // The record exists before the container starts, and a start during the last pass would fail the clone.
+    let engine = &test.engines[test.node_of_task().await - test.managers];
     assert!(test.swarm("volume clone data open", false).await.contains("reserved for admins"));
     test.swarm("volume clone data other", true).await;
-    let engine = &test.engines[test.node_of_task().await - test.managers];
     let found = engine.docker().run_successfully(&["volume", "inspect", "other"]).await.unwrap();
     assert!(format!("{found:?}").contains("deny"), "{found:?}");
 }
