@@ -5,8 +5,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::decide::has_same_tasks;
 use cluster_state::decide::place::{self, FilterFailure, NodeFilter, NodeSuitability};
+use cluster_state::decide::{TaskHold, has_same_tasks};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
 use common::engine_api::convert::service_to_api;
@@ -96,7 +96,7 @@ fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanatio
             state: task.status.state.to_string(),
             reason: match awaited(task) {
                 Some((data, node)) => place::awaited_data_text(tables, &data, node),
-                None => reason(task, now),
+                None => reason(tables, task, now),
             },
         })
         .collect();
@@ -208,14 +208,20 @@ fn is_waiting(task: &Task) -> bool {
     task.should_run() && task.status.state < TaskState::Running
 }
 
-pub(super) fn reason(task: &Task, now: Timestamp) -> String {
+pub(super) fn reason(tables: &Tables, task: &Task, now: Timestamp) -> String {
     let status = &task.status;
-    let pause = task.start_at.map(|at| at.since(now)).filter(|pause| !pause.is_zero());
-    match (&*status.error, pause, &*status.message) {
-        ("", Some(pause), _) => format!("the restart delay ({} s left)", pause.as_secs_f64().ceil()),
-        ("", None, "") => status.state.default_message().into(),
-        ("", None, message) => message.into(),
-        (error, ..) => error.to_owned(),
+    match TaskHold::of(tables, task, now) {
+        _ if !status.error.is_empty() => status.error.to_string(),
+        Some(TaskHold::RestartDelay { until }) => {
+            format!("the restart delay ({} s left)", until.since(now).as_secs_f64().ceil())
+        }
+        // Before a task is prepared, its progress is more helpful.
+        Some(TaskHold::Predecessor { .. }) if status.state == TaskState::Ready => {
+            "the end of the old task".into()
+        }
+        Some(TaskHold::PreviousSlot { .. }) if status.state == TaskState::Ready => "the previous slot".into(),
+        _ if status.message.is_empty() => status.state.default_message().into(),
+        _ => status.message.to_string(),
     }
 }
 

@@ -86,7 +86,7 @@ impl NewestTask<'_> {
             updated: self.updated,
             error: match (self.group, task.status.state) {
                 (TaskGroup::Failed, TaskState::Running) => "the node is down".into(),
-                (TaskGroup::Failed | TaskGroup::Waiting, _) => reason(task, now),
+                (TaskGroup::Failed | TaskGroup::Waiting, _) => reason(tables, task, now),
                 (TaskGroup::Updated | TaskGroup::Running | TaskGroup::Complete, _) => String::new(),
             },
         }

@@ -1,4 +1,4 @@
-//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/src/volumes`).
+//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/src/effects/volumes`).
 //!
 //! Only admins restore, because the backup can come from any volume, and can replace the data of any service.
 

@@ -1,4 +1,4 @@
-//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/src/volumes`).
+//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/src/effects/volumes`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

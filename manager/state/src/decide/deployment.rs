@@ -13,10 +13,11 @@ use common::object::task::TaskMilestone;
 use common::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
 use common::policy::data::{LostDataPolicy, lost_data_policy};
 
+use super::context::ServiceContext;
+use super::failure;
 use super::pass::PlanningPass;
 use super::revisions::{is_version, undone_revisions};
-use super::up_to_date::{ServiceContext, SpecComparison, compare};
-use super::update;
+use super::up_to_date::{SpecComparison, compare};
 use crate::store::Tables;
 
 /// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of
@@ -72,11 +73,10 @@ pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceCont
     let Some(failed) = undone.iter().find_map(failed_in) else { return };
     let cause = UpdateCause::OtherService(failed.name().into());
     if !is_irreversible(tables, service)
-        && let Some(number) = update::rollback_target(tables, service)
+        && let Some(number) = failure::rollback_target(tables, service)
     {
-        let text = update::roll_back(pass, service.id, number, cause);
-        pass.because(service.id, None, text);
-        context.refresh(&pass.draft);
+        let text = failure::roll_back(pass, context, number, cause);
+        pass.because(context.service.id, None, text);
     }
 }
 
@@ -146,7 +146,8 @@ fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     if service.job.is_some() {
         return true; // a job starts without a further decision
     }
-    let Some(target) = update::rollback_target(tables, service).and_then(|number| service.version_at(number))
+    let Some(target) =
+        failure::rollback_target(tables, service).and_then(|number| service.version_at(number))
     else {
         return false;
     };

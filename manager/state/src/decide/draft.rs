@@ -69,15 +69,16 @@ impl Draft {
         self.after.set::<Service>(id, None);
     }
 
-    /// Applies `edit` to a service, if the service exists.
-    pub fn edit_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut Service)) {
-        let Some(present) = self.after.services.get(id) else { return };
+    /// Applies `edit` to a service, and returns the service if it has changed. Steps call `ServiceContext::edit`.
+    #[must_use]
+    pub fn edit_service(&mut self, id: ServiceId, edit: impl FnOnce(&mut Service)) -> Option<Arc<Service>> {
+        let present = self.after.services.get(id)?;
         let mut service = Service::clone(present);
         edit(&mut service);
-        if service != **present {
-            self.services.insert(id);
-            self.after.set(id, Some(Arc::new(service)));
-        }
+        let edited = (service != **present).then(|| Arc::new(service))?;
+        self.services.insert(id);
+        self.after.set(id, Some(edited.clone()));
+        Some(edited)
     }
 
     /// Replaces an attachment, or removes it if `after` is `None`.
@@ -254,7 +255,7 @@ mod tests {
         for id in 1..=3 {
             draft.edit_task(TaskId(id), |task| task.desired = TaskState::Shutdown);
         }
-        draft.edit_service(ServiceId(2), |service| service.rebalance_requests = 1);
+        draft.edit_service(ServiceId(2), |service| service.rebalance_requests = 1).unwrap();
         let proposals = draft.finish();
         let sizes: Vec<usize> = proposals.iter().map(Vec::len).collect();
         assert_eq!(sizes, [2, 2]);
@@ -275,7 +276,7 @@ mod tests {
         let mut draft = Draft::new(&store.snapshot());
         (1..=450).for_each(|id| draft.set_task(task(id, 1)));
         (451..=500).for_each(|id| draft.set_task(task(id, 2)));
-        draft.edit_service(ServiceId(2), |service| service.rebalance_requests = 1);
+        draft.edit_service(ServiceId(2), |service| service.rebalance_requests = 1).unwrap();
         let sizes: Vec<usize> = draft.finish().iter().map(Vec::len).collect();
         assert_eq!(sizes.iter().sum::<usize>(), 501);
         assert!(sizes.iter().all(|size| *size <= PROPOSAL_CHANGES_MAX), "{sizes:?}");

@@ -14,11 +14,13 @@ use common::object::ports::PortConfig;
 use common::object::{Service, Task, TaskSlot, TaskState};
 use common::policy::slot_order::SlotOrder;
 
+use super::context::ServiceContext;
+use super::hold::is_blocked;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
-use super::roll::{is_blocked, is_current};
-use super::up_to_date::ServiceContext;
+use super::phase::ServicePhase;
+use super::roll::is_current;
 use super::update_order::OrderReason;
-use super::{place, rollout, slot_order, update};
+use super::{mode, place, rollout, slot_order};
 use crate::http::is_routed;
 use crate::store::Tables;
 
@@ -37,7 +39,7 @@ impl TaskUsefulness {
 
 /// Stops the older tasks of a slot, except for one running task whose successor cannot take over yet.
 pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
-    if rollout::keeps_old_tasks(context) {
+    if context.phase().is_canary() {
         return;
     }
     rollout::stop_restarted_old_task(pass, context, slot);
@@ -55,7 +57,7 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
     if let Some(stays) = stays {
         // Two tasks that run at the same time both count towards the limit of their node.
         let has_limit = context.service.spec().task.placement.replicas_max_per_node > 0;
-        let is_being_replaced = !has_limit || waits_for_stop(pass, context, &new);
+        let is_being_replaced = !has_limit || waits_for_stop(pass.tables(), &context.service, &new);
         pass.draft.edit_task(stays, |task| task.is_being_replaced = is_being_replaced);
     } else if old.is_some() {
         // The time for which a task waits for its predecessor begins now.
@@ -73,11 +75,12 @@ pub(super) fn most_useful<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) ->
 }
 
 /// Returns `true` if the task must not start while an older task of its slot should run.
-pub(super) fn waits_for_stop(pass: &PlanningPass, context: &ServiceContext, task: &Task) -> bool {
+pub(super) fn waits_for_stop(tables: &Tables, service: &Service, task: &Task) -> bool {
     task.desired <= TaskState::Ready
-        && !context.mode().runs_to_completion()
-        && !rollout::keeps_old_tasks(context)
-        && (task.takes_place_of_predecessor || !starts_first(pass, context))
+        && !mode::rules(service).runs_to_completion()
+        && !ServicePhase::of(service).is_canary()
+        && (task.takes_place_of_predecessor
+            || OrderReason::of(tables, service).order() != UpdateOrder::StartFirst)
 }
 
 /// Returns `true` if a successor on another node replaces the task, because the engine of its node is dead. Nothing can stop
@@ -108,12 +111,12 @@ fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task,
     if is_blocked(new) {
         return make_room(pass, context, new, old);
     }
-    let due = if waits_for_stop(pass, context, new) {
+    let due = if waits_for_stop(pass.tables(), &context.service, new) {
         let is_prepared = new.status.state == TaskState::Ready && slot_order::may_stop(pass, context, old);
         is_prepared.then(|| new.start_at.unwrap_or_default())
     } else {
         let serves = new.is_serving() && !lacks_listener(pass.tables(), &context.service, new, old);
-        serves.then(|| new.status.applied_at.plus(update::config(context).healthy_min()))
+        serves.then(|| new.status.applied_at.plus(context.update_config().healthy_min()))
     };
     if let Some(due) = due.filter(|due| *due > pass.now) {
         pass.wake(due, WakeTarget::Slot(new.service, new.slot));
@@ -129,7 +132,7 @@ fn make_room(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, 
     if is_explicit || (old.status.is_impaired && pass.node_state(old) != TaskNodeState::Draining) {
         return false;
     }
-    if !context.is_paused() && !is_current(pass, context, new) {
+    if !context.phase().is_held() && !is_current(pass, context, new) {
         return false; // a rollback or a further update replaces the successor
     }
     if new.status.state == TaskState::New {

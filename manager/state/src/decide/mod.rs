@@ -18,8 +18,8 @@
 //! - `schedule`: when a scheduled job runs.
 //! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
 //! - `restart`: whether a task that has ended is replaced, and when.
-//! - `update`: which slots to replace next, and when an update is paused, rolled back or complete. `roll`: the progress
-//!   of each slot. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
+//! - `update`: which slots to replace next, and when an update is complete. `roll`: the progress of each slot.
+//! - `failure`: when an update is paused or rolled back. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
 //! - `retired_secrets`: which values of secrets a rollback must not restore. `rollback_obstacle`: when it must not start.
 //! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
 //! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
@@ -30,23 +30,27 @@
 //! - `attachment`: when to remove the attachment of a container that a user has started.
 //! - `place`: which node a task runs on.
 //!
-//! `dirty` lists what to check. `draft` and `pass` collect the changes of these steps. `up_to_date` checks whether a task matches its service's
-//! spec.
+//! `phase` determines which of these steps apply to a service, and `hold` why a task does not start yet. `dirty` lists what
+//! to check. `draft`, `pass` and `context` collect the changes. `up_to_date` checks whether a task matches its service's spec.
 
 pub mod allocate;
 mod attachment;
+mod context;
 mod deployment;
 mod dirty;
 mod draft;
 mod enforce;
+mod failure;
 mod handover;
 pub mod health;
+mod hold;
 pub mod leases;
 pub mod liveness;
 mod mode;
 mod newer_copies;
 pub mod nodes;
 mod pass;
+mod phase;
 pub mod place;
 mod planner;
 mod project_changes;
@@ -73,8 +77,10 @@ pub mod volume_jobs;
 mod volumes;
 
 pub use handover::lacks_listener;
+pub use hold::TaskHold;
 pub use mode::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
+pub use phase::ServicePhase;
 pub use planner::{Decision, Planner};
 pub use retired_secrets::{keep_rotated_secrets, used_version};
 pub use revisions::{is_failed_revision, is_unfinished_revision};

@@ -13,10 +13,10 @@ use common::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskI
 use common::random::Random;
 use common::time::Timestamp;
 
+use super::context::ServiceContext;
 use super::draft::Draft;
 use super::place::TaskPlacement;
 use super::start_order::waiting_error;
-use super::up_to_date::ServiceContext;
 use crate::store::Tables;
 
 /// One service can use at most 1/`DECISION_SHARE` of the task changes that a scheduling decision allows. It can use
@@ -73,6 +73,17 @@ pub(super) enum TaskNodeState {
 }
 
 impl TaskNodeState {
+    pub fn of(tables: &Tables, task: &Task) -> Self {
+        let Some(id) = task.node else { return Self::Unassigned };
+        match tables.nodes.get(id) {
+            None => Self::Removed,
+            Some(node) if node.status.state == NodeState::Down => Self::Down,
+            Some(_) if task.status.state < TaskState::Assigned => Self::Unassigned,
+            Some(node) if node.spec.availability == NodeAvailability::Drain => Self::Draining,
+            Some(_) => Self::Available,
+        }
+    }
+
     /// Returns `true` if the node can still report that the task has ended. Returns `false` if the task has no node, or
     /// if its node is down or was removed.
     pub fn can_report(self) -> bool {
@@ -193,19 +204,11 @@ impl<'a> PlanningPass<'a> {
     }
 
     pub fn node_state(&self, task: &Task) -> TaskNodeState {
-        let Some(id) = task.node else { return TaskNodeState::Unassigned };
-        match self.tables().nodes.get(id) {
-            None => TaskNodeState::Removed,
-            Some(node) if node.status.state == NodeState::Down => TaskNodeState::Down,
-            Some(_) if task.status.state < TaskState::Assigned => TaskNodeState::Unassigned,
-            Some(node) if node.spec.availability == NodeAvailability::Drain => TaskNodeState::Draining,
-            Some(_) => TaskNodeState::Available,
-        }
+        TaskNodeState::of(self.tables(), task)
     }
 
-    /// Returns `true` if the task has not ended and its node can still report the end.
     pub fn is_alive(&self, task: &Task) -> bool {
-        !task.status.state.is_final() && self.node_state(task).can_report() && !task.status.is_impaired
+        is_alive(self.tables(), task)
     }
 
     pub fn create(&mut self, context: &ServiceContext, slot: TaskSlot, beginning: NewTask) {
@@ -298,6 +301,11 @@ impl<'a> PlanningPass<'a> {
     }
 }
 
+/// Returns `true` if the task has not ended and its node can still report the end.
+pub(super) fn is_alive(tables: &Tables, task: &Task) -> bool {
+    !task.status.state.is_final() && TaskNodeState::of(tables, task).can_report() && !task.status.is_impaired
+}
+
 /// Sorts the tasks of one slot, newest first.
 pub(super) fn newest_first(tasks: &mut [Arc<Task>]) {
     tasks.sort_by_key(|task| std::cmp::Reverse(age(task)));
@@ -326,7 +334,7 @@ pub(super) fn mark_ended(task: &mut Task, state: TaskState, now: Timestamp) {
 /// Returns a sort key that grows from the oldest to the newest task of a slot. Creation times can be equal while this
 /// manager's clock is behind the newest time in the store. In that case, the newer task is the one that should run,
 /// that has not ended, or that was written last.
-fn age(task: &Task) -> (Timestamp, bool, bool, u64, TaskId) {
+pub(super) fn age(task: &Task) -> (Timestamp, bool, bool, u64, TaskId) {
     let version = match task.meta.version.0 {
         0 => u64::MAX,
         version => version,

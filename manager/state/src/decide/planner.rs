@@ -15,16 +15,17 @@ use common::time::Timestamp;
 use common::wire::assignment::TaskReport;
 
 use super::allocate::AddressAllocator;
+use super::context::ServiceContext;
 use super::dirty::DirtyObjects;
 use super::mode::{self, ModeProgress};
 use super::pass::{Ctx, PlanningPass, ServiceReason, WakeTarget};
+use super::phase::ServicePhase;
 use super::place::{self, PlacementState};
 use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
-use super::up_to_date::ServiceContext;
 use super::{
-    allocate, attachment, enforce, newer_copies, reap, rebalance, rollout, slot, start_order, update,
-    volume_jobs, volumes,
+    allocate, attachment, deployment, enforce, newer_copies, reap, rebalance, rollout, slot, start_order,
+    update, volume_jobs, volumes,
 };
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
@@ -60,7 +61,7 @@ pub struct Planner {
     globals: BTreeSet<ServiceId>,
     /// Services with the label `swarm.order=slots` or with a rollout, and scheduled jobs. Each changed task can affect
     /// all slots of its service.
-    ordered: BTreeSet<ServiceId>,
+    with_dependent_slots: BTreeSet<ServiceId>,
     /// Services that wait for a free port, or for another service (the value, if it exists).
     waiting: BTreeMap<ServiceId, Option<ServiceId>>,
     /// The move of a volume waits for tasks to stop.
@@ -82,7 +83,7 @@ impl Planner {
             rebalancing: BTreeMap::new(),
             rebalance_soon: BTreeSet::new(),
             globals: BTreeSet::new(),
-            ordered: BTreeSet::new(),
+            with_dependent_slots: BTreeSet::new(),
             waiting: BTreeMap::new(),
             has_stopping_moves: false,
         };
@@ -243,7 +244,7 @@ impl Planner {
         let services =
             self.replacements.keys().chain(self.mode_progress.keys()).chain(self.rebalancing.keys());
         let services = services.chain(&self.rebalance_soon).chain(&self.globals).chain(self.waiting.keys());
-        let services = services.chain(&self.ordered);
+        let services = services.chain(&self.with_dependent_slots);
         (self.reports.tasks().chain(marked).collect(), services.copied().collect())
     }
 
@@ -266,7 +267,6 @@ impl Planner {
             }
             if let Some(context) = &mut context {
                 self.look_at_slot(pass, context, slot);
-                context.refresh(&pass.draft);
             }
         }
         while let Some(service) = next(pass, &mut self.dirty.progress) {
@@ -294,13 +294,12 @@ impl Planner {
             pass.tables().tasks_on_node(node).filter(|task| self.replacements.contains_key(&task.service));
         self.dirty.slots.extend(followed.map(|task| (task.service, task.slot)));
         let services = pass.tables().tasks_on_node(node).map(|task| task.service);
-        self.dirty.services.extend(services.filter(|service| self.ordered.contains(service)));
+        self.dirty.services.extend(services.filter(|service| self.with_dependent_slots.contains(service)));
     }
 
     fn look_at_slot(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
         let service = context.service.id;
         slot::reconcile(pass, context, slot);
-        context.refresh(&pass.draft);
         if let Some(progress) = self.mode_progress.get_mut(&service) {
             progress.sync(pass, context, slot);
             self.dirty.progress.insert(service);
@@ -325,31 +324,25 @@ impl Planner {
         self.replacements.remove(&id);
         self.mode_progress.remove(&id);
         self.waiting.remove(&id);
-        self.ordered.remove(&id);
+        self.with_dependent_slots.remove(&id);
         let Some(service) = pass.tables().services.get(id).cloned() else {
             self.globals.remove(&id);
             return;
         };
         let mut context = ServiceContext::new(service);
-        if !context.service.removed {
-            mode::follow_policy(pass, &mut context);
+        if context.phase() == ServicePhase::Removed {
+            self.globals.remove(&id);
+            return remove(pass, &mut context);
         }
-        match context.mode().has_slot_per_node() && !context.service.removed {
+        self.enter_phase(pass, &mut context);
+        match context.mode().has_slot_per_node() {
             true => self.globals.insert(id),
             false => self.globals.remove(&id),
         };
-        if context.service.removed {
-            return remove(pass, &mut context);
+        let service = &context.service;
+        if context.slot_order().is_some() || service.schedule.is_some() || service.rollout.is_some() {
+            self.with_dependent_slots.insert(id);
         }
-        super::deployment::follow_rollback(pass, &mut context);
-        if context.slot_order().is_some() || context.service.schedule.is_some() {
-            self.ordered.insert(id);
-        }
-        if let Some(unmet) = start_order::check(pass, &mut context) {
-            self.waiting.insert(id, unmet.service);
-        }
-        rollout::prepare(pass, &mut context);
-        self.ordered.extend(context.service.rollout.as_ref().map(|_| id));
         if !allocate::ports(pass, &mut context) {
             self.waiting.entry(id).or_default();
         }
@@ -361,20 +354,37 @@ impl Planner {
         if pass.unfinished.contains(&id) {
             return; // the replacement progress is only known when every slot has a task
         }
-        if !context.mode().runs_to_completion() {
-            rollout::advance(pass, &mut context);
-            self.track_replacement(pass, &mut context);
+        match context.phase() {
+            _ if context.mode().runs_to_completion() => {} // a job starts a new run instead of an update
+            ServicePhase::Canary { .. } => {
+                rollout::advance(pass, &mut context);
+                self.track_replacement(pass, &mut context);
+            }
+            ServicePhase::Waiting
+            | ServicePhase::Steady
+            | ServicePhase::Rolling
+            | ServicePhase::RollingBack
+            | ServicePhase::Paused => self.track_replacement(pass, &mut context),
+            ServicePhase::Removed => {}
         }
-        context.refresh(&pass.draft);
         reap::specs(pass, &mut context);
+    }
+
+    /// Changes the phase of a service after a change of its spec or of another service, before any task changes.
+    fn enter_phase(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext) {
+        mode::follow_policy(pass, context);
+        deployment::follow_rollback(pass, context);
+        if let Some(unmet) = start_order::check(pass, context) {
+            self.waiting.insert(context.service.id, unmet.service);
+        }
+        rollout::prepare(pass, context);
     }
 
     /// Starts to track the replacement progress of a service if a replacement is pending or in progress.
     fn track_replacement(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext) {
-        context.refresh(&pass.draft);
         let id = context.service.id;
         self.start_rebalance(pass, context);
-        let follows = context.is_updating() || self.rebalancing.contains_key(&id);
+        let follows = context.phase().is_updating() || self.rebalancing.contains_key(&id);
         if !follows && !roll::may_need_replacement(pass, context, &self.pending_moves) {
             return;
         }
@@ -401,7 +411,7 @@ impl Planner {
         let (id, request) = (context.service.id, context.service.rebalance_requests);
         let is_requested =
             request != context.service.rebalance_completed && self.rebalancing.get(&id) != Some(&request);
-        if !context.mode().moves_tasks() || context.is_updating() {
+        if !context.mode().moves_tasks() || context.phase().is_updating() {
             return;
         }
         let has_returned_node = self.rebalance_soon.remove(&id);
@@ -427,10 +437,9 @@ impl Planner {
         if roll.is_idle()
             && let Some(request) = self.rebalancing.remove(&id)
         {
-            pass.draft.edit_service(id, |service| service.rebalance_completed = request);
-            context.refresh(&pass.draft);
+            context.edit(pass, |service| service.rebalance_completed = request);
         }
-        if context.is_updating() || !roll.is_idle() || self.rebalancing.contains_key(&id) {
+        if context.phase().is_updating() || !roll.is_idle() || self.rebalancing.contains_key(&id) {
             self.replacements.insert(id, roll);
         }
     }
@@ -539,7 +548,7 @@ impl Planner {
         let Some(task) = after.or(before) else { return };
         let waiting = self.waiting.iter().filter(|(_, other)| **other == Some(task.service));
         self.dirty.services.extend(waiting.map(|(service, _)| *service));
-        self.dirty.services.extend(self.ordered.get(&task.service));
+        self.dirty.services.extend(self.with_dependent_slots.get(&task.service));
         if after.is_none_or(|task| !task.should_run()) {
             self.pending_moves.forget(task.id);
         }

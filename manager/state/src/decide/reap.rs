@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use common::object::{ClusterSpec, Service, Task, TaskSlot, TaskState};
 
+use super::context::ServiceContext;
 use super::pass::PlanningPass;
-use super::up_to_date::ServiceContext;
 
 /// Maximum number of specs that are stored for one service: the current spec and earlier ones. If there are more, the
 /// oldest specs that only finished tasks use are deleted.
@@ -94,9 +94,8 @@ pub(super) fn specs(pass: &mut PlanningPass, context: &mut ServiceContext) {
         .filter(|number| keep(*number, &used) && !keep(*number, &used_by_live));
     drop.extend(shown.take(excess));
     if !drop.is_empty() {
-        pass.draft.edit_service(service.id, |service| {
+        context.edit(pass, |service| {
             service.earlier.retain(|number, _| !drop.contains(number));
         });
-        context.refresh(&pass.draft);
     }
 }

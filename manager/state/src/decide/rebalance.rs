@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::object::placement::LabelKey;
 use common::object::{Node, NodeId, TaskId};
 
+use super::context::ServiceContext;
 use super::pass::{PlanningPass, TaskNodeState};
 use super::place::{self, PlacementState};
-use super::up_to_date::ServiceContext;
 
 /// Returns the tasks to move away from the nodes that run the most tasks of this service.
 pub(super) fn crowded(

@@ -16,9 +16,10 @@ use common::object::task::{FailureSeries, RestartHistory};
 use common::object::{Task, TaskState};
 use common::time::Timestamp;
 
+use super::context::ServiceContext;
 use super::pass::{NewTask, PlanningPass, StartCondition};
-use super::up_to_date::ServiceContext;
-use super::{rollout, update};
+use super::phase::ServicePhase;
+use super::{failure, rollout};
 
 /// If the tasks of a slot fail repeatedly, Swarm reports a problem with the service. A task that has run for at least
 /// this time before it fails does not continue the series of failures, but starts a new one.
@@ -54,13 +55,17 @@ pub(super) fn restart(
 ) {
     // Record the failure first: it can pause the update or roll it back, which changes the spec of the replacement.
     if cause == RestartCause::Ended {
-        update::note_failure(pass, context, task);
+        match context.phase() {
+            ServicePhase::Canary { .. } => rollout::note_end(pass, context, task),
+            ServicePhase::Rolling | ServicePhase::RollingBack => failure::note_failure(pass, context, task),
+            ServicePhase::Waiting | ServicePhase::Steady | ServicePhase::Paused | ServicePhase::Removed => {}
+        }
     }
     pass.stop(task.id);
     let node = task.node.and_then(|node| pass.tables().nodes.get(node)).cloned();
     let up_to_date = context.is_up_to_date(task, node.as_deref());
     // During a rollout, the old and the new task of a slot do not replace each other.
-    let split = rollout::split(context);
+    let split = context.split();
     let replaced = pass.tasks_of_slot(task.service, task.slot).into_iter().any(|other| {
         let stands = other.id != task.id && other.should_run() && !other.status.state.is_final();
         let newer = other.meta.created_at >= task.meta.created_at;
@@ -71,7 +76,7 @@ pub(super) fn restart(
         return;
     }
     let policy = context.service.spec().task.restart.clone().unwrap_or_default();
-    let beginning = if !up_to_date && !context.is_paused() && split.is_none() {
+    let beginning = if !up_to_date && !context.phase().is_held() && split.is_none() {
         // The task is outdated, so the update would have replaced it anyway. Its replacement uses the current spec and
         // has no restart history. Exception: if the node is lost and the policy forbids all restarts, there is no
         // replacement.

@@ -9,10 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use common::object::{Task, TaskId, TaskSlot, TaskState};
 use common::time::Timestamp;
 
+use super::context::ServiceContext;
+use super::handover;
+use super::hold::is_blocked;
 use super::mode::{self, NodeEligibility};
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget};
-use super::up_to_date::{ServiceContext, SpecComparison};
-use super::{handover, update};
+use super::up_to_date::SpecComparison;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotProgress {
@@ -181,7 +183,7 @@ fn progress_from_tasks(
     let Some(newest) = tasks.iter().find(|task| task.should_run()) else {
         let last = tasks.first().filter(|task| task.desired == TaskState::Shutdown)?;
         let outdated = !is_current(pass, context, last);
-        return Some(if outdated && !context.is_paused() {
+        return Some(if outdated && !context.phase().is_held() {
             SlotProgress::Outdated { disruption: Disruption::NotServing }
         } else {
             SlotProgress::Skipped { has_predecessor: false }
@@ -198,7 +200,7 @@ fn progress_from_tasks(
         false => Disruption::NotServing,
     };
     let current = is_current(pass, context, newest);
-    if !current && !context.is_paused() {
+    if !current && !context.phase().is_held() {
         return Some(SlotProgress::Outdated { disruption: phase });
     }
     if is_misplaced(pass, newest, marks, current) {
@@ -206,7 +208,7 @@ fn progress_from_tasks(
     }
     if newest.is_serving() {
         let since = newest.status.applied_at;
-        let healthy_at = since.plus(update::config(context).healthy_min());
+        let healthy_at = since.plus(context.update_config().healthy_min());
         if healthy_at > pass.now {
             pass.wake(healthy_at, WakeTarget::Slot(context.service.id, slot));
             return Some(SlotProgress::InProgress { has_predecessor: replaces });
@@ -219,7 +221,7 @@ fn progress_from_tasks(
     }
     // A drain or rebalance does not wait for a pending task, because moving other tasks may free the resources that the
     // pending task needs. An update does wait.
-    Some(if tried || (waits && !context.is_updating()) {
+    Some(if tried || (waits && !context.phase().is_updating()) {
         SlotProgress::Skipped { has_predecessor: replaces }
     } else {
         SlotProgress::InProgress { has_predecessor: replaces }
@@ -240,11 +242,6 @@ fn is_ignored_restart(context: &ServiceContext, task: &Task) -> bool {
 
 pub(super) fn is_restart(task: &Task) -> bool {
     task.restarts.as_ref().is_some_and(|restarts| restarts.count > 0)
-}
-
-/// Returns `true` if the task is pending for a known reason, such as missing resources or a full subnet.
-pub(super) fn is_blocked(task: &Task) -> bool {
-    task.status.state < TaskState::Assigned && !task.status.error.is_empty()
 }
 
 /// Returns `true` if the task is starting normally: it is not a restart, and nothing blocks it.

@@ -5,7 +5,7 @@
 use common::object::ports::{PortConfig, PublishMode};
 use common::object::{Service, ServiceSpec};
 
-use super::{deployment, update};
+use super::{deployment, failure};
 use crate::store::Tables;
 
 /// Returns why the service and the other services of its deployment cannot return to their earlier specs. `target` is the
@@ -28,7 +28,7 @@ fn removed_service(tables: &Tables, service: &Service) -> Option<String> {
 fn taken_port(tables: &Tables, service: &Service, target: u64) -> Option<String> {
     let members = deployment::members_with(tables, service).into_iter();
     let returning: Vec<_> = members
-        .filter_map(|member| Some((&**member, update::rollback_target(tables, member)?)))
+        .filter_map(|member| Some((&**member, failure::rollback_target(tables, member)?)))
         .chain([(service, target)])
         .collect();
     let specs = returning.iter().filter_map(|(member, number)| member.spec_at(*number));

@@ -15,10 +15,11 @@ use common::object::service::{UpdateCause, UpdateState, UpdateStatus};
 use common::object::{Task, TaskId, TaskSlot, TaskState};
 use common::policy::rollout::{RolloutGate, RolloutPolicy};
 
+use super::context::ServiceContext;
 use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
 use super::place::FreeResources;
-use super::up_to_date::{ServiceContext, SpecComparison};
-use super::{restart, roll, update};
+use super::up_to_date::SpecComparison;
+use super::{failure, restart, roll};
 use crate::rollout::phase;
 use crate::store::Tables;
 
@@ -32,20 +33,9 @@ struct SlotPair {
     new: Option<Arc<Task>>,
 }
 
-/// Returns `true` if the rolling update must not stop or replace tasks.
-pub(super) fn keeps_old_tasks(context: &ServiceContext) -> bool {
-    context.service.rollout.as_ref().is_some_and(|status| status.keeps_old_tasks())
-}
-
-/// Returns the division into old and new tasks, while both are restarted with their own specs.
-pub(super) fn split(context: &mut ServiceContext) -> Option<TrafficSplit> {
-    let split = context.service.rollout.as_ref()?.active_split()?;
-    (context.comparison(split.new_version) != SpecComparison::Different).then_some(split)
-}
-
 /// Returns the spec for the first task of an additional slot, if the current spec has not passed its steps.
 pub(super) fn old_spec(context: &mut ServiceContext) -> Option<u64> {
-    let is_replaced = split(context).is_none();
+    let is_replaced = context.split().is_none();
     let service = &context.service;
     let number = match service.rollout.as_ref().filter(|status| status.keeps_old_tasks())? {
         _ if service.update.as_ref().is_some_and(|update| update.state.is_rollback()) => return None,
@@ -57,7 +47,7 @@ pub(super) fn old_spec(context: &mut ServiceContext) -> Option<u64> {
 
 /// Ends a rollout that is complete or whose spec was replaced, and begins a rollout for a new spec.
 pub(super) fn prepare(pass: &mut PlanningPass, context: &mut ServiceContext) {
-    let (id, now) = (context.service.id, pass.now);
+    let now = pass.now;
     if let Some(status) = context.service.rollout.clone() {
         let is_replaced = context.comparison(status.split.new_version) == SpecComparison::Different;
         if is_replaced && status.keeps_old_tasks() && !keep_one_task_per_slot(pass, context, &status) {
@@ -65,8 +55,7 @@ pub(super) fn prepare(pass: &mut PlanningPass, context: &mut ServiceContext) {
         }
         let state = context.service.update.as_ref().map(|update| update.state);
         if is_replaced || state.is_some_and(|state| state.is_rollback() || state == UpdateState::Completed) {
-            pass.draft.edit_service(id, |service| service.rollout = None);
-            context.refresh(&pass.draft);
+            context.edit(pass, |service| service.rollout = None);
         }
     }
     if context.service.rollout.is_none() {
@@ -77,9 +66,8 @@ pub(super) fn prepare(pass: &mut PlanningPass, context: &mut ServiceContext) {
         service.rollout.as_ref().filter(|_| service.update.is_none() && service.waiting.is_none())
     {
         let update = UpdateStatus::new(UpdateState::Updating, status.message.clone(), now);
-        pass.draft.edit_service(id, |service| service.update = Some(update));
+        context.edit(pass, |service| service.update = Some(update));
     }
-    context.refresh(&pass.draft);
 }
 
 /// Begins a rollout if the service has tasks with an old spec, and none with the current one. If no task serves, there is
@@ -103,7 +91,7 @@ fn begin(pass: &mut PlanningPass, context: &mut ServiceContext) {
         return;
     }
     let now = pass.now;
-    pass.draft.edit_service(context.service.id, |service| {
+    context.edit(pass, |service| {
         // A rollback must return to the running tasks, even if this spec has replaced the spec of another rollout.
         let previous = service.previous.and_then(|number| service.spec_at(number));
         let specs = previous.zip(service.spec_at(old_version));
@@ -114,7 +102,6 @@ fn begin(pass: &mut PlanningPass, context: &mut ServiceContext) {
         service.rollout = Some(Box::new(RolloutStatus::new(old_version, split, RolloutPhase::Planned, now)));
         phase::enter(service, &policy, RolloutPhase::Planned, "", now);
     });
-    context.refresh(&pass.draft);
 }
 
 /// Stops the new tasks after a rollback. After another update, stops the tasks that have had less traffic. Returns
@@ -142,31 +129,33 @@ fn keep_one_task_per_slot(
 
 /// Starts the new tasks of the current phase, and ends the phases that do not depend on traffic.
 pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
-    context.refresh(&pass.draft);
-    let Some(status) = context.service.rollout.clone().filter(|status| status.keeps_old_tasks()) else {
-        return;
-    };
+    let Some(status) = context.service.rollout.clone() else { return };
     let (id, now) = (context.service.id, pass.now);
-    if split(context).is_none() {
+    if context.split().is_none() {
         return pass.wake(now, WakeTarget::Service(id)); // `prepare` ends the rollout
     }
     // Without replicas, there is nothing to compare. This must not promote a version that has failed or is paused.
-    let is_stopped = context.is_paused() || matches!(status.phase, RolloutPhase::Failed(_));
+    let is_stopped = context.phase().is_held() || matches!(status.phase, RolloutPhase::Failed(_));
     let Some(policy) =
         RolloutPolicy::of(context.service.spec()).filter(|policy| policy.replicas > 0 || is_stopped)
     else {
-        pass.draft.edit_service(id, |service| {
-            service.rollout.iter_mut().for_each(|status| status.phase = RolloutPhase::Finishing);
-            let update = service.update.as_mut().filter(|update| update.state == UpdateState::Updating);
-            update.into_iter().for_each(|update| update.message = "update in progress".into());
+        context.edit(pass, |service| {
+            if let Some(status) = &mut service.rollout {
+                status.phase = RolloutPhase::Finishing;
+            }
+            if let Some(update) =
+                service.update.as_mut().filter(|update| update.state == UpdateState::Updating)
+            {
+                update.message = "update in progress".into();
+            }
         });
-        return context.refresh(&pass.draft);
+        return;
     };
     stop_earlier_replacements(pass, context, status.split);
     move_from_drained_nodes(pass, context);
     let next = match &status.phase {
         RolloutPhase::Failed(cause) => return fail(pass, context, cause.clone()),
-        _ if context.is_paused() => None,
+        _ if context.phase().is_held() => None,
         RolloutPhase::Planned => has_capacity(pass, context, &policy).then_some(RolloutPhase::Starting),
         RolloutPhase::Starting => {
             start(pass, context, &status, policy.canaries).then_some(RolloutPhase::Step(0))
@@ -187,14 +176,13 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
         RolloutPhase::Finishing => None,
     };
     if let Some(next) = next {
-        pass.draft.edit_service(id, |service| phase::enter(service, &policy, next, "", now));
+        context.edit(pass, |service| phase::enter(service, &policy, next, "", now));
         pass.whole_services.insert(id);
     }
-    context.refresh(&pass.draft);
 }
 
 /// Returns `true` if all new tasks fit next to the old tasks. Pauses the update if they do not fit.
-fn has_capacity(pass: &mut PlanningPass, context: &ServiceContext, policy: &RolloutPolicy) -> bool {
+fn has_capacity(pass: &mut PlanningPass, context: &mut ServiceContext, policy: &RolloutPolicy) -> bool {
     let (tables, service, now) = (pass.tables(), &context.service, pass.now);
     let Some(shortage) =
         FreeResources::default().forecast_additional(tables, service, policy.additional_tasks())
@@ -206,7 +194,7 @@ fn has_capacity(pass: &mut PlanningPass, context: &ServiceContext, policy: &Roll
         let command = format!("swarm rollout resume {}", service.name());
         let cause =
             format!("missing capacity next to the old tasks: {shortage}. Add capacity and run `{command}`");
-        pass.draft.edit_service(service.id, |service| phase::pause(service, cause, now));
+        context.edit(pass, |service| phase::pause(service, cause, now));
     }
     false
 }
@@ -214,7 +202,7 @@ fn has_capacity(pass: &mut PlanningPass, context: &ServiceContext, policy: &Roll
 /// Returns `true` if `wanted` new tasks are ready. Fails the rollout if this takes too long.
 fn start(pass: &mut PlanningPass, context: &mut ServiceContext, status: &RolloutStatus, wanted: u64) -> bool {
     add_new_tasks(pass, context, status.split, wanted);
-    let (id, config) = (context.service.id, update::config(context));
+    let (id, config) = (context.service.id, context.update_config());
     let pairs = pairs(pass.tables(), context, status.split);
     let serving = pairs.values().filter_map(|pair| pair.new.as_ref()).filter(|task| task.is_serving());
     let mut ready_at: Vec<_> =
@@ -277,16 +265,15 @@ fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext) {
 /// Counts a task that has ended. Fails the rollout if too many new tasks have ended, and at more than twice the rate of
 /// the old tasks, or if the restart policy does not replace a new task.
 pub(super) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
-    let (Some(split), Some(policy)) = (split(context), RolloutPolicy::of(context.service.spec())) else {
+    let (Some(split), Some(policy)) = (context.split(), RolloutPolicy::of(context.service.spec())) else {
         return;
     };
     let is_new = split.is_new(task.spec);
-    pass.draft.edit_service(task.service, |service| {
+    context.edit(pass, |service| {
         let Some(status) = &mut service.rollout else { return };
         status.ended_new += u64::from(is_new);
         status.ended_old += u64::from(!is_new);
     });
-    context.refresh(&pass.draft);
     let Some(status) = context.service.rollout.as_ref().filter(|_| is_new) else { return };
     let (new, old, limit) = (status.ended_new, status.ended_old, policy.restarts_max());
     let new_tasks =
@@ -303,14 +290,13 @@ pub(super) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, ta
 /// user resumes it.
 fn fail(pass: &mut PlanningPass, context: &mut ServiceContext, cause: String) {
     let (Some(policy), now) = (RolloutPolicy::of(context.service.spec()), pass.now) else { return };
-    pass.draft.edit_service(context.service.id, |service| {
+    context.edit(pass, |service| {
         phase::enter(service, &policy, RolloutPhase::Failed(cause.clone()), "", now);
         if let Some(status) = &mut service.rollout {
             (status.phase, status.ended_old, status.ended_new) = (RolloutPhase::Starting, 0, 0);
         }
     });
-    context.refresh(&pass.draft);
-    update::apply_failure_action(pass, context, UpdateCause::Rollout(cause));
+    failure::apply_failure_action(pass, context, UpdateCause::Rollout(cause));
 }
 
 /// In the phase `Finishing`, stops one task of a slot whose old task was restarted after the start of its new task. The

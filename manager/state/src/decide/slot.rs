@@ -10,14 +10,11 @@ use std::sync::Arc;
 
 use common::object::{Task, TaskSlot, TaskState};
 
+use super::context::ServiceContext;
+use super::hold::TaskHold;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
 use super::restart::{self, RestartCause};
-use super::up_to_date::ServiceContext;
-use super::{handover, place, reap, slot_order};
-use std::time::Duration;
-
-/// How long a new task waits until the task that it replaces has stopped. After that, the new task starts anyway.
-const PREDECESSOR_WAIT: Duration = Duration::from_secs(60);
+use super::{handover, place, reap};
 
 /// Starts, restarts, stops and deletes tasks of one slot as necessary. A second call without new events changes
 /// nothing.
@@ -72,7 +69,7 @@ pub(super) fn counts(pass: &PlanningPass, context: &mut ServiceContext, tasks: &
     // A rollback also restarts slots in which a task of the failed spec has ended for good, so these slots do not count
     // as replicas.
     let rolling_back = context.service.update.as_ref().is_some_and(|update| update.state.is_rollback())
-        && context.is_updating()
+        && context.phase().is_updating()
         && !context.is_up_to_date(newest, None);
     !rolling_back && restart::is_over(context, newest, pass.now)
 }
@@ -119,31 +116,23 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
     }
 }
 
-/// Starts tasks whose start time has come, as soon as the earlier tasks of the slot have stopped. Waits for the earlier
-/// tasks for at most `PREDECESSOR_WAIT`, unless a task needs their place. In a service with an order, a task also waits for
-/// the previous slot.
+/// Starts the tasks of a slot that nothing holds back any more.
 fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
-    let tasks = pass.tasks_of_slot(context.service.id, slot);
-    let goal = context.mode().desired_state();
+    let (service, goal) = (context.service.id, context.mode().desired_state());
+    let tasks = pass.tasks_of_slot(service, slot);
     for task in tasks.iter().filter(|task| task.desired < goal && !task.status.state.is_final()) {
-        let start_at = task.start_at.unwrap_or(pass.now);
-        let waited_until = start_at.plus(PREDECESSOR_WAIT);
-        let blocked =
-            tasks.iter().any(|other| other.id != task.id && !other.should_run() && pass.is_alive(other));
-        let has_wanted_predecessor = tasks.iter().any(|other| other.id != task.id && other.should_run());
-        if pass.now < start_at {
-            pass.wake(start_at, WakeTarget::Slot(context.service.id, slot));
-        } else if has_wanted_predecessor && handover::waits_for_stop(pass, context, task)
-            || blocked && task.takes_place_of_predecessor
-        {
-            // A report about the predecessor, or about this task, causes the next check.
-        } else if blocked && pass.now < waited_until {
-            pass.wake(waited_until, WakeTarget::Slot(context.service.id, slot));
-        } else if !slot_order::must_wait(pass, context, task) {
-            pass.draft.edit_task(task.id, |task| {
+        match TaskHold::before_start(pass.tables(), &context.service, task, pass.now) {
+            None => pass.draft.edit_task(task.id, |task| {
                 task.desired = goal;
                 task.start_at = None;
-            });
+            }),
+            Some(TaskHold::RestartDelay { until } | TaskHold::Predecessor { until: Some(until) }) => {
+                pass.wake(until, WakeTarget::Slot(service, slot));
+            }
+            Some(TaskHold::PreviousSlot { until: Some(until) }) => {
+                pass.wake(until, WakeTarget::Service(service))
+            }
+            Some(_) => {} // the report about a task causes the next check
         }
     }
 }

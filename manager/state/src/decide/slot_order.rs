@@ -7,18 +7,18 @@
 //! - A ready task is only replaced while all other slots are ready.
 //! - Tasks that are not ready are replaced even if other slots are not ready, so that an update can repair the service.
 //!
-//! Not here: restarts, which never wait for other slots (`restart`), and the order of services (`start_order`).
+//! Not here: the wait for the previous slot (`hold`), restarts, which never wait for other slots (`restart`), and the order of services (`start_order`).
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use common::object::{NodeState, Task, TaskSlot, TaskState};
 use common::policy::slot_order::SlotOrder;
 use common::time::Timestamp;
 
+use super::context::ServiceContext;
 use super::pass::{PlanningPass, WakeTarget};
+use super::phase::ServicePhase;
 use super::roll::{ReplacementProgress, is_restart};
-use super::up_to_date::ServiceContext;
 
 /// State of the task in one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,34 +32,16 @@ enum MemberState {
     Unknown,
 }
 
-/// Returns `true` if a task must not start yet, because the task in the previous slot is still starting.
-pub(super) fn must_wait(pass: &mut PlanningPass, context: &ServiceContext, task: &Task) -> bool {
-    let (Some(order), TaskSlot::Number(number)) = (context.slot_order(), task.slot) else { return false };
-    let previous = (1..number).rev().find_map(|slot| wanted_task(pass, context, TaskSlot::Number(slot)));
-    let Some(previous) = previous.filter(|previous| !is_restart(task) && !is_restart(previous)) else {
-        return false;
-    };
-    if previous.desired < TaskState::Running || super::start_order::is_held(task) {
-        return true;
-    }
-    if previous.is_serving() || !previous.status.error.is_empty() || pass.node_state(&previous).is_lost() {
-        return false;
-    }
-    // The time only counts from the start of the program, so that a slow image pull does not change the order.
-    previous.status.state < TaskState::Starting
-        || waits_until(pass, context, previous.status.applied_at.plus(order.wait))
-}
-
 /// Returns the outdated or misplaced slot to replace next, or `None` if all of them must wait. `is_busy` is `true` if
 /// an earlier replacement or its delay has not ended.
 pub(super) fn next_replacement(
     pass: &mut PlanningPass,
-    context: &ServiceContext,
+    context: &mut ServiceContext,
     order: SlotOrder,
     roll: &ReplacementProgress,
     is_busy: bool,
 ) -> Option<TaskSlot> {
-    let outdated = roll.outdated.iter().filter(|_| !context.is_paused());
+    let outdated = roll.outdated.iter().filter(|_| !context.phase().is_held());
     let candidates: BTreeSet<TaskSlot> = outdated.chain(&roll.misplaced).map(|(_, slot)| *slot).collect();
     let members = roll.slots().map(|slot| (slot, member_state(pass, context, order, slot)));
     let not_ready: Vec<_> = members.filter(|(_, state)| *state != MemberState::Ready).collect();
@@ -92,18 +74,19 @@ pub(super) fn may_stop(pass: &mut PlanningPass, context: &ServiceContext, task: 
 }
 
 /// Writes the reason why an update does not continue into its status.
-fn show_awaited_slot(pass: &mut PlanningPass, context: &ServiceContext, slot: Option<TaskSlot>) {
-    let Some(update) = context.service.update.as_ref().filter(|_| context.is_updating()) else { return };
+fn show_awaited_slot(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Option<TaskSlot>) {
     // The message of an automatic rollback contains its cause, which is more important.
-    if update.state.is_rollback() {
+    if context.phase() != ServicePhase::Rolling {
         return;
     }
     let message = match slot {
         Some(slot) => format!("update in progress: waiting for slot {slot} to be ready"),
         None => "update in progress".into(),
     };
-    pass.draft.edit_service(context.service.id, |service| {
-        service.update.iter_mut().for_each(|update| update.message.clone_from(&message));
+    context.edit(pass, |service| {
+        if let Some(update) = &mut service.update {
+            update.message = message;
+        }
     });
 }
 
@@ -146,8 +129,4 @@ fn member_state(
         Some(_) if task.status.ready => MemberState::Ready,
         Some(_) => MemberState::NotReady,
     }
-}
-
-fn wanted_task(pass: &PlanningPass, context: &ServiceContext, slot: TaskSlot) -> Option<Arc<Task>> {
-    pass.tasks_of_slot(context.service.id, slot).into_iter().find(|task| task.should_run())
 }

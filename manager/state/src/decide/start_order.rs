@@ -15,8 +15,10 @@ use common::object::task_error::{TaskCause, TaskError};
 use common::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
 use common::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
 
+use super::context::ServiceContext;
+use super::hold::waits_for_service;
 use super::pass::PlanningPass;
-use super::up_to_date::{ServiceContext, SpecComparison};
+use super::up_to_date::SpecComparison;
 use crate::store::Tables;
 
 /// A dependency whose condition is not met.
@@ -32,13 +34,6 @@ pub(super) fn waiting_error(reason: Option<&str>) -> TaskError {
     TaskError::new(TaskCause::WaitingForService, reason.unwrap_or_default())
 }
 
-/// Returns `true` if a task waits for the start conditions of its service.
-pub(super) fn is_held(task: &Task) -> bool {
-    task.status.state == TaskState::New
-        && task.should_run()
-        && task.status.error.cause() == Some(TaskCause::WaitingForService)
-}
-
 /// Starts a waiting service if its conditions are met. Otherwise, returns what it waits for.
 pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Option<UnmetDependency> {
     if context.service.waiting.is_none() && !update_awaits_job(pass.tables(), context) {
@@ -49,13 +44,13 @@ pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     let unmet = first_unmet(pass.tables(), context.service.spec())
         .filter(|unmet| needs_tasks && !is_rolled_back_from(pass.tables(), &context.service, unmet));
     let waiting = unmet.as_ref().map(|unmet| unmet.reason.as_str().into());
-    pass.draft.edit_service(id, |service| {
+    context.edit(pass, |service| {
         service.waiting.clone_from(&waiting);
         // The waiting tasks get the newest spec below. If old tasks exist, their update begins after the wait.
         service.update.take_if(|update| needs_tasks && update.paused_by().is_none());
     });
-    context.refresh(&pass.draft);
-    let tasks: Vec<_> = pass.tables().tasks_of_service(id).filter(|task| is_held(task)).cloned().collect();
+    let tasks: Vec<_> =
+        pass.tables().tasks_of_service(id).filter(|task| waits_for_service(task)).cloned().collect();
     for task in tasks {
         pass.draft.edit_task(task.id, |task| {
             task.spec = spec;
@@ -103,7 +98,7 @@ fn is_rolled_back_from(tables: &Tables, service: &Service, unmet: &UnmetDependen
 /// Returns `false` if tasks have started and none of them must be replaced, for example after a rollback.
 fn needs_new_tasks(tables: &Tables, context: &mut ServiceContext) -> bool {
     let tasks = tables.tasks_of_service(context.service.id);
-    let mut started = tasks.filter(|task| task.should_run() && !is_held(task)).peekable();
+    let mut started = tasks.filter(|task| task.should_run() && !waits_for_service(task)).peekable();
     context.service.job.is_some()
         || started.peek().is_none()
         || started.any(|task| context.comparison(task.spec) == SpecComparison::Different)

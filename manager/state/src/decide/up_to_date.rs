@@ -4,17 +4,11 @@
 //! task is not replaced for settings that matter later, such as the restart policy or registry credentials, nor for a
 //! new placement that its node already satisfies.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use common::object::container::ContainerSpec;
 use common::object::lease::leased_data;
 use common::object::replica_data::declared_as_shared;
 use common::object::{Node, Service, ServiceSpec, Task};
-use common::policy::slot_order::SlotOrder;
 
-use super::draft::Draft;
-use super::mode::{self, ModeRules};
 use super::place;
 
 /// Returns `true` if `task`, which runs on `node`, matches the current spec of its service and needs no replacement.
@@ -43,54 +37,7 @@ pub(super) enum SpecComparison {
     Different,
 }
 
-/// A service during a planning pass, with cached comparisons between its earlier specs and the current one.
-pub(super) struct ServiceContext {
-    pub service: Arc<Service>,
-    likeness: BTreeMap<u64, SpecComparison>,
-}
-
-impl ServiceContext {
-    pub fn new(service: Arc<Service>) -> Self {
-        Self { service, likeness: BTreeMap::new() }
-    }
-
-    /// Reloads the service if the draft has changed it.
-    pub fn refresh(&mut self, draft: &Draft) {
-        let Some(service) = draft.tables().services.get(self.service.id) else { return };
-        if !Arc::ptr_eq(service, &self.service) {
-            *self = Self::new(service.clone());
-        }
-    }
-
-    pub fn mode(&self) -> &'static dyn ModeRules {
-        mode::rules(&self.service)
-    }
-
-    pub fn slot_order(&self) -> Option<SlotOrder> {
-        SlotOrder::of(self.service.spec())
-    }
-
-    /// Returns `true` if outdated tasks keep their spec, because the update is paused or waits for a job.
-    pub fn is_paused(&self) -> bool {
-        self.service.waiting.is_some()
-            || self.service.update.as_ref().is_some_and(|update| update.state.is_paused())
-    }
-
-    pub fn is_updating(&self) -> bool {
-        self.service.update.as_ref().is_some_and(|update| update.state.is_in_progress())
-    }
-
-    pub fn comparison(&mut self, number: u64) -> SpecComparison {
-        let service = &self.service;
-        *self.likeness.entry(number).or_insert_with(|| likeness_of(service, number))
-    }
-
-    pub fn is_up_to_date(&mut self, task: &Task, node: Option<&Node>) -> bool {
-        matches_current_spec(self.comparison(task.spec), &self.service, node)
-    }
-}
-
-fn matches_current_spec(likeness: SpecComparison, service: &Service, node: Option<&Node>) -> bool {
+pub(super) fn matches_current_spec(likeness: SpecComparison, service: &Service, node: Option<&Node>) -> bool {
     match likeness {
         SpecComparison::Same => true,
         SpecComparison::Different => false,
@@ -99,7 +46,7 @@ fn matches_current_spec(likeness: SpecComparison, service: &Service, node: Optio
     }
 }
 
-fn likeness_of(service: &Service, number: u64) -> SpecComparison {
+pub(super) fn likeness_of(service: &Service, number: u64) -> SpecComparison {
     if number == service.current.number {
         return SpecComparison::Same;
     }
@@ -143,6 +90,8 @@ fn has_same_container(left: &ContainerSpec, right: &ContainerSpec) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use common::object::container::FileReference;
     use common::object::image::ImageContent;

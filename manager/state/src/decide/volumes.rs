@@ -14,9 +14,9 @@ use common::object::{
 };
 use common::policy::data::LostDataPolicy;
 
+use super::context::ServiceContext;
 use super::pass::PlanningPass;
 use super::restart::{self, RestartCause};
-use super::up_to_date::ServiceContext;
 use super::{place, project_changes, volume_jobs};
 use crate::store::Tables;
 

@@ -22,6 +22,7 @@ use common::time::{Monotonic, Timestamp};
 
 use self::rule::ServiceScaler;
 pub use self::signals::{ServiceUsage, TaskUsage};
+use crate::decide::ServicePhase;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// The result of the PromQL query of a service, or why there is none.
@@ -98,8 +99,7 @@ fn decide_service(
 ) -> Option<Service> {
     let before = service.scaling.as_deref().cloned().unwrap_or_default();
     let (mut status, current) = (before.clone(), replicas(service.spec())?);
-    let is_updating = service.waiting.is_some()
-        || service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
+    let is_updating = ServicePhase::of(service) != ServicePhase::Steady;
     let situation =
         rule::ScaleSituation { replicas: current, is_updating, unchanged_for: wall.since(before.at) };
     let decision = scaler.decide(situation, now, wall);

@@ -21,8 +21,8 @@ use common::object::task_error::TaskError;
 use common::object::{Network, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 use common::policy::fixed_address::fixed_address_on;
 
+use super::super::context::ServiceContext;
 use super::super::pass::PlanningPass;
-use super::super::up_to_date::ServiceContext;
 use super::space::AddressSpace;
 use crate::store::Tables;
 use crate::store::addresses::{AddressHolder, of_service, of_task};
@@ -121,8 +121,7 @@ impl AddressAllocator {
             pass.because(service.id, None, reason);
         }
         if assigned != service.virtual_ips {
-            pass.draft.edit_service(service.id, |service| service.virtual_ips = assigned);
-            context.refresh(&pass.draft);
+            context.edit(pass, |service| service.virtual_ips = assigned);
         }
     }
 
@@ -182,7 +181,7 @@ impl AddressAllocator {
         };
         let service = pass.tables().services.get(task.service);
         let service = service
-            .filter(|service| service.waiting.is_none() || !crate::decide::start_order::is_held(&task));
+            .filter(|service| service.waiting.is_none() || !crate::decide::hold::waits_for_service(&task));
         let Some(spec) = service.and_then(|service| service.spec_at(task.spec)).cloned() else { return true };
         let ingress = pass.tables().ingress();
         let mut assigned = Vec::new();

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 
 use common::object::ports::{PortConfig, PortProtocol, PublishMode};
 
+use super::super::context::ServiceContext;
 use super::super::pass::PlanningPass;
-use super::super::up_to_date::ServiceContext;
 
 /// First port of the range from which services get a published port if they do not specify one.
 const DYNAMIC_PORT_FIRST: u16 = 30_000;
@@ -51,8 +51,7 @@ pub fn ports(pass: &mut PlanningPass, context: &mut ServiceContext) -> bool {
         }
     }
     if ports != context.service.ports {
-        pass.draft.edit_service(context.service.id, |service| service.ports = ports);
-        context.refresh(&pass.draft);
+        context.edit(pass, |service| service.ports = ports);
     }
     !context.service.ports.iter().any(needs_number)
 }

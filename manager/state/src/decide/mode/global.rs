@@ -5,8 +5,8 @@
 use common::object::{Node, NodeAvailability, NodeId, NodeState, ServiceSpec, TaskSlot, TaskState};
 
 use super::ModeRules;
+use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, TaskNodeState};
-use crate::decide::up_to_date::ServiceContext;
 use crate::decide::{place, restart, slot};
 
 pub(super) struct Global;
@@ -90,7 +90,7 @@ fn reconcile_node(pass: &mut PlanningPass, context: &mut ServiceContext, node: N
                     TaskState::Shutdown | TaskState::Orphaned => true,
                     state => !state.is_final(),
                 };
-                let outdated = !context.is_paused()
+                let outdated = !context.phase().is_held()
                     && !context.is_up_to_date(newest, pass.tables().nodes.get(node).map(|node| &**node));
                 stopped || outdated || !restart::is_over(context, newest, pass.now)
             });

@@ -8,8 +8,8 @@ use common::object::{NodeId, Task, TaskSlot, TaskState};
 
 use super::replicated_job::{of_current_run, stop_earlier_runs};
 use super::{ModeRules, NodeEligibility, node_eligibility};
+use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass};
-use crate::decide::up_to_date::ServiceContext;
 use crate::decide::{restart, slot};
 
 pub(super) struct GlobalJob;

@@ -18,9 +18,9 @@ use std::collections::BTreeSet;
 
 use common::object::{Service, ServiceMode, TaskSlot, TaskState};
 
+use super::context::ServiceContext;
 use super::pass::PlanningPass;
 use super::slot;
-use super::up_to_date::ServiceContext;
 
 /// Rules of one service mode.
 pub(super) trait ModeRules: Sync {

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use common::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::{ModeProgress, ModeRules};
+use crate::decide::context::ServiceContext;
 use crate::decide::handover::{TaskUsefulness, most_useful};
 use crate::decide::pass::{NewTask, PlanningPass, newest_first};
-use crate::decide::up_to_date::ServiceContext;
 use crate::decide::{place, reap, rollout, slot};
 
 pub(super) struct Replicated;

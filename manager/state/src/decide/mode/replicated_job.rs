@@ -11,9 +11,9 @@ use common::object::{ServiceMode, Task, TaskSlot, TaskState};
 
 use super::replicated::{by_slot, slots};
 use super::{ModeProgress, ModeRules};
+use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, WakeTarget};
 use crate::decide::slot;
-use crate::decide::up_to_date::ServiceContext;
 
 pub(super) struct ReplicatedJob;
 

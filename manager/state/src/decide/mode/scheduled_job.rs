@@ -14,9 +14,9 @@ use common::object::{ClusterSpec, Service, ServiceMode, Task, TaskSlot, TaskStat
 use common::policy::job::{JobPolicy, OverlapPolicy};
 
 use super::{ModeProgress, ModeRules, NodeEligibility, node_eligibility};
+use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget, newest_first};
 use crate::decide::restart::{self, RestartCause};
-use crate::decide::up_to_date::ServiceContext;
 use crate::decide::{place, schedule, slot};
 
 /// Length to which the error of a task is cut in the history, because each write of the service contains the history.
@@ -42,7 +42,7 @@ impl ModeRules for ScheduledJob {
         // Runs end first, so that they do not prevent the next run.
         advance_runs(pass, context, &policy);
         let (now, before) = (pass.now, context.service.job);
-        edit(pass, context, |service| schedule::start_due_run(service, &policy, now));
+        context.edit(pass, |service| schedule::start_due_run(service, &policy, now));
         if context.service.job != before {
             pass.because(id, None, "a scheduled run has started");
             advance_runs(pass, context, &policy);
@@ -63,7 +63,7 @@ impl ModeRules for ScheduledJob {
 pub(in crate::decide) fn follow_policy(pass: &mut PlanningPass, context: &mut ServiceContext) {
     let (policy, now) = (schedule::policy(pass.tables(), context.service.spec()), pass.now);
     if policy.is_some() || context.service.schedule.is_some() {
-        edit(pass, context, |service| schedule::apply_policy(service, policy.as_ref(), now));
+        context.edit(pass, |service| schedule::apply_policy(service, policy.as_ref(), now));
     }
     // Tasks of runs are not replicas. The check is cheap, because such tasks have the lowest slots.
     let is_of_run = |task: &&Arc<Task>| task.job_iteration.is_some();
@@ -114,7 +114,7 @@ fn advance_run(
     let active = slots.iter().filter(|slot| matches!(slot, RunSlot::Active)).count();
     if active == 0 && missing.is_empty() {
         let (now, is_global) = (pass.now, policy.mode.is_global());
-        return edit(pass, context, |service| {
+        return context.edit(pass, |service| {
             schedule::edit_run(service, run, |run| {
                 record_result(run, &slots, is_global);
                 run.ended_at = Some(now);
@@ -205,7 +205,7 @@ fn retry(pass: &PlanningPass, context: &ServiceContext, task: &Task) -> Option<N
 
 fn create(pass: &mut PlanningPass, context: &mut ServiceContext, run: u64, slot: TaskSlot, task: NewTask) {
     pass.create_in_run(context, slot, task, Some(run));
-    edit(pass, context, |service| {
+    context.edit(pass, |service| {
         schedule::edit_run(service, run, |run| run.tasks = run.tasks.saturating_add(1))
     });
 }
@@ -250,9 +250,4 @@ fn clean_up(pass: &mut PlanningPass, context: &ServiceContext) {
 
 fn active_runs(service: &Service) -> BTreeSet<u64> {
     service.schedule.iter().flat_map(|status| status.active_runs()).map(|run| run.number).collect()
-}
-
-fn edit(pass: &mut PlanningPass, context: &mut ServiceContext, change: impl FnOnce(&mut Service)) {
-    pass.draft.edit_service(context.service.id, change);
-    context.refresh(&pass.draft);
 }

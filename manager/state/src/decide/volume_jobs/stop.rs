@@ -10,8 +10,8 @@ use common::object::{Service, ServiceId, ServiceMode, Task, TaskSlot, VolumeCopy
 
 use super::StoredJob;
 use super::group::tasks_using;
+use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, StartCondition};
-use crate::decide::up_to_date::ServiceContext;
 
 /// Adds the changed slots to `slots`. Returns `true` if a move still waits for a task, so that the next pass must call
 /// this function again.
