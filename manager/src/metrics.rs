@@ -186,6 +186,8 @@ pub fn count_placed_tasks(before: &Tables, changes: &[ProposedChange]) -> u64 {
         | ProposedChange::Network(_)
         | ProposedChange::StackRevision(_)
         | ProposedChange::VolumeCopy(_)
+        | ProposedChange::VolumeJob(_)
+        | ProposedChange::ManagedCertificate(_)
         | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => false,
     };

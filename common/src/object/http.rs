@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::Cidr;
 use super::sensitive::Sensitive;
 use super::words::words;
+use super::{CertificateId, Cidr, ObjectMeta};
 use crate::time::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,8 +16,6 @@ pub struct HttpState {
     pub settings: HttpSettings,
     /// The stack or service that has claimed each domain first, for as long as it claims the domain.
     pub owners: BTreeMap<String, String>,
-    /// Certificates from the ACME server, and attempts to get them, by domain.
-    pub certificates: BTreeMap<String, ManagedCertificate>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,8 +79,12 @@ words!(
     Dns = "dns-01"
 );
 
+/// The certificate of one domain from the ACME server, and the attempts to get it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManagedCertificate {
+    pub id: CertificateId,
+    pub meta: ObjectMeta,
+    pub domain: String,
     pub issued: Option<IssuedCertificate>,
     /// Number of orders that have started since the last successful one.
     pub attempts: u32,

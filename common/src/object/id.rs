@@ -133,6 +133,14 @@ id_type!(
     ClusterId
 );
 id_type!(
+    /// ID of a job that copies, backs up or restores volumes.
+    VolumeJobId
+);
+id_type!(
+    /// ID of the certificate of a domain.
+    CertificateId
+);
+id_type!(
     /// ID of a service.
     ServiceId
 );

@@ -55,7 +55,11 @@ pub use attachment::Attachment;
 pub use cidr::Cidr;
 pub use client::{AccessRole, ClientRecord, ClientSerial};
 pub use cluster::{Cluster, ClusterSpec, LivenessPreset};
-pub use id::{ClusterId, NetworkId, NodeId, PayloadId, ServiceId, StackRevisionId, TaskId, VolumeCopyId};
+pub use http::ManagedCertificate;
+pub use id::{
+    CertificateId, ClusterId, NetworkId, NodeId, PayloadId, ServiceId, StackRevisionId, TaskId, VolumeCopyId,
+    VolumeJobId,
+};
 pub use level::{Feature, FeatureLevel};
 pub use network::{Network, NetworkSpec};
 pub use node::{Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState};
@@ -67,6 +71,7 @@ pub use task_state::TaskState;
 pub use trial::TrialRecord;
 pub use version::{ObjectMeta, Version};
 pub use volume::{LocalData, VolumeCopy};
+pub use volume_job::VolumeJob;
 pub use words::{UnknownWord, closest_word, similar_name};
 
 use serde::{Deserialize, Serialize};
@@ -83,6 +88,8 @@ pub enum ObjectKind {
     StackRevision,
     Attachment,
     VolumeCopy,
+    VolumeJob,
+    ManagedCertificate,
     TrialRecord,
 }
 
@@ -98,6 +105,8 @@ impl std::fmt::Display for ObjectKind {
             ObjectKind::StackRevision => "stack revision",
             ObjectKind::Attachment => "attachment",
             ObjectKind::VolumeCopy => "volume copy",
+            ObjectKind::VolumeJob => "volume job",
+            ObjectKind::ManagedCertificate => "certificate",
             ObjectKind::TrialRecord => "trial record",
         })
     }

@@ -15,9 +15,11 @@ use super::lease::leased_data;
 use super::node::{NodeDescription, Platform, is_safe_in_shell};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
-use super::volume_job::{BackupRecord, JobFailure, VolumeJob};
+use super::volume_job::{BackupRecord, JobFailure};
 use super::volume_owner::VolumeOwner;
-use super::{NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId};
+use super::{
+    NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId, VolumeJobId,
+};
 use crate::policy::stack::shared_folder;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
@@ -67,9 +69,10 @@ pub struct VolumeCopy {
     /// `true` for an outdated copy that the label `swarm.copy` has created.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_standby: bool,
-    /// The current or the last job that reads this copy.
+    /// The current or the last job that reads this copy. A job that starts writes this field, so it conflicts with
+    /// every other change of the copy.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub job: Option<VolumeJob>,
+    pub job: Option<VolumeJobId>,
     /// For a project folder, some of the files that tasks have changed (see `ChangedFiles`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub changed_files: Vec<String>,
@@ -126,10 +129,6 @@ impl VolumeCopy {
 
     pub fn is_used_by(&self, service: &str, slot: u64) -> bool {
         self.users.get(service).is_some_and(|slots| slots.contains(&slot))
-    }
-
-    pub fn active_job(&self) -> Option<&VolumeJob> {
-        self.job.as_ref().filter(|job| job.is_active())
     }
 }
 

@@ -4,16 +4,19 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::NodeId;
 use super::data_stamp::StampChange;
+use super::{NodeId, ObjectMeta, VolumeCopyId, VolumeJobId};
 use crate::policy::backup::BackupMode;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
-/// A job is stored in the `VolumeCopy` of each volume that it reads. All of them are written together.
+/// A job exists as long as it is the last job of one of its copies (`VolumeCopy::job`), so that users can see its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeJob {
-    pub id: u64,
+    pub id: VolumeJobId,
+    pub meta: ObjectMeta,
+    /// The copies that the job reads or restores, sorted by name. All of them are on the same node.
+    pub copies: Vec<VolumeCopyId>,
     pub kind: VolumeJobKind,
     /// For a backup and a restore, this is the node of the volumes.
     pub target: NodeId,
@@ -122,6 +125,11 @@ impl VolumeJobKind {
 }
 
 impl VolumeJob {
+    /// Returns the history and the identity of data that begins with this job, such as a clone.
+    pub fn new_history(&self) -> u64 {
+        self.id.0 as u64
+    }
+
     pub fn is_active(&self) -> bool {
         matches!(self.phase, VolumeJobPhase::Copying | VolumeJobPhase::Finishing) || self.excludes_tasks()
     }

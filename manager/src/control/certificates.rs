@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::limits::CONTROL_RETRY;
-use common::object::Cluster;
-use common::object::http::{ChallengeKind, DomainChallenge, HttpState, IssuedCertificate};
+use common::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
+use common::object::{CertificateId, Cluster, ManagedCertificate};
+use common::random::Random;
 use common::time::{Monotonic, Timestamp};
 
 use super::paced::PacedCheck;
@@ -22,6 +23,8 @@ use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// Maximum number of orders at the same time. Further ones wait.
 const ORDERS_MAX: usize = 4;
+/// Maximum number of certificates that one proposal deletes. The next check deletes further ones.
+const REMOVALS_MAX: usize = 100;
 
 pub struct CertificateControl {
     /// The next step of each order, or `None` while its effect works.
@@ -85,7 +88,12 @@ impl CertificateControl {
         times.into_iter().flatten().min().map(|at| at.max(self.retry_at))
     }
 
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+    pub fn decide(
+        &mut self,
+        tables: &Tables,
+        view: &ControlView<'_>,
+        random: &mut dyn Random,
+    ) -> ControlDecision {
         self.decided_at = view.now;
         if self.next_check.take_if(|at| *at <= view.wall).is_some() {
             self.check();
@@ -96,32 +104,31 @@ impl CertificateControl {
             return decision;
         };
         if self.are_steps_written {
-            self.continue_orders(&cluster.http, &mut decision);
+            self.continue_orders(tables, &mut decision);
         }
         self.orders.extend(self.reported.drain(..).map(|(domain, step)| (domain, Some(step))));
-        let mut state = cluster.http.clone();
+        let mut changes = Vec::new();
         if self.check.take_if_due(view.now) {
-            self.check_domains(tables, &mut state, view.wall);
+            changes = self.check_domains(tables, cluster, view.wall);
         }
         for (domain, step) in &self.orders {
-            step.iter().for_each(|step| step.apply(&mut state, domain, view.wall));
+            changes.extend(step.as_ref().map(|step| step.write(tables, domain, view.wall, random)));
         }
         self.are_steps_written = true;
-        if state != cluster.http {
-            let next = Cluster { http: state, ..Cluster::clone(cluster) };
-            decision.proposals.push(vec![ProposedChange::Cluster(ObjectWrite::update(next))]);
+        if !changes.is_empty() {
+            decision.proposals.push(changes);
         }
         decision
     }
 
     /// Lets the effects continue whose steps are stored.
-    fn continue_orders(&mut self, state: &HttpState, decision: &mut ControlDecision) {
+    fn continue_orders(&mut self, tables: &Tables, decision: &mut ControlDecision) {
         for (domain, step) in std::mem::take(&mut self.orders) {
             match step {
                 None => {}
                 Some(OrderStep::Begin(challenge)) => {
                     // An admin can have removed the account in the meantime.
-                    let Some(account) = state.settings.acme.clone() else { continue };
+                    let Some(account) = orders::account(tables).cloned() else { continue };
                     let request = CertificateRequest { domain: domain.clone(), account, challenge };
                     decision.effects.push(ControlEffect::StartOrder(request));
                 }
@@ -141,32 +148,57 @@ impl CertificateControl {
     }
 
     /// Updates the owners, removes unused certificates, and begins the orders that are due.
-    fn check_domains(&mut self, tables: &Tables, state: &mut HttpState, now: Timestamp) {
+    fn check_domains(&mut self, tables: &Tables, cluster: &Cluster, now: Timestamp) -> Vec<ProposedChange> {
         let claims = DomainClaims::of(tables);
         let wanted = claims.managed_domains();
-        state.owners = claims.owners;
-        for domain in orders::unused(state, &wanted, now) {
-            state.certificates.remove(&domain);
+        let mut changes = Vec::new();
+        if claims.owners != cluster.http.owners {
+            let mut next = cluster.clone();
+            next.http.owners = claims.owners;
+            changes.push(ProposedChange::Cluster(ObjectWrite::update(next)));
         }
-        self.next_check = orders::next_at(state, &wanted, now);
+        for unused in orders::unused(tables, &wanted, now).into_iter().take(REMOVALS_MAX) {
+            if !self.orders.contains_key(&unused.domain) {
+                let removal = ObjectWrite::Remove { id: unused.id, read_at: unused.meta.version };
+                changes.push(ProposedChange::ManagedCertificate(removal));
+            }
+        }
+        self.next_check = orders::next_at(tables, &wanted, now);
         for domain in wanted {
             if self.orders.len() < ORDERS_MAX
                 && !self.orders.contains_key(&domain)
-                && let Some(challenge) = orders::due(state, &domain, now)
+                && let Some(challenge) = orders::due(tables, &domain, now)
             {
                 self.orders.insert(domain, Some(OrderStep::Begin(challenge)));
             }
         }
+        changes
     }
 }
 
 impl OrderStep {
-    fn apply(&self, state: &mut HttpState, domain: &str, now: Timestamp) {
-        let managed = state.certificates.entry(domain.into()).or_default();
+    fn write(
+        &self,
+        tables: &Tables,
+        domain: &str,
+        now: Timestamp,
+        random: &mut dyn Random,
+    ) -> ProposedChange {
+        let stored = tables.certificate(domain);
+        let mut next = match stored {
+            Some(stored) => ManagedCertificate::clone(stored),
+            None => ManagedCertificate {
+                id: CertificateId::generate(random),
+                domain: domain.into(),
+                ..ManagedCertificate::default()
+            },
+        };
         match self {
-            Self::Begin(_) => orders::begin(managed, now),
-            Self::Challenge(challenge) => managed.challenge = Some(challenge.clone()),
-            Self::End(result) => orders::finish(managed, result, now),
+            Self::Begin(_) => orders::begin(&mut next, now),
+            Self::Challenge(challenge) => next.challenge = Some(challenge.clone()),
+            Self::End(result) => orders::finish(&mut next, result, now),
         }
+        let write = if stored.is_some() { ObjectWrite::update(next) } else { ObjectWrite::create(next) };
+        ProposedChange::ManagedCertificate(write)
     }
 }

@@ -3,6 +3,7 @@
 //! Pure. Not here: the code that carries out the effects (`effects`).
 
 use common::object::ServiceId;
+use common::object::VolumeJobId;
 use common::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
 
 use crate::decide::volume_jobs::{JobStep, StoredJob};
@@ -22,9 +23,9 @@ pub enum ControlEffect {
     /// Reports each `EffectEvent::JobStep`, and then waits for `ContinueJob`.
     StartJob(Box<StoredJob>),
     /// The last step of the job is stored. If this step was `JobStep::Stop`, the tasks have also stopped.
-    ContinueJob(u64),
+    ContinueJob(VolumeJobId),
     /// Cancels the job if it still runs.
-    EndJob(u64),
+    EndJob(VolumeJobId),
     /// Can report `EffectEvent::ChallengeOffered`, and then waits for `ContinueOrder`. Ends with `EffectEvent::OrderEnded`.
     StartOrder(CertificateRequest),
     /// The challenge for this domain is stored, so all nodes receive it.
@@ -54,7 +55,7 @@ pub enum EffectEvent {
         is_good: bool,
     },
     JobStep {
-        id: u64,
+        id: VolumeJobId,
         step: JobStep,
     },
     ChallengeOffered {

@@ -154,7 +154,7 @@ impl ControlMachine {
             ControlTopic::Scaling => self.scaling.decide(&tables, view),
             ControlTopic::Rollouts => self.rollouts.decide(&tables, view),
             ControlTopic::VolumeJobs => self.volume_jobs.decide(&tables, view, random),
-            ControlTopic::Certificates => self.certificates.decide(&tables, view),
+            ControlTopic::Certificates => self.certificates.decide(&tables, view, random),
         };
         self.writing = Some(PendingDecision { topic, proposals_left: decision.proposals.len(), has_failed });
         self.end_decision_if_written();

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use common::limits::CONTROL_RETRY;
+use common::object::VolumeJobId;
 use common::object::volume_job::VolumeJobPhase;
 use common::random::Random;
 use common::time::{Monotonic, Timestamp};
@@ -21,7 +22,7 @@ const SAFETY_PAUSE: Duration = Duration::from_secs(1);
 const REJECTIONS_MAX: usize = 20;
 
 pub struct VolumeJobControl {
-    jobs: BTreeMap<u64, JobProgress>,
+    jobs: BTreeMap<VolumeJobId, JobProgress>,
     /// `true` if a job has a new step, or its record has changed.
     is_dirty: bool,
     /// Time before which a failed write is not repeated.
@@ -89,12 +90,17 @@ impl VolumeJobControl {
         if volume_jobs::can_make_due(change) {
             self.start.request();
         }
-        if let AppliedChange::VolumeCopy { before, after } = change {
-            self.is_dirty |= before.iter().chain(after).any(|copy| copy.active_job().is_some());
-        }
+        self.is_dirty |= match change {
+            AppliedChange::VolumeJob { before, after } => {
+                before.iter().chain(after).any(|job| job.is_active())
+            }
+            // A job ends when it loses its copies.
+            AppliedChange::VolumeCopy { .. } => !self.jobs.is_empty(),
+            _ => false,
+        };
     }
 
-    pub fn step_reported(&mut self, id: u64, step: JobStep) {
+    pub fn step_reported(&mut self, id: VolumeJobId, step: JobStep) {
         if let Some(progress) = self.jobs.get_mut(&id).filter(|progress| !progress.is_failing()) {
             *progress = JobProgress::unwritten(step);
             self.is_dirty = true;
@@ -131,8 +137,8 @@ impl VolumeJobControl {
         self.decided = (view.now, view.has_majority);
         let mut decision = ControlDecision::default();
         // A new leader can find a job in any phase, and begins it again.
-        for id in volume_jobs::active_jobs(tables) {
-            self.jobs.entry(id).or_insert(JobProgress::unwritten(JobStep::Begin));
+        for job in volume_jobs::active_jobs(tables) {
+            self.jobs.entry(job.id).or_insert(JobProgress::unwritten(JobStep::Begin));
         }
         let checks_safety = self.safety.take_if_due(view.now);
         for (id, mut progress) in std::mem::take(&mut self.jobs) {
@@ -156,7 +162,14 @@ impl VolumeJobControl {
             self.start.request();
         }
         if self.start.take_if_due(view.now) {
-            decision.proposals.extend(volume_jobs::start_next(tables, random.next_u64(), view.wall));
+            decision.proposals.extend(volume_jobs::start_next(
+                tables,
+                VolumeJobId::generate(random),
+                view.wall,
+            ));
+            decision
+                .proposals
+                .extend(Some(volume_jobs::remove_obsolete(tables)).filter(|changes| !changes.is_empty()));
             self.next_start = volume_jobs::next_start(tables, view.wall);
         }
         // The effects continue in the decision after the write.

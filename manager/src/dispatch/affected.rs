@@ -97,6 +97,8 @@ pub fn for_each_affected_node(
         | AppliedChange::Service { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
+        | AppliedChange::VolumeJob { .. }
+        | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
 }
@@ -138,6 +140,8 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
         | AppliedChange::VolumeCopy { .. }
+        | AppliedChange::VolumeJob { .. }
+        | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
 }

@@ -13,6 +13,7 @@ mod volumes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use common::object::VolumeJobId;
 use common::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
@@ -37,7 +38,7 @@ pub struct EffectRunner {
     events: mpsc::Receiver<EffectEvent>,
     queries: Arc<Semaphore>,
     path_checks: Arc<Semaphore>,
-    jobs: BTreeMap<u64, RunningEffect>,
+    jobs: BTreeMap<VolumeJobId, RunningEffect>,
     orders: BTreeMap<String, RunningEffect>,
 }
 

@@ -87,7 +87,7 @@ fn certificates_never_expire() {
         world.run(VALID_TIME * 2);
         let tables = world.store.snapshot();
         let state = &tables.cluster().unwrap().http;
-        assert!(state.owners.is_empty() && state.certificates.is_empty() && world.is_idle(), "{state:?}");
+        assert!(state.owners.is_empty() && tables.certificates.is_empty() && world.is_idle(), "{state:?}");
     });
 }
 

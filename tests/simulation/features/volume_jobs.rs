@@ -6,7 +6,7 @@ use std::time::Duration;
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::container::Mount;
 use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, NodeState, TaskState};
+use common::object::{LocalData, NodeId, NodeState, TaskState, VolumeJobId};
 use common::random::{Random, SeededRandom};
 use harness::sample;
 use manager::control::{ControlEffect, EffectEvent};
@@ -25,7 +25,7 @@ struct DataWorld {
     acknowledged: u64,
     volumes: BTreeMap<NodeId, u64>,
     /// The jobs whose effects run, and the step that each one reports next.
-    jobs: BTreeMap<u64, (StoredJob, Option<JobStep>)>,
+    jobs: BTreeMap<VolumeJobId, (StoredJob, Option<JobStep>)>,
     /// Numbers of the moves, the standby copies and the backups that have copied their data.
     copied: [usize; 3],
 }
@@ -101,7 +101,8 @@ impl DataWorld {
     }
 
     /// Requests a move like a user, and returns the ID of the job unless it is refused.
-    fn request_move(&mut self, id: u64) -> Option<u64> {
+    fn request_move(&mut self, id: u64) -> Option<VolumeJobId> {
+        let id = VolumeJobId(id.into());
         let tables = self.world.store.snapshot();
         let copy = tables.copies_of(&data()).find(|copy| !copy.is_outdated).unwrap().clone();
         let request = JobRequest { id, copy, kind: VolumeJobKind::Move, target: None };
@@ -109,7 +110,7 @@ impl DataWorld {
         Some(id)
     }
 
-    fn phase(&self, id: u64) -> VolumeJobPhase {
+    fn phase(&self, id: VolumeJobId) -> VolumeJobPhase {
         StoredJob::find(&self.world.store.snapshot(), id).unwrap().job.phase
     }
 

@@ -16,7 +16,10 @@ use common::object::lifecycle::{RestartPolicy, UpdateConfig};
 use common::object::project_archive::ProjectArchive;
 use common::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
 use common::object::trial::{TrialMessage, TrialRecord};
-use common::object::{Attachment, Cluster, Network, Node, Payload, Service, StackRevision, Task, VolumeCopy};
+use common::object::{
+    Attachment, Cluster, ManagedCertificate, Network, Node, Payload, Service, StackRevision, Task,
+    VolumeCopy, VolumeJob,
+};
 use common::wire::attach::{AttachRequest, AttachResponse};
 use common::wire::blobs::{BlobRequest, BlobResponse};
 use common::wire::codec;
@@ -70,6 +73,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
     // parts of `Service` precede it, because each of its samples is large.
     check_types! {
         Cluster Node Task Mount UpdateStatus UpdateConfig RestartPolicy ServiceMode RuntimeKind Service Payload Network StackRevision Attachment VolumeCopy
+        VolumeJob ManagedCertificate
         Proposal TablesHeader LogEntry LogMetadata BackupMeta
         NodeMessage ManagerMessage TaskRecord NodeJoinRequest NodeJoinResponse RenewRequest
         AttachRequest AttachResponse LogRequest LogMessage MeshRequest MeshResponse

@@ -70,7 +70,7 @@ pub fn volumes(world: &ServiceWorld) -> Vec<String> {
             .users
             .iter()
             .flat_map(|(name, slots)| slots.iter().map(move |slot| format!("{name}.{slot}")));
-        let state = match (copy.is_standby, copy.is_outdated, &copy.job) {
+        let state = match (copy.is_standby, copy.is_outdated, tables.job_of(copy)) {
             (true, ..) => "  standby".into(),
             (_, true, _) => "  outdated".into(),
             (_, _, Some(job)) if job.phase != VolumeJobPhase::Done => {

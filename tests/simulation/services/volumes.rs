@@ -3,8 +3,7 @@
 use anyhow::{Context, Result, bail};
 use common::object::data_stamp::DataStamp;
 use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, VolumeCopy};
-use common::random::Random;
+use common::object::{LocalData, VolumeCopy, VolumeJobId};
 use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use manager::store::{ObjectWrite, ProposedChange};
 
@@ -16,7 +15,8 @@ pub fn start(world: &mut ServiceWorld, words: &[&str]) -> Result<Option<Vec<Stri
     let copy = tables.copies_of(&data).find(|copy| !copy.is_outdated).context("no current copy")?.clone();
     let kind =
         words.get(2).map_or(VolumeJobKind::Move, |name| VolumeJobKind::Clone { name: name.to_string() });
-    let (id, target) = (world.random.next_u64(), words.get(1).map(|node| world.nodes[*node]));
+    let (id, target) =
+        (VolumeJobId::generate(&mut world.random), words.get(1).map(|node| world.nodes[*node]));
     match volume_jobs::start(&tables, JobRequest { id, copy, kind, target }, world.now) {
         Ok(changes) => Ok(world.write(changes).map(|_| None)?),
         Err(reason) => Ok(Some(vec![format!("refused: {reason}")])),
@@ -42,7 +42,7 @@ pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
 /// Starts all standby copies that are due.
 pub fn start_standby(world: &mut ServiceWorld) -> Result<()> {
     while let Some(changes) =
-        volume_jobs::start_next(&world.store.snapshot(), world.random.next_u64(), world.now)
+        volume_jobs::start_next(&world.store.snapshot(), VolumeJobId::generate(&mut world.random), world.now)
     {
         world.write(changes)?;
     }
@@ -51,7 +51,7 @@ pub fn start_standby(world: &mut ServiceWorld) -> Result<()> {
 
 /// Takes steps of the active job, and runs the cluster for a second after each one.
 pub fn steps(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
-    let id = world.store.snapshot().volume_copies.iter().find_map(|copy| Some(copy.active_job()?.id));
+    let id = volume_jobs::active_jobs(&world.store.snapshot()).next().map(|job| job.id);
     let id = id.context("no active job")?;
     for word in words {
         let step = match *word {

@@ -405,6 +405,8 @@ fn brief(change: &ProposedChange) -> String {
         ProposedChange::Network(_) => "network".into(),
         ProposedChange::StackRevision(_) => "stack revision".into(),
         ProposedChange::VolumeCopy(_) => "volume copy".into(),
+        ProposedChange::VolumeJob(_) => "volume job".into(),
+        ProposedChange::ManagedCertificate(_) => "certificate".into(),
         ProposedChange::TrialRecord(_) => "trial record".into(),
         ProposedChange::Attachment(_) => "attachment".into(),
         ProposedChange::Node(change) => write(change, |node| {

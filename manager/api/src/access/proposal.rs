@@ -57,7 +57,11 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
         ProposedChange::Payload(write) if is_limited => payloads::authorize(tables, write),
         ProposedChange::Network(write) if is_limited => networks::authorize(tables, write),
         ProposedChange::VolumeCopy(write) if is_limited => volumes::authorize(tables, write),
-        ProposedChange::Payload(_) | ProposedChange::Network(_) | ProposedChange::VolumeCopy(_) => Ok(()),
+        ProposedChange::VolumeJob(write) if is_limited => volumes::authorize_job(tables, write),
+        ProposedChange::Payload(_)
+        | ProposedChange::Network(_)
+        | ProposedChange::VolumeCopy(_)
+        | ProposedChange::VolumeJob(_) => Ok(()),
         ProposedChange::Cluster(ObjectWrite::Update { value, .. }) => check_cluster(role, tables, value),
         ProposedChange::Node(ObjectWrite::Update { value, .. }) => check_node(tables, value),
         ProposedChange::StackRevision(ObjectWrite::Create(_) | ObjectWrite::Remove { .. }) => Ok(()),
@@ -66,6 +70,7 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
         | ProposedChange::Node(_)
         | ProposedChange::StackRevision(_)
         | ProposedChange::Task(_)
+        | ProposedChange::ManagedCertificate(_)
         | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => Err(ApiError::needs_role("this change needs the role admin")),
     })

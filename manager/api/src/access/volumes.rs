@@ -14,7 +14,9 @@ use common::object::project::ProjectFolderName;
 use common::object::volume::{REPLACED_INFIX, is_volume_name};
 use common::object::volume_job::VolumeJobKind;
 use common::object::volume_owner::{VolumeOwner, VolumeOwners, VolumePattern};
-use common::object::{AccessRole, Cluster, LocalData, Service, ServiceSpec, VolumeCopy};
+use common::object::{
+    AccessRole, Cluster, LocalData, Service, ServiceSpec, VolumeCopy, VolumeCopyId, VolumeJob,
+};
 use common::policy::access::{OPERATORS_LABEL, OperatorAccess};
 
 use super::privileges::{forbidden, is_limited};
@@ -45,7 +47,8 @@ pub(super) fn claim(
             ProposedChange::Service(ObjectWrite::Create(next) | ObjectWrite::Update { value: next, .. }) => {
                 claims.mount_all(next)?
             }
-            ProposedChange::VolumeCopy(write) => claims.follow_copy(write)?,
+            ProposedChange::VolumeJob(ObjectWrite::Create(job)) => claims.follow_clone(job)?,
+            ProposedChange::VolumeCopy(ObjectWrite::Remove { id, .. }) => claims.follow_removal(*id),
             _ => {}
         }
     }
@@ -65,18 +68,30 @@ pub(super) fn authorize(tables: &Tables, write: &ObjectWrite<VolumeCopy>) -> Res
         return Ok(());
     };
     let keeps_data = stored.zip(next).is_some_and(|(stored, next)| {
-        let (job, backups, standby_failure) =
-            (next.job.clone(), next.backups.clone(), next.standby_failure.clone());
-        new_clone(tables, next).is_none()
-            && **next == VolumeCopy { job, backups, standby_failure, ..VolumeCopy::clone(stored) }
+        let (backups, standby_failure) = (next.backups.clone(), next.standby_failure.clone());
+        **next == VolumeCopy { job: next.job, backups, standby_failure, ..VolumeCopy::clone(stored) }
     });
-    match keeps_data {
-        true => Ok(()),
-        false => Err(forbidden(format!(
-            "the {} belongs to a service with privileged settings, so cloning or replacing it needs the role admin",
-            copy.data
-        ))),
+    if keeps_data { Ok(()) } else { Err(privileged_data(&copy.data)) }
+}
+
+/// Like `authorize`, for the start of a job.
+pub(super) fn authorize_job(tables: &Tables, write: &ObjectWrite<VolumeJob>) -> Result<(), ApiError> {
+    let ObjectWrite::Create(job) = write else { return Ok(()) };
+    let mut copies = job.copies.iter().filter_map(|id| tables.volume_copies.get(*id));
+    match (&job.kind, copies.find(|copy| is_privileged_data(tables, &copy.data))) {
+        (VolumeJobKind::Clone { .. } | VolumeJobKind::Restore(_), Some(copy)) => {
+            Err(privileged_data(&copy.data))
+        }
+        (VolumeJobKind::Move | VolumeJobKind::Standby | VolumeJobKind::Backup { .. }, _) | (_, None) => {
+            Ok(())
+        }
     }
+}
+
+fn privileged_data(data: &LocalData) -> ApiError {
+    forbidden(format!(
+        "the {data} belongs to a service with privileged settings, so cloning or replacing it needs the role admin"
+    ))
 }
 
 fn is_privileged_data(tables: &Tables, data: &LocalData) -> bool {
@@ -125,33 +140,31 @@ impl VolumeClaims<'_> {
         Ok(())
     }
 
-    /// A clone belongs to the owner of its original. The removal of the last copy frees a name.
-    fn follow_copy(&mut self, write: &ObjectWrite<VolumeCopy>) -> Result<(), ApiError> {
-        match write {
-            ObjectWrite::Create(copy) | ObjectWrite::Update { value: copy, .. } => {
-                let Some(name) = new_clone(self.tables, copy) else { return Ok(()) };
-                let original = VolumePattern::of_name(copy.data.name());
-                let owner = if is_privileged_data(self.tables, &copy.data) {
-                    Some(VolumeOwner::Privileged)
-                } else {
-                    let is_of_operators = is_owned(&self.owners, &original, VolumeOwner::Operators);
-                    (is_of_operators || self.role < AccessRole::Admin).then_some(VolumeOwner::Operators)
-                };
-                owner.map_or(Ok(()), |owner| self.take(VolumePattern::of_name(name), owner))
-            }
-            ObjectWrite::Remove { id, .. } => {
-                let Some(removed) = self.tables.volume_copies.get(*id) else { return Ok(()) };
-                let name = VolumePattern::of_name(removed.data.name());
-                let is_last = self.tables.copies_of(&removed.data).all(|copy| copy.id == *id);
-                if self.role == AccessRole::Admin
-                    && is_last
-                    && self.owners.contains_key(&name)
-                    && !mounted_names(self.tables).any(|mounted| mounted.overlaps(&name))
-                {
-                    self.owners.to_mut().remove(&name);
-                }
-                Ok(())
-            }
+    /// A clone belongs to the owner of its original.
+    fn follow_clone(&mut self, job: &VolumeJob) -> Result<(), ApiError> {
+        let copy = job.copies.first().and_then(|id| self.tables.volume_copies.get(*id));
+        let (VolumeJobKind::Clone { name }, Some(copy)) = (&job.kind, copy) else { return Ok(()) };
+        let original = VolumePattern::of_name(copy.data.name());
+        let owner = if is_privileged_data(self.tables, &copy.data) {
+            Some(VolumeOwner::Privileged)
+        } else {
+            let is_of_operators = is_owned(&self.owners, &original, VolumeOwner::Operators);
+            (is_of_operators || self.role < AccessRole::Admin).then_some(VolumeOwner::Operators)
+        };
+        owner.map_or(Ok(()), |owner| self.take(VolumePattern::of_name(name), owner))
+    }
+
+    /// The removal of the last copy frees a name.
+    fn follow_removal(&mut self, id: VolumeCopyId) {
+        let Some(removed) = self.tables.volume_copies.get(id) else { return };
+        let name = VolumePattern::of_name(removed.data.name());
+        let is_last = self.tables.copies_of(&removed.data).all(|copy| copy.id == id);
+        if self.role == AccessRole::Admin
+            && is_last
+            && self.owners.contains_key(&name)
+            && !mounted_names(self.tables).any(|mounted| mounted.overlaps(&name))
+        {
+            self.owners.to_mut().remove(&name);
         }
     }
 
@@ -240,11 +253,4 @@ fn mounted(spec: &ServiceSpec) -> impl Iterator<Item = (VolumePattern, bool)> {
 fn mounted_names(tables: &Tables) -> impl Iterator<Item = VolumePattern> {
     let versions = tables.services.iter().flat_map(|service| service.versions());
     versions.flat_map(|version| mounted(&version.spec)).map(|(name, _)| name)
-}
-
-/// Returns the name of the clone if the write of this copy starts one.
-fn new_clone<'a>(tables: &Tables, next: &'a VolumeCopy) -> Option<&'a str> {
-    let before = tables.volume_copies.get(next.id).and_then(|stored| stored.job.as_ref());
-    let job = next.job.as_ref().filter(|job| before.is_none_or(|before| before.id != job.id))?;
-    if let VolumeJobKind::Clone { name } = &job.kind { Some(name) } else { None }
 }

@@ -6,8 +6,9 @@ use cluster_state::http;
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::engine_api::http::{AcmeRequest, HttpSettingsRequest};
 use common::identity::NodeKey;
-use common::object::Cluster;
+use common::limits::PROPOSAL_CHANGES_MAX;
 use common::object::http::{AcmeAccount, ChallengeKind, HttpState};
+use common::object::{Cluster, ManagedCertificate};
 use common::policy::http_syntax::parse_ranges;
 use common::transport::tls::TlsClient;
 use hyper::Uri;
@@ -28,13 +29,28 @@ pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: HttpSettingsRequest = call.json(context).await?;
-    change(&*context.control()?, &call.caller, |tables| {
+    let control = context.control()?;
+    let now = control.now();
+    change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
         apply(&mut next.http, &request).map_err(ApiError::invalid)?;
-        Ok((vec![ProposedChange::Cluster(ObjectWrite::update(next))], ()))
+        let mut changes = vec![ProposedChange::Cluster(ObjectWrite::update(next))];
+        if request.acme.is_some() {
+            let waiting =
+                tables.certificates.iter().filter(|stored| stored.attempts > 0 || stored.retry_at > now);
+            changes.extend(waiting.map(|stored| retry_now(stored)).take(PROPOSAL_CHANGES_MAX - 1));
+        }
+        Ok((changes, ()))
     })
     .await?;
     Ok(response::no_content())
+}
+
+/// The admin may have removed the cause of failures.
+fn retry_now(stored: &ManagedCertificate) -> ProposedChange {
+    let mut next = stored.clone();
+    http::orders::forget_failures(&mut next);
+    ProposedChange::ManagedCertificate(ObjectWrite::update(next))
 }
 
 fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), String> {
@@ -58,10 +74,6 @@ fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), Str
             "" => None,
             _ => Some(account(acme, settings.acme.as_ref())?),
         };
-        // The admin may have removed the cause of failures.
-        for managed in state.certificates.values_mut() {
-            (managed.attempts, managed.retry_at, managed.problem) = Default::default();
-        }
     }
     Ok(())
 }

@@ -19,6 +19,8 @@ pub fn event_of(changed: &AppliedChange, tables: &Tables, at: Timestamp) -> Opti
     match changed {
         AppliedChange::Cluster { .. }
         | AppliedChange::StackRevision { .. }
+        | AppliedChange::VolumeJob { .. }
+        | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::TrialRecord { .. }
         | AppliedChange::Attachment { .. } => None,
         AppliedChange::VolumeCopy { before, after } => of_copy(before.as_deref()?, after.as_deref()?),

@@ -205,6 +205,8 @@ impl LogResponse {
                 | AppliedChange::Network { .. }
                 | AppliedChange::StackRevision { .. }
                 | AppliedChange::VolumeCopy { .. }
+                | AppliedChange::VolumeJob { .. }
+                | AppliedChange::ManagedCertificate { .. }
                 | AppliedChange::TrialRecord { .. }
                 | AppliedChange::Attachment { .. } => {}
             }

@@ -14,9 +14,9 @@ use common::engine_api::volume::{StoredBackup, VolumeRequest};
 use common::object::backup_name::BackupName;
 use common::object::volume::is_volume_name;
 use common::object::volume_job::{RestoreJob, VolumeJobKind};
-use common::object::{LocalData, UnknownWord, VolumeCopy};
+use common::object::{LocalData, UnknownWord, VolumeCopy, VolumeJobId};
 use common::policy::backup::DEFAULT_TARGET;
-use common::random::{Random, SystemRandom};
+use common::random::SystemRandom;
 use common::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder};
 use common::wire::volumes::{VolumeOrder, VolumeReport};
 use tracing::warn;
@@ -34,7 +34,7 @@ use crate::lookup;
 
 pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
-    let (control, id) = (context.control()?, SystemRandom.next_u64());
+    let (control, id) = (context.control()?, VolumeJobId::generate(&mut SystemRandom));
     change(&*control, &call.caller, |tables| {
         let copy = select_copy(tables, &request, "--node", |copy| !copy.is_outdated)?;
         let mode = match request.mode.as_str() {

@@ -7,8 +7,8 @@ use cluster_state::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use cluster_state::store::Tables;
 use common::engine_api::volume::{VolumeJobStatus, VolumeRequest};
 use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{TaskSlot, TaskState, VolumeCopy};
-use common::random::{Random, SystemRandom};
+use common::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};
+use common::random::SystemRandom;
 
 use super::{find, ready_node, select_copy};
 use crate::access::caller::ApiCaller;
@@ -33,7 +33,7 @@ async fn start(
     request: &VolumeRequest,
     kind: VolumeJobKind,
 ) -> ApiResult {
-    let (control, id) = (context.control()?, SystemRandom.next_u64());
+    let (control, id) = (context.control()?, VolumeJobId::generate(&mut SystemRandom));
     change(&*control, caller, |tables| {
         let copy = select_copy(tables, request, "--from", |copy| !copy.is_outdated)?;
         let target = match request.to.as_str() {
@@ -49,8 +49,8 @@ async fn start(
     started(id)
 }
 
-pub(super) fn started(id: u64) -> ApiResult {
-    response::created(&VolumeJobStatus { id: format!("{id:016x}"), ..VolumeJobStatus::default() })
+pub(super) fn started(id: VolumeJobId) -> ApiResult {
+    response::created(&VolumeJobStatus { id: id.to_string(), ..VolumeJobStatus::default() })
 }
 
 pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult {
@@ -58,7 +58,7 @@ pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let control = context.control()?;
     change(&*control, &call.caller, |tables| {
         let data = find(tables, &request.name)?;
-        let mut jobs = tables.copies_of(&data).filter_map(|copy| copy.active_job());
+        let mut jobs = tables.copies_of(&data).filter_map(|copy| tables.active_job(copy));
         let job = jobs.next().ok_or_else(|| ApiError::conflict(format!("the {data} is not being copied")))?;
         let step = JobStep::Fail("cancelled by a user".into());
         Ok((volume_jobs::advance(tables, job.id, step, control.now(), &mut SystemRandom), ()))
@@ -69,7 +69,7 @@ pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult
 
 pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(&*context.host, call.query()).await?;
-    let stored = u64::from_str_radix(&call.name, 16).ok().and_then(|id| StoredJob::find(&view.tables, id));
+    let stored = call.name.parse().ok().and_then(|id| StoredJob::find(&view.tables, id));
     let stored =
         stored.ok_or_else(|| ApiError::not_found("the job is no longer known: see `swarm volume ls`"))?;
     let mut status = status(&view.tables, &stored.job);
@@ -93,7 +93,7 @@ pub(super) fn status(tables: &Tables, job: &VolumeJob) -> VolumeJobStatus {
         VolumeJobPhase::Failed { reason } => ("failed", reason.as_str()),
     };
     VolumeJobStatus {
-        id: format!("{:016x}", job.id),
+        id: job.id.to_string(),
         kind: kind_word(&job.kind).into(),
         phase: phase.into(),
         target: job.kind.backup_target().map_or_else(|| tables.hostname_or_id(job.target), Into::into),

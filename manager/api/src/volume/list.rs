@@ -103,7 +103,7 @@ pub(super) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
         copied_at: copy.copied_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
         anonymous_volumes: copy.anonymous.clone(),
         size_bytes: None,
-        job: copy.job.as_ref().map(|job| jobs::status(tables, job)),
+        job: tables.job_of(copy).map(|job| jobs::status(tables, job)),
         last_backup_at: copy.backups.last_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
         backup_error: copy.backups.failure.as_ref().map(|failure| failure.reason.clone()).unwrap_or_default(),
     }

@@ -129,8 +129,9 @@ impl Selection<'_> {
         let others = replaced_copies(tables, &chosen, findings);
         check_unused(tables, &chosen.data, |node| others.iter().any(|copy| copy.node == node))?;
         // An update of a standby copy fails by itself when its source becomes outdated.
-        let is_busy =
-            |copy: &&VolumeCopy| copy.active_job().is_some_and(|job| job.kind != VolumeJobKind::Standby);
+        let is_busy = |copy: &&VolumeCopy| {
+            tables.active_job(copy).is_some_and(|job| job.kind != VolumeJobKind::Standby)
+        };
         if let Some(copy) = others.iter().chain([&chosen]).find(is_busy) {
             return Err(ApiError::conflict(format!(
                 "the {} is being copied: wait, or use `swarm volume cancel {}`",

@@ -98,7 +98,7 @@ fn check_unneeded(tables: &Tables, data: &LocalData, node: NodeId) -> Result<(),
         }
     } else if tables
         .copies_of(data)
-        .any(|copy| copy.active_job().is_some_and(|job| [job.target, copy.node].contains(&node)))
+        .any(|copy| tables.active_job(copy).is_some_and(|job| [job.target, copy.node].contains(&node)))
     {
         "it is being copied".into()
     } else {

@@ -11,6 +11,7 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::object::VolumeJobId;
 use common::object::volume_job::VolumeJobKind;
 use tokio::time::timeout;
 
@@ -29,7 +30,7 @@ const BACKUP_TIME_MAX: Duration = Duration::from_secs(48 * 3_600);
 pub(super) struct JobRunner {
     pub control: Arc<dyn ClusterControl>,
     pub steps: StepReporter,
-    pub id: u64,
+    pub id: VolumeJobId,
 }
 
 impl JobRunner {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::{NodeId, ServiceId, TaskId, TaskSlot, VolumeCopy};
+use common::object::{NodeId, ServiceId, TaskId, TaskSlot, VolumeCopy, VolumeJob};
 
 use super::pass::WakeTarget;
 
@@ -67,15 +67,18 @@ impl DirtyObjects {
     /// Marks what the change of a volume's record affects.
     pub fn copy(&mut self, before: Option<&VolumeCopy>, after: Option<&VolumeCopy>) {
         self.placement.copies = true;
-        let excludes_tasks = |copy: Option<&VolumeCopy>| {
-            copy.and_then(VolumeCopy::active_job).is_some_and(|job| job.excludes_tasks())
-        };
-        self.copies |= excludes_tasks(after) && !excludes_tasks(before);
         // Another copy has become the current one, so tasks that wait for their data may start. This is rare.
         if before.is_some_and(|before| Some(before.is_outdated) != after.map(|after| after.is_outdated)) {
             self.all = true;
             self.copies = true;
         }
+    }
+
+    /// Marks the tasks that a job stops, or that can start again after it.
+    pub fn volume_job(&mut self, before: Option<&VolumeJob>, after: Option<&VolumeJob>) {
+        let [before, after] = [before, after].map(|job| job.is_some_and(VolumeJob::excludes_tasks));
+        self.placement.copies |= before != after;
+        self.copies |= after && !before;
     }
 
     pub fn item(&mut self, item: WakeTarget) {

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::{Attachment, Service, ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId};
+use common::object::{
+    Attachment, Service, ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
+};
 
 use crate::store::table::Object;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
@@ -19,6 +21,7 @@ pub struct Draft {
     tasks: BTreeSet<TaskId>,
     attachments: BTreeSet<TaskId>,
     copies: BTreeSet<VolumeCopyId>,
+    volume_jobs: BTreeSet<VolumeJobId>,
     /// Tasks edited since the last call of `take_unsynced`. A task can be listed twice.
     unseen: Vec<TaskId>,
 }
@@ -32,6 +35,7 @@ impl Draft {
             tasks: BTreeSet::new(),
             attachments: BTreeSet::new(),
             copies: BTreeSet::new(),
+            volume_jobs: BTreeSet::new(),
             unseen: Vec::new(),
         }
     }
@@ -93,6 +97,11 @@ impl Draft {
         self.after.set(copy.id, Some(Arc::new(copy)));
     }
 
+    pub fn set_volume_job(&mut self, job: VolumeJob) {
+        self.volume_jobs.insert(job.id);
+        self.after.set(job.id, Some(Arc::new(job)));
+    }
+
     pub fn remove_copy(&mut self, id: VolumeCopyId) {
         self.copies.insert(id);
         self.after.set::<VolumeCopy>(id, None);
@@ -149,6 +158,13 @@ impl Draft {
             let (before, after) = (self.before.volume_copies.get(*id), self.after.volume_copies.get(*id));
             let write = difference(before, after, *id);
             write.into_iter().for_each(|write| pack.push(ProposedChange::VolumeCopy(write)));
+        }
+        pack.begin(false, self.volume_jobs.len());
+        for id in &self.volume_jobs {
+            let (before, after) = (self.before.volume_jobs.get(*id), self.after.volume_jobs.get(*id));
+            if let Some(write) = difference(before, after, *id) {
+                pack.push(ProposedChange::VolumeJob(write));
+            }
         }
         pack.finish()
     }

@@ -23,7 +23,7 @@ pub(super) fn check_nodes(pass: &mut PlanningPass, nodes: &BTreeSet<NodeId>) {
 fn check_volume(pass: &mut PlanningPass, node: NodeId, data: &LocalData, stamp: &DataStamp) {
     // A job issues generations that it only records at its end.
     let is_superseded = |copy: &VolumeCopy| {
-        !copy.is_outdated && copy.active_job().is_none() && copy.expected.is_superseded_by(stamp)
+        !copy.is_outdated && pass.tables().active_job(copy).is_none() && copy.expected.is_superseded_by(stamp)
     };
     let Some(old) = pass.tables().copies_of(data).find(|copy| is_superseded(copy)).cloned() else { return };
     if old.node == node {

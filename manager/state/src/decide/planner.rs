@@ -117,6 +117,7 @@ impl Planner {
             }
             AppliedChange::Payload { .. }
             | AppliedChange::StackRevision { .. }
+            | AppliedChange::ManagedCertificate { .. }
             | AppliedChange::TrialRecord { .. } => {}
             AppliedChange::Network { before, after } => {
                 let network = after.as_ref().or(before.as_ref());
@@ -129,6 +130,9 @@ impl Planner {
             AppliedChange::Task { before, after } => self.noted_task(before.as_deref(), after.as_deref()),
             AppliedChange::VolumeCopy { before, after } => {
                 self.dirty.copy(before.as_deref(), after.as_deref())
+            }
+            AppliedChange::VolumeJob { before, after } => {
+                self.dirty.volume_job(before.as_deref(), after.as_deref())
             }
             AppliedChange::Attachment { after: Some(after), .. } => {
                 self.reports.written(after.id, after.node, &after.status)
@@ -153,9 +157,10 @@ impl Planner {
                 ProposedChange::Cluster(_)
                 | ProposedChange::Payload(_)
                 | ProposedChange::Network(_)
+                | ProposedChange::ManagedCertificate(_)
                 | ProposedChange::TrialRecord(_)
                 | ProposedChange::StackRevision(_) => {}
-                ProposedChange::VolumeCopy(_) => self.check_all(),
+                ProposedChange::VolumeCopy(_) | ProposedChange::VolumeJob(_) => self.check_all(),
                 ProposedChange::Node(write) => drop(self.dirty.nodes.insert(write.id())),
                 ProposedChange::Service(write) => {
                     self.dirty.placement.services.insert(write.id());

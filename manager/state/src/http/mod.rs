@@ -87,20 +87,21 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
             };
             before.iter().chain(after).any(matters)
         }
-        AppliedChange::Payload { .. } => true,
+        AppliedChange::Payload { .. } | AppliedChange::ManagedCertificate { .. } => true,
         AppliedChange::Node { .. }
         | AppliedChange::Task { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
         | AppliedChange::Attachment { .. }
         | AppliedChange::VolumeCopy { .. }
+        | AppliedChange::VolumeJob { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
 }
 
 /// Returns `true` if the change can affect the owners of domains, or the orders of certificates.
 pub fn affects_domains(change: &AppliedChange) -> bool {
-    matches!(change, AppliedChange::Cluster { .. })
+    matches!(change, AppliedChange::Cluster { .. } | AppliedChange::ManagedCertificate { .. })
         || matches!(change, AppliedChange::Service { before, after } if before.iter().chain(after).any(|service| has_labels(service)))
 }
 

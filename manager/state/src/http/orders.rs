@@ -4,12 +4,15 @@
 //! of a removed domain is kept until it expires.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::http::{AcmeAccount, ChallengeKind, HttpState, IssuedCertificate, ManagedCertificate};
+use common::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
 use common::time::Timestamp;
 
-/// Maximum number of ordered certificates, which are part of one object. Further domains get no certificate.
+use crate::store::Tables;
+
+/// Maximum number of ordered certificates, which nodes receive in one message. Further domains get no certificate.
 const CERTIFICATES_MAX: usize = 250;
 /// Maximum size of an ordered chain with its key. A larger one counts as a failure.
 pub const CERTIFICATE_BYTES_MAX: usize = 10 << 10;
@@ -35,10 +38,10 @@ impl<T: Into<String>> From<T> for OrderFailure {
 }
 
 /// Returns the type of challenge if an order for the domain should start now.
-pub fn due(state: &HttpState, domain: &str, now: Timestamp) -> Option<ChallengeKind> {
-    let account = state.settings.acme.as_ref()?;
-    let Some(managed) = state.certificates.get(domain) else {
-        return challenge_kind(account, domain, 0).filter(|_| state.certificates.len() < CERTIFICATES_MAX);
+pub fn due(tables: &Tables, domain: &str, now: Timestamp) -> Option<ChallengeKind> {
+    let account = account(tables)?;
+    let Some(managed) = tables.certificate(domain) else {
+        return challenge_kind(account, domain, 0).filter(|_| tables.certificates.len() < CERTIFICATES_MAX);
     };
     let is_current =
         |issued: &IssuedCertificate| now < issued.renew_at && issued.directory == account.directory;
@@ -47,14 +50,18 @@ pub fn due(state: &HttpState, domain: &str, now: Timestamp) -> Option<ChallengeK
 }
 
 /// Returns the next time at which the result of `due` or `unused` can change without a write.
-pub fn next_at(state: &HttpState, wanted: &BTreeSet<String>, now: Timestamp) -> Option<Timestamp> {
-    let times = state.certificates.iter().flat_map(|(domain, managed)| {
+pub fn next_at(tables: &Tables, wanted: &BTreeSet<String>, now: Timestamp) -> Option<Timestamp> {
+    let times = tables.certificates.iter().flat_map(|managed| {
         let end = |issued: &IssuedCertificate| {
-            if wanted.contains(domain) { issued.renew_at } else { issued.expires_at }
+            if wanted.contains(&managed.domain) { issued.renew_at } else { issued.expires_at }
         };
         managed.issued.as_ref().map(end).into_iter().chain([managed.retry_at])
     });
     times.filter(|at| *at > now).min()
+}
+
+pub fn account(tables: &Tables) -> Option<&AcmeAccount> {
+    tables.cluster()?.http.settings.acme.as_ref()
 }
 
 fn challenge_kind(account: &AcmeAccount, domain: &str, attempts: u32) -> Option<ChallengeKind> {
@@ -82,8 +89,9 @@ pub fn finish(
     managed.challenge = None;
     match result {
         Ok(issued) => {
-            let (issued, retry_at) = (Some(issued.clone()), now.plus(pause(0)));
-            *managed = ManagedCertificate { issued, retry_at, ..ManagedCertificate::default() };
+            managed.issued = Some(issued.clone());
+            forget_failures(managed);
+            managed.retry_at = now.plus(pause(0));
         }
         Err(OrderFailure { reason, retry_after }) => {
             managed.problem =
@@ -93,25 +101,35 @@ pub fn finish(
     }
 }
 
+pub fn forget_failures(managed: &mut ManagedCertificate) {
+    managed.attempts = 0;
+    managed.retry_at = Timestamp::default();
+    managed.problem.clear();
+}
+
 fn pause(attempts: u32) -> Duration {
     Duration::from_secs(PAUSES_SECONDS[(attempts.saturating_sub(1) as usize).min(PAUSES_SECONDS.len() - 1)])
 }
 
 /// Returns the records that can be deleted. If the table is full, these are all records that no route needs.
-pub fn unused(state: &HttpState, wanted: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
-    let is_full = state.certificates.len() >= CERTIFICATES_MAX;
+pub fn unused<'a>(
+    tables: &'a Tables,
+    wanted: &BTreeSet<String>,
+    now: Timestamp,
+) -> Vec<&'a ManagedCertificate> {
+    let is_full = tables.certificates.len() >= CERTIFICATES_MAX;
     let has_ended = |managed: &ManagedCertificate| {
         now >= managed.retry_at && managed.issued.as_ref().is_none_or(|issued| now >= issued.expires_at)
     };
-    let others = state.certificates.iter().filter(|(domain, _)| !wanted.contains(*domain));
-    others.filter(|(_, managed)| is_full || has_ended(managed)).map(|(domain, _)| domain.clone()).collect()
+    let others = tables.certificates.iter().filter(|managed| !wanted.contains(&managed.domain));
+    others.map(Arc::as_ref).filter(|managed| is_full || has_ended(managed)).collect()
 }
 
 /// Returns why a domain has no certificate, or why its certificate was not renewed.
-pub(super) fn problem(state: &HttpState, domain: &str) -> Option<String> {
-    let managed = state.certificates.get(domain);
+pub(super) fn problem(tables: &Tables, domain: &str) -> Option<String> {
+    let managed = tables.certificate(domain).map(Arc::as_ref);
     let has_certificate = managed.is_some_and(|managed| managed.issued.is_some());
-    let Some(account) = &state.settings.acme else {
+    let Some(account) = account(tables) else {
         let text = if has_certificate { "the certificate will not be renewed" } else { "no certificate" };
         return Some(format!("{text}: run `swarm http acme --email ADDRESS`, or set swarm.http.tls"));
     };
@@ -123,7 +141,7 @@ pub(super) fn problem(state: &HttpState, domain: &str) -> Option<String> {
             "the order of a certificate has failed: {problem}. Next attempt at {}, or after `swarm http acme`",
             retry_at.to_rfc3339()
         )),
-        None if state.certificates.len() >= CERTIFICATES_MAX => {
+        None if tables.certificates.len() >= CERTIFICATES_MAX => {
             Some(format!("the cluster has {CERTIFICATES_MAX} certificates: use wildcards or secrets"))
         }
         _ => (!has_certificate).then(|| "the certificate is being ordered".into()),

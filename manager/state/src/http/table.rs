@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use common::engine_api::http::{HttpRouteStatus, HttpStatus};
 use common::identity::domain::DomainCertificate;
-use common::object::http::{HttpSettings, HttpState};
+use common::object::http::HttpSettings;
 use common::object::node::NodeProblemKind;
 use common::object::ports::PortProtocol;
 use common::object::sensitive::Sensitive;
@@ -43,8 +43,7 @@ pub fn table(tables: &Tables) -> HttpTable {
         return HttpTable::default();
     };
     let (state, is_free) = (&cluster.http, |port: &u16| publisher(tables, *port).is_none());
-    let challenge =
-        |host: &String| state.certificates.get(host).and_then(|managed| managed.challenge.clone());
+    let challenge = |host: &String| tables.certificate(host).and_then(|managed| managed.challenge.clone());
     HttpTable {
         http_port: Some(state.settings.http_port).filter(is_free),
         https_port: Some(state.settings.https_port).filter(|port| is_free(port) && !certificates.is_empty()),
@@ -135,11 +134,8 @@ fn port_problem(tables: &Tables, port: u16) -> Option<String> {
 fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus>) {
     let mut claims = DomainClaims::of(tables);
     let managed: BTreeSet<String> = claims.managed_domains();
-    let mut certificates = BTreeMap::new();
-    if let Some(cluster) = tables.cluster() {
-        certificates
-            .extend(managed.iter().map(|host| (host.clone(), ordered_certificate(&cluster.http, host))));
-    }
+    let mut certificates: BTreeMap<_, _> =
+        managed.iter().map(|host| (host.clone(), ordered_certificate(tables, host))).collect();
     let (mut option_bytes, mut certificate_bytes) = (0, 0);
     for (service, one) in &mut claims.granted {
         if !one.auth_secrets.is_empty() {
@@ -178,11 +174,11 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
     (claims, certificates)
 }
 
-fn ordered_certificate(state: &HttpState, host: &str) -> CertificateStatus {
-    let issued = state.certificates.get(host).and_then(|managed| managed.issued.as_ref());
+fn ordered_certificate(tables: &Tables, host: &str) -> CertificateStatus {
+    let issued = tables.certificate(host).and_then(|managed| managed.issued.as_ref());
     CertificateStatus {
         current: issued.map(|issued| (issued.pem.clone(), issued.expires_at)),
-        problem: orders::problem(state, host),
+        problem: orders::problem(tables, host),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::object::http::{AcmeAccount, ChallengeKind, HttpState, IssuedCertificate};
+use common::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
 use common::object::payload::PayloadSpec;
 use common::object::ports::{EndpointSpec, PortConfig};
 use common::object::sensitive::{Sensitive, SensitiveBytes};
@@ -226,40 +226,57 @@ fn traefik_middlewares_become_options_of_the_route() {
 #[test]
 fn orders_back_off_obey_rate_limits_and_renew_in_time() {
     let at = |seconds| NOW.plus(Duration::from_secs(seconds));
-    let (mut state, secret) = (HttpState::default(), Sensitive::new(String::new()));
-    assert_eq!(due(&state, "a", NOW), None);
+    let (mut view, secret) = (TestView::new(1, 0), Sensitive::new(String::new()));
+    assert_eq!(due(&view.tables, "a", NOW), None);
     let (directory, email, roots_pem, dns_program) = Default::default();
     let account =
         AcmeAccount { directory, email, roots_pem, challenge: None, dns_program, key_pem: secret.clone() };
-    state.settings.acme = Some(account);
-    assert_eq!((due(&state, "a", NOW), due(&state, "*.a", NOW)), (Some(ChallengeKind::Http), None));
-    let order = |state: &mut HttpState, now: Timestamp, result| {
-        let managed = state.certificates.entry("a".into()).or_default();
-        begin(managed, now);
-        finish(managed, &result, now);
+    view.cluster(|cluster| cluster.http.settings.acme = Some(account));
+    assert_eq!(
+        (due(&view.tables, "a", NOW), due(&view.tables, "*.a", NOW)),
+        (Some(ChallengeKind::Http), None)
+    );
+    let order = |tables: &mut Tables, now: Timestamp, result| {
+        let new = ManagedCertificate { domain: "a".into(), ..ManagedCertificate::default() };
+        let mut managed = tables.certificate("a").map_or(new, |stored| ManagedCertificate::clone(stored));
+        begin(&mut managed, now);
+        finish(&mut managed, &result, now);
+        tables.set(managed.id, Some(Arc::new(managed)));
     };
-    order(&mut state, NOW, Err("no connection".into()));
-    assert_eq!((due(&state, "a", at(9)), due(&state, "a", at(10))), (None, Some(ChallengeKind::TlsAlpn)));
+    order(&mut view.tables, NOW, Err("no connection".into()));
+    assert_eq!(
+        (due(&view.tables, "a", at(9)), due(&view.tables, "a", at(10))),
+        (None, Some(ChallengeKind::TlsAlpn))
+    );
     order(
-        &mut state,
+        &mut view.tables,
         at(10),
         Err(OrderFailure { reason: "rate limit".into(), retry_after: Duration::from_secs(990) }),
     );
-    assert_eq!((due(&state, "a", at(999)), due(&state, "a", at(1_000))), (None, Some(ChallengeKind::Http)));
-    assert!(orders::problem(&state, "a").unwrap().contains("rate limit"));
+    assert_eq!(
+        (due(&view.tables, "a", at(999)), due(&view.tables, "a", at(1_000))),
+        (None, Some(ChallengeKind::Http))
+    );
+    assert!(orders::problem(&view.tables, "a").unwrap().contains("rate limit"));
     let issued = IssuedCertificate {
         pem: secret,
         directory: String::new(),
         renew_at: at(2_000),
         expires_at: at(3_000),
     };
-    order(&mut state, at(1_000), Ok(issued));
-    assert_eq!((due(&state, "a", at(1_999)), due(&state, "a", at(2_000))), (None, Some(ChallengeKind::Http)));
-    assert_eq!([2_999, 3_000].map(|time| unused(&state, &BTreeSet::new(), at(time)).len()), [0, 1]);
-    let account = state.settings.acme.as_mut().unwrap();
-    (account.directory, account.dns_program) = ("another".into(), "/hook".into());
+    order(&mut view.tables, at(1_000), Ok(issued));
     assert_eq!(
-        (due(&state, "a", at(1_500)), due(&state, "*.a", NOW)),
+        (due(&view.tables, "a", at(1_999)), due(&view.tables, "a", at(2_000))),
+        (None, Some(ChallengeKind::Http))
+    );
+    assert_eq!([2_999, 3_000].map(|time| unused(&view.tables, &BTreeSet::new(), at(time)).len()), [0, 1]);
+    view.cluster(|cluster| {
+        let account = cluster.http.settings.acme.as_mut().unwrap();
+        account.directory = "another".into();
+        account.dns_program = "/hook".into();
+    });
+    assert_eq!(
+        (due(&view.tables, "a", at(1_500)), due(&view.tables, "*.a", NOW)),
         (Some(ChallengeKind::Http), Some(ChallengeKind::Dns))
     );
 }

@@ -24,7 +24,8 @@ pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
 
 fn missing_backup(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
     let scheduled = backup::scheduled_at(view.tables, copy)?;
-    let is_running = copy.active_job().is_some_and(|job| matches!(job.kind, VolumeJobKind::Backup { .. }));
+    let is_running =
+        view.tables.active_job(copy).is_some_and(|job| matches!(job.kind, VolumeJobKind::Backup { .. }));
     let late_at = scheduled.plus(if is_running { END_DELAY_MAX } else { START_DELAY_MAX });
     let found = match &copy.backups.failure {
         Some(failure) => failed(copy, "backup", failure),

@@ -73,7 +73,8 @@ pub(super) fn missing_data(
 /// Returns a problem for each volume whose last update of the standby copy has failed.
 pub(super) fn failed_standby_copies(view: &ProblemView<'_>) -> Vec<Problem> {
     let failure = |copy: &VolumeCopy| {
-        let job = copy.job.as_ref().filter(|job| job.kind == VolumeJobKind::Standby && !copy.is_outdated)?;
+        let job =
+            view.tables.job_of(copy).filter(|job| job.kind == VolumeJobKind::Standby && !copy.is_outdated)?;
         let VolumeJobPhase::Failed { reason } = &job.phase else { return None };
         let mut services = copy.users.keys().filter_map(|name| view.tables.service_by_name(name));
         let service = services.find(|service| copy_interval(service.spec(), &copy.data).is_some())?;

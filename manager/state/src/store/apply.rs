@@ -8,9 +8,9 @@ use std::sync::Arc;
 use common::limits::PROPOSAL_CHANGES_MAX;
 use common::object::container::FileReference;
 use common::object::{
-    Attachment, Cluster, ClusterId, Network, NetworkId, Node, ObjectKind, Payload, PayloadId, PayloadKind,
-    Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy,
-    VolumeCopyId,
+    Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, ObjectKind,
+    Payload, PayloadId, PayloadKind, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId,
+    TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob,
 };
 use common::time::Timestamp;
 
@@ -104,6 +104,27 @@ impl StoredObject for Cluster {
 }
 
 impl StoredObject for TrialRecord {}
+
+impl StoredObject for VolumeJob {}
+
+impl StoredObject for ManagedCertificate {
+    fn check(
+        tables: &Tables,
+        id: CertificateId,
+        _: Option<&Self>,
+        after: Option<&Self>,
+    ) -> Result<(), Rejection> {
+        match after.and_then(|after| tables.certificate(&after.domain)).filter(|other| other.id != id) {
+            Some(other) => Err(Rejection::Conflict {
+                kind: ObjectKind::ManagedCertificate,
+                id: other.id.to_string(),
+                read_at: tables.version,
+                found: other.meta.version,
+            }),
+            None => Ok(()),
+        }
+    }
+}
 
 impl StoredObject for Node {
     fn index(indexes: &mut StoreIndexes, before: Option<&Self>, after: Option<&Self>) {

@@ -7,9 +7,9 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use common::object::{
-    Attachment, Cluster, ClusterId, Network, NetworkId, Node, NodeId, ObjectKind, ObjectMeta, Payload,
-    PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version,
-    VolumeCopy, VolumeCopyId,
+    Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, NodeId,
+    ObjectKind, ObjectMeta, Payload, PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task,
+    TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
 };
 use common::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -141,5 +141,7 @@ object_kinds! {
     StackRevision: StackRevisionId in stack_revisions;
     Attachment: TaskId in attachments;
     VolumeCopy: VolumeCopyId in volume_copies;
+    VolumeJob: VolumeJobId in volume_jobs;
+    ManagedCertificate: CertificateId in certificates;
     TrialRecord: ClusterId in trial_records;
 }

@@ -23,7 +23,9 @@ impl ProposedChange {
             ProposedChange::Task(_)
             | ProposedChange::Payload(_)
             | ProposedChange::Attachment(_)
-            | ProposedChange::VolumeCopy(_) => None,
+            | ProposedChange::VolumeCopy(_)
+            | ProposedChange::VolumeJob(_)
+            | ProposedChange::ManagedCertificate(_) => None,
         }
     }
 }

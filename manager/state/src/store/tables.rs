@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use common::object::data_stamp::DataStamp;
 use common::object::{
-    Attachment, Cluster, FeatureLevel, LocalData, Network, NetworkId, Node, NodeId, NodeState, Payload,
-    PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version, VolumeCopy,
+    Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
+    NodeState, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version,
+    VolumeCopy, VolumeJob,
 };
 use common::time::Timestamp;
 
@@ -30,6 +31,8 @@ pub struct Tables {
     pub stack_revisions: ObjectTable<StackRevision>,
     pub attachments: ObjectTable<Attachment>,
     pub volume_copies: ObjectTable<VolumeCopy>,
+    pub volume_jobs: ObjectTable<VolumeJob>,
+    pub certificates: ObjectTable<ManagedCertificate>,
     pub trial_records: ObjectTable<TrialRecord>,
     pub(super) indexes: StoreIndexes,
 }
@@ -99,6 +102,19 @@ impl Tables {
 
     pub fn copy_on(&self, data: &LocalData, node: NodeId) -> Option<&Arc<VolumeCopy>> {
         self.volume_copies.get(self.indexes.copy_on(data, node)?)
+    }
+
+    /// Returns the current or the last job that reads a copy.
+    pub fn job_of(&self, copy: &VolumeCopy) -> Option<&Arc<VolumeJob>> {
+        self.volume_jobs.get(copy.job?)
+    }
+
+    pub fn active_job(&self, copy: &VolumeCopy) -> Option<&Arc<VolumeJob>> {
+        self.job_of(copy).filter(|job| job.is_active())
+    }
+
+    pub fn certificate(&self, domain: &str) -> Option<&Arc<ManagedCertificate>> {
+        self.certificates.iter().find(|certificate| certificate.domain == domain)
     }
 
     /// Returns the copies of the anonymous volumes of all slots of a service.

@@ -151,7 +151,8 @@ fn describe_exclusion(tables: &Tables, exclusion: &Exclusion, node: NodeId) -> S
     let hostname = tables.hostname_or_id(node);
     match exclusion {
         Exclusion::Outdated(data) => format!("{hostname} has an outdated copy of the {data}"),
-        Exclusion::Copying(data) => match tables.copy_on(data, node).and_then(|copy| copy.active_job()) {
+        Exclusion::Copying(data) => match tables.copy_on(data, node).and_then(|copy| tables.active_job(copy))
+        {
             Some(job) if job.kind.backup_target().is_none() => {
                 format!("the {data} is moving to {}", tables.hostname_or_id(job.target))
             }

@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::volume_job::VolumeJob;
 use common::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
 use common::policy::data::LostDataPolicy;
 
@@ -160,13 +159,14 @@ impl<'a> CopySearch<'a> {
         // After a restore of the cluster, the standby copy can be one that a user has recovered in the meantime.
         let unconfirmed = self.tables.copies_of(data).find(|copy| copy.is_standby && is_unknown(copy.node));
         let current = self.tables.copies_of(data).filter(|copy| !copy.is_outdated);
-        let unavailable =
-            current.filter_map(|copy| match copy.active_job().is_some_and(VolumeJob::excludes_tasks) {
+        let unavailable = current.filter_map(|copy| {
+            match self.tables.job_of(copy).is_some_and(|job| job.excludes_tasks()) {
                 true => Some((copy.node, Exclusion::Copying(data.clone()))),
                 false => {
                     unconfirmed.map(|standby| (copy.node, Exclusion::Unconfirmed(data.clone(), standby.node)))
                 }
-            });
+            }
+        });
         unavailable.collect()
     }
 }

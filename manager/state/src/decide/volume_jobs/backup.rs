@@ -1,6 +1,5 @@
 //! Backups: the labels that apply to a volume, when a backup is due, and which task runs its command.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,16 +7,16 @@ use common::object::backup_name::BackupName;
 use common::object::backup_target::{BackupLocation, BackupTarget};
 use common::object::volume::local_data_of_slot;
 use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, Service, TaskState, VolumeCopy};
+use common::object::{LocalData, NodeId, Service, TaskState, VolumeCopy, VolumeJobId};
 use common::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
 use common::time::Timestamp;
 use common::wire::backups::TaskCommand;
 
-use super::StoredJob;
 use super::group::{group, tasks_using};
 use super::rules::reachable;
-use super::steps::{JobRequest, new_job, start, write_job};
+use super::steps::{JobRequest, create_job, new_job, start};
 use super::stop::can_stop_tasks;
+use super::{StoredJob, active_jobs};
 use crate::store::{ProposedChange, Tables};
 
 /// Limits of the pause after a failed backup, which doubles with each failure. The schedule can start a backup earlier.
@@ -66,7 +65,7 @@ pub fn scheduled_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
 }
 
 /// Returns the changes that start the most overdue backup with the ID `id`, or that record why it cannot start.
-pub fn start_due(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
+pub fn start_due(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Option<Vec<ProposedChange>> {
     let copies = tables.volume_copies.iter();
     let due = copies.filter_map(|copy| Some((due_at(tables, copy).filter(|at| *at <= now)?, copy)));
     let (_, copy) = due.filter(|(_, copy)| may_start(tables, copy, now)).min_by_key(|(at, _)| *at)?;
@@ -78,7 +77,7 @@ pub fn start_due(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<Propose
         failed.copies = vec![copy.clone()];
         failed.job.phase = VolumeJobPhase::Failed { reason };
         record_result(tables, &mut failed, now);
-        write_job(&failed)
+        create_job(tables, failed)
     }))
 }
 
@@ -98,19 +97,17 @@ pub(super) fn result_kept_until(job: &VolumeJob) -> Option<Timestamp> {
 
 fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>, now: Timestamp) -> bool {
     let is_finished =
-        |job: &VolumeJob| !job.is_active() && result_kept_until(job).is_none_or(|until| now >= until);
+        |job: &Arc<VolumeJob>| !job.is_active() && result_kept_until(job).is_none_or(|until| now >= until);
     tables.is_ready(copy.node)
         && has_room(tables, copy.node)
-        && group(tables, copy).iter().all(|other| other.job.as_ref().is_none_or(is_finished))
+        && group(tables, copy).iter().all(|other| tables.job_of(other).is_none_or(is_finished))
 }
 
 /// Returns `true` if another backup may start on a node.
 pub fn has_room(tables: &Tables, node: NodeId) -> bool {
-    let jobs = tables.volume_copies.iter().filter_map(|copy| copy.active_job());
-    let jobs: BTreeSet<_> =
-        jobs.filter(|job| job.kind.backup_target().is_some()).map(|job| (job.id, job.target)).collect();
-    jobs.len() < BACKUP_JOBS_MAX
-        && jobs.iter().filter(|(_, on)| *on == node).count() < BACKUP_JOBS_PER_NODE_MAX
+    let jobs = || active_jobs(tables).filter(|job| job.kind.backup_target().is_some());
+    jobs().count() < BACKUP_JOBS_MAX
+        && jobs().filter(|job| job.target == node).count() < BACKUP_JOBS_PER_NODE_MAX
 }
 
 /// Returns the volumes of one backup: those that belong together and have the same policy. They are copied at the same

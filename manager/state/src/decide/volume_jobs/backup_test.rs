@@ -10,13 +10,13 @@ use common::object::service::JobStatus;
 use common::object::volume_job::{RestoreJob, VolumeJobPhase};
 use common::object::{
     LocalData, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
-    VolumeCopyId,
+    VolumeCopyId, VolumeJobId,
 };
 use common::random::SeededRandom;
 
 use super::{JobStep, StoredJob, advance, backup, restore};
 use crate::problems::testing::{NOW, TestView, ago};
-use crate::store::{ObjectWrite, ProposedChange};
+use crate::store::ProposedChange;
 
 /// Returns a cluster in which `db.1` runs on `n2` with the volumes `data` and `log`. It is 08:00.
 fn cluster(labels: &[(&str, &str)]) -> TestView {
@@ -53,16 +53,15 @@ fn add_service(view: &mut TestView, id: u128, name: &str, labels: &[(&str, &str)
 
 fn write(view: &mut TestView, changes: Vec<ProposedChange>) {
     for change in changes {
-        let ProposedChange::VolumeCopy(ObjectWrite::Create(copy) | ObjectWrite::Update { value: copy, .. }) =
-            change
-        else {
-            panic!("unexpected change");
-        };
-        view.tables.set(copy.id, Some(copy));
+        change.preview(&mut view.tables);
     }
 }
 
-fn step(view: &mut TestView, id: u64, step: JobStep) -> VolumeJobPhase {
+fn job_id(number: u64) -> VolumeJobId {
+    VolumeJobId(number.into())
+}
+
+fn step(view: &mut TestView, id: VolumeJobId, step: JobStep) -> VolumeJobPhase {
     let changes = advance(&view.tables, id, step, view.now, &mut SeededRandom::new(1, "jobs"));
     write(view, changes);
     StoredJob::find(&view.tables, id).unwrap().job.phase
@@ -71,7 +70,7 @@ fn step(view: &mut TestView, id: u64, step: JobStep) -> VolumeJobPhase {
 /// Sets the time, and returns `true` if a backup has started. Its ID is `minutes`.
 fn starts_at(view: &mut TestView, minutes: u64) -> bool {
     view.now = NOW.plus(Duration::from_secs(minutes * 60));
-    backup::start_due(&view.tables, minutes, view.now).map(|changes| write(view, changes)).is_some()
+    backup::start_due(&view.tables, job_id(minutes), view.now).map(|changes| write(view, changes)).is_some()
 }
 
 fn problems(view: &TestView) -> String {
@@ -105,13 +104,13 @@ fn failed_backups_are_reported_and_retried_with_growing_pauses() {
     assert!(!starts_at(&mut view, 59));
     for minutes in [60, 65, 70, 80] {
         assert!(!starts_at(&mut view, minutes - 1) && starts_at(&mut view, minutes), "{minutes}");
-        assert_eq!(StoredJob::find(&view.tables, minutes).unwrap().copies.len(), 2);
-        step(&mut view, minutes, JobStep::Fail("disk full".into()));
+        assert_eq!(StoredJob::find(&view.tables, job_id(minutes)).unwrap().copies.len(), 2);
+        step(&mut view, job_id(minutes), JobStep::Fail("disk full".into()));
         assert_eq!((&*problems(&view), data(&view).backups.last_at), ("backup-failed", None));
     }
     assert!(starts_at(&mut view, 100) && !starts_at(&mut view, 101));
     let copied_at = view.now;
-    step(&mut view, 100, JobStep::Finish { copied_at });
+    step(&mut view, job_id(100), JobStep::Finish { copied_at });
     assert_eq!((&*problems(&view), data(&view).backups.last_at), ("", Some(copied_at)));
 
     view.fail(2, copied_at);
@@ -123,8 +122,8 @@ fn failed_backups_are_reported_and_retried_with_growing_pauses() {
 fn standby_copy_follows_a_scheduled_backup() {
     let mut view = cluster(&[("swarm.backup", "* * * * *"), ("swarm.copy", "5m")]);
     assert!(starts_at(&mut view, 1));
-    step(&mut view, 1, JobStep::Finish { copied_at: NOW });
-    assert!(super::standby::start_due_standby(&view.tables, 2, view.now).is_some());
+    step(&mut view, job_id(1), JobStep::Finish { copied_at: NOW });
+    assert!(super::standby::start_due_standby(&view.tables, job_id(2), view.now).is_some());
 }
 
 #[test]
@@ -136,21 +135,21 @@ fn failed_standby_copies_are_retried_with_growing_pauses() {
         (1, false), (1, false), (2, false), (4, false), (8, false), (16, false), (32, false), (60, false), (60, true),
         (5, false), (1, true),
     ];
-    let first = super::standby::start_due_standby(&view.tables, 0, view.now).unwrap();
+    let first = super::standby::start_due_standby(&view.tables, job_id(0), view.now).unwrap();
     write(&mut view, first);
-    step(&mut view, 0, JobStep::Fail("disk full".into()));
+    step(&mut view, job_id(0), JobStep::Fail("disk full".into()));
     for (id, (minutes, succeeds)) in (1..).zip(cases) {
         let early = view.now.plus(Duration::from_secs(minutes * 60 - 1));
-        assert!(super::standby::start_due_standby(&view.tables, id, early).is_none(), "job {id}");
+        assert!(super::standby::start_due_standby(&view.tables, job_id(id), early).is_none(), "job {id}");
         view.now = early.plus(Duration::from_secs(1));
-        let changes = super::standby::start_due_standby(&view.tables, id, view.now).unwrap();
+        let changes = super::standby::start_due_standby(&view.tables, job_id(id), view.now).unwrap();
         write(&mut view, changes);
         let end = if succeeds {
             JobStep::Finish { copied_at: view.now }
         } else {
             JobStep::Fail("disk full".into())
         };
-        step(&mut view, id, end);
+        step(&mut view, job_id(id), end);
     }
 }
 
@@ -170,7 +169,7 @@ fn labels_of_operators_do_not_reach_tasks_of_admins() {
     add_service(&mut view, 2, "root", &[], true);
     assert!(starts_at(&mut view, 60));
     let task = |view: &TestView| {
-        backup::command(&view.tables, &StoredJob::find(&view.tables, 60).unwrap())
+        backup::command(&view.tables, &StoredJob::find(&view.tables, job_id(60)).unwrap())
             .map(|command| command.unwrap().task)
     };
     assert_eq!(task(&view), Ok(TaskId(1)));
@@ -255,7 +254,7 @@ fn backup_that_stops_tasks_is_refused_while_a_job_of_another_scheduler_runs() {
     service.job = Some(JobStatus { iteration: 1, last_execution: NOW });
     view.tables.set(service.id, Some(Arc::new(service)));
     assert!(starts_at(&mut view, 60));
-    let phase = StoredJob::find(&view.tables, 60).unwrap().job.phase;
+    let phase = StoredJob::find(&view.tables, job_id(60)).unwrap().job.phase;
     assert!(
         matches!(&phase, VolumeJobPhase::Failed { reason } if reason.contains("cleanup is using")),
         "{phase:?}"

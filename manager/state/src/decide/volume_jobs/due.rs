@@ -1,13 +1,13 @@
 //! When the leader starts a scheduled backup or a standby copy, so that it never has to poll.
 
-use common::object::{Node, Service};
+use common::object::{Node, Service, VolumeJobId};
 use common::time::Timestamp;
 
 use super::{backup, standby};
 use crate::store::{AppliedChange, ProposedChange, Tables};
 
 /// Returns the changes that start the next job that is due, with the ID `id`, or that record why it cannot start.
-pub fn start_next(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
+pub fn start_next(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Option<Vec<ProposedChange>> {
     backup::start_due(tables, id, now).or_else(|| standby::start_due_standby(tables, id, now))
 }
 
@@ -16,7 +16,7 @@ pub fn next_start(tables: &Tables, now: Timestamp) -> Option<Timestamp> {
     let times = tables.volume_copies.iter().flat_map(|copy| {
         [
             backup::due_at(tables, copy),
-            copy.job.as_ref().and_then(backup::result_kept_until),
+            tables.job_of(copy).and_then(|job| backup::result_kept_until(job)),
             standby::due_at(tables, copy),
         ]
     });
@@ -27,6 +27,7 @@ pub fn next_start(tables: &Tables, now: Timestamp) -> Option<Timestamp> {
 pub fn can_make_due(change: &AppliedChange) -> bool {
     match change {
         AppliedChange::VolumeCopy { .. } => true,
+        AppliedChange::VolumeJob { after, .. } => after.as_ref().is_none_or(|job| !job.is_active()),
         AppliedChange::Service { before, after } => {
             let spec = |service: &Service| (service.current.number, service.removed);
             let has_mounts = |service: &Service| !service.spec().task.container.mounts.is_empty();
@@ -43,6 +44,7 @@ pub fn can_make_due(change: &AppliedChange) -> bool {
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
         | AppliedChange::Attachment { .. }
+        | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
 }

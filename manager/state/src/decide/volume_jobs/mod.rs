@@ -32,10 +32,11 @@ pub(super) use stop::{replace_task, stop_tasks};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use common::limits::PROPOSAL_CHANGES_MAX;
 use common::object::volume_job::{VolumeJob, VolumeJobKind};
-use common::object::{LocalData, NodeId, VolumeCopy};
+use common::object::{LocalData, NodeId, VolumeCopy, VolumeJobId};
 
-use crate::store::{ProposedChange, Tables};
+use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// A job with the copies that it reads. All of them are on the same node.
 #[derive(Clone, Debug)]
@@ -46,33 +47,45 @@ pub struct StoredJob {
     pub copies: Vec<Arc<VolumeCopy>>,
 }
 
-pub fn active_jobs(tables: &Tables) -> BTreeSet<u64> {
-    tables.volume_copies.iter().filter_map(|copy| Some(copy.active_job()?.id)).collect()
+pub fn active_jobs(tables: &Tables) -> impl Iterator<Item = &Arc<VolumeJob>> {
+    tables.volume_jobs.iter().filter(|job| job.is_active() && copies_of(tables, job).next().is_some())
 }
 
-/// Returns the jobs whose records these changes write.
-pub fn written_jobs(changes: &[ProposedChange]) -> BTreeSet<u64> {
+/// Returns the jobs that these changes write.
+pub fn written_jobs(changes: &[ProposedChange]) -> BTreeSet<VolumeJobId> {
     let job = |change: &ProposedChange| {
-        let ProposedChange::VolumeCopy(write) = change else { return None };
-        Some(write.value()?.job.as_ref()?.id)
+        let ProposedChange::VolumeJob(write) = change else { return None };
+        Some(write.id())
     };
     changes.iter().filter_map(job).collect()
 }
 
+/// Returns the changes that delete jobs whose copies were removed, or have newer jobs.
+pub fn remove_obsolete(tables: &Tables) -> Vec<ProposedChange> {
+    let obsolete = tables.volume_jobs.iter().filter(|job| copies_of(tables, job).next().is_none());
+    obsolete.take(PROPOSAL_CHANGES_MAX).map(|job| removal(job)).collect()
+}
+
+fn removal(job: &VolumeJob) -> ProposedChange {
+    ProposedChange::VolumeJob(ObjectWrite::Remove { id: job.id, read_at: job.meta.version })
+}
+
+fn copies_of<'a>(tables: &'a Tables, job: &'a VolumeJob) -> impl Iterator<Item = &'a Arc<VolumeCopy>> {
+    job.copies.iter().filter_map(|id| tables.volume_copies.get(*id)).filter(|copy| copy.job == Some(job.id))
+}
+
 impl StoredJob {
     /// Finds a job, also if it has ended. Returns `None` after the next job of its volumes has replaced it.
-    pub fn find(tables: &Tables, id: u64) -> Option<Self> {
-        let has_job = |copy: &&Arc<VolumeCopy>| copy.job.as_ref().is_some_and(|job| job.id == id);
-        let mut copies: Vec<_> = tables.volume_copies.iter().filter(has_job).cloned().collect();
-        copies.sort_by(|one, other| one.data.cmp(&other.data));
-        let first = copies.first()?;
-        Some(Self { job: first.job.clone()?, source: first.node, copies })
+    pub fn find(tables: &Tables, id: VolumeJobId) -> Option<Self> {
+        let job = tables.volume_jobs.get(id)?;
+        let copies: Vec<_> = copies_of(tables, job).cloned().collect();
+        Some(Self { job: VolumeJob::clone(job), source: copies.first()?.node, copies })
     }
 
     /// Returns the name and the history that one of the job's copies gets on the target.
     pub fn on_target(&self, copy: &VolumeCopy) -> (LocalData, u64) {
         match &self.job.kind {
-            VolumeJobKind::Clone { name } => (LocalData::Volume(name.clone()), self.job.id),
+            VolumeJobKind::Clone { name } => (LocalData::Volume(name.clone()), self.job.new_history()),
             VolumeJobKind::Move
             | VolumeJobKind::Standby
             | VolumeJobKind::Backup { .. }

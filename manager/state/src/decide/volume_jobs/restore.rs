@@ -6,7 +6,7 @@ use std::sync::Arc;
 use common::object::backup_name::BackupName;
 use common::object::volume::REPLACED_INFIX;
 use common::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, VolumeCopy, VolumeCopyId};
+use common::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
 use common::random::Random;
 use common::time::Timestamp;
 
@@ -14,7 +14,7 @@ use super::StoredJob;
 use super::backup::{self, uses_command};
 use super::group::{group, users};
 use super::rules::check;
-use super::steps::{JobRequest, check_idle, clear_replaced, new_job};
+use super::steps::{JobRequest, check_idle, create_job, new_job};
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
@@ -46,10 +46,10 @@ pub fn start(
     job: RestoreJob,
     now: Timestamp,
     random: &mut dyn Random,
-) -> Result<(Vec<ProposedChange>, u64), String> {
+) -> Result<(Vec<ProposedChange>, VolumeJobId), String> {
     let name = BackupName::parse(&job.backup).ok_or("invalid name of a backup")?;
     let request = JobRequest {
-        id: random.next_u64(),
+        id: VolumeJobId::generate(random),
         copy: copy.clone(),
         kind: VolumeJobKind::Restore(job),
         target: None,
@@ -94,12 +94,7 @@ pub fn start(
     check_idle(tables, &stored)?;
     check(tables, &stored)?;
     backup::command(tables, &stored)?;
-    let writes = stored.copies.iter().map(|copy| {
-        let next = VolumeCopy { job: Some(stored.job.clone()), ..VolumeCopy::clone(copy) };
-        let is_new = tables.volume_copies.get(copy.id).is_none();
-        ProposedChange::VolumeCopy(if is_new { ObjectWrite::create(next) } else { ObjectWrite::update(next) })
-    });
-    Ok((writes.chain(clear_replaced(tables, &stored)).collect(), request.id))
+    Ok((create_job(tables, stored), request.id))
 }
 
 /// Returns an error if a task has an anonymous volume inside this one. Its previous content would not be kept.

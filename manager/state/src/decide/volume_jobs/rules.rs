@@ -82,7 +82,7 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
     }
     let writes_there = |other: &VolumeCopy| {
         other.id != copy.id
-            && other.active_job().is_some_and(|job| {
+            && tables.active_job(other).is_some_and(|job| {
                 let written =
                     if let VolumeJobKind::Clone { name } = &job.kind { name } else { other.data.name() };
                 job.target == target && written == name

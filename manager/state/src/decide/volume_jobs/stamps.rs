@@ -36,7 +36,7 @@ pub(super) fn record_success(stored: &mut StoredJob) {
             VolumeJobKind::Restore(restore) if !uses_command(&job.kind) => {
                 copy.expected = restored_stamp(job, copy).into();
                 if restore.replaces_lost_data {
-                    copy.inherited_history = Some(job.id);
+                    copy.inherited_history = Some(job.new_history());
                 }
             }
             _ => {
@@ -55,7 +55,7 @@ pub(super) fn on_target(job: &VolumeJob, source: &VolumeCopy) -> ExpectedData {
 
 pub fn restored_stamp(job: &VolumeJob, copy: &VolumeCopy) -> DataStamp {
     let is_same_data = matches!(&job.kind, VolumeJobKind::Restore(restore) if !restore.replaces_lost_data);
-    job.stamp_changes().1.of(copy.expected.identity.filter(|_| is_same_data).unwrap_or(job.id))
+    job.stamp_changes().1.of(copy.expected.identity.filter(|_| is_same_data).unwrap_or(job.new_history()))
 }
 
 fn changed(before: ExpectedData, StampChange { generation, .. }: StampChange) -> ExpectedData {

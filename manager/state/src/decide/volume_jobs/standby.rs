@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::object::volume_job::{JobFailure, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, VolumeCopy};
+use common::object::{LocalData, VolumeCopy, VolumeJobId};
 use common::policy::data::copy_interval;
 use common::time::Timestamp;
 
-use super::StoredJob;
 use super::group::group;
-use super::steps::{JobRequest, new_job, start, write_job};
+use super::steps::{JobRequest, create_job, new_job, start};
+use super::{StoredJob, active_jobs};
 use crate::store::{ProposedChange, Tables};
 
 /// Maximum pause after a job that could not start, and after the job of a user, who needs time to read its result.
@@ -21,7 +21,7 @@ const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 const STANDBY_JOBS_PER_NODE_MAX: usize = 2;
 
 /// Returns the changes that start the most overdue standby copy with the ID `id`, or that record why it cannot start.
-pub fn start_due_standby(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec<ProposedChange>> {
+pub fn start_due_standby(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Option<Vec<ProposedChange>> {
     let mut due: Vec<_> =
         tables.volume_copies.iter().filter_map(|copy| Some((due_at(tables, copy)?, copy))).collect();
     due.retain(|(at, _)| *at <= now);
@@ -32,7 +32,7 @@ pub fn start_due_standby(tables: &Tables, id: u64, now: Timestamp) -> Option<Vec
         let mut failed = new_job(tables, &request(), now);
         failed.copies = vec![copy.clone()];
         failed.job.phase = VolumeJobPhase::Failed { reason };
-        write_job(&failed)
+        create_job(tables, failed)
     }))
 }
 
@@ -46,7 +46,7 @@ pub(super) fn record_result(stored: &mut StoredJob, now: Timestamp) {
 }
 
 pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
-    if copy.is_outdated || copy.active_job().is_some() || !matches!(copy.data, LocalData::Volume(_)) {
+    if copy.is_outdated || tables.active_job(copy).is_some() || !matches!(copy.data, LocalData::Volume(_)) {
         return None;
     }
     let services = copy.users.keys().filter_map(|name| tables.service_by_name(name));
@@ -54,7 +54,7 @@ pub(super) fn due_at(tables: &Tables, copy: &VolumeCopy) -> Option<Timestamp> {
         .filter(|service| !service.removed && !service.spec().mode.is_global())
         .filter_map(|service| copy_interval(service.spec(), &copy.data));
     let interval = intervals.min()?;
-    let due = match &copy.job {
+    let due = match tables.job_of(copy) {
         Some(job) if job.kind == VolumeJobKind::Standby && job.phase == VolumeJobPhase::Done => {
             job.since.plus(interval)
         }
@@ -80,13 +80,10 @@ fn retry_at(failure: &JobFailure, interval: Duration) -> Timestamp {
 }
 
 fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>) -> bool {
-    let on_node = tables.volume_copies.iter().filter(|other| other.node == copy.node);
-    let jobs: std::collections::BTreeSet<u64> = on_node
-        .filter_map(|other| other.active_job())
-        .filter(|job| job.kind.backup_target().is_none())
-        .map(|job| job.id)
-        .collect();
+    let transfers = active_jobs(tables).filter(|job| job.kind.backup_target().is_none());
+    let from_node =
+        transfers.filter_map(|job| StoredJob::find(tables, job.id)).filter(|job| job.source == copy.node);
     tables.is_ready(copy.node)
-        && jobs.len() < STANDBY_JOBS_PER_NODE_MAX
-        && group(tables, copy).iter().all(|other| other.active_job().is_none())
+        && from_node.count() < STANDBY_JOBS_PER_NODE_MAX
+        && group(tables, copy).iter().all(|other| tables.active_job(other).is_none())
 }

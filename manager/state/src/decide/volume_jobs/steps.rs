@@ -1,15 +1,16 @@
 //! The changes that start a job and record its steps.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{NodeId, VolumeCopy, VolumeCopyId};
+use common::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
 use common::random::Random;
 use common::time::Timestamp;
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{StoredJob, backup, restore, stamps, standby};
+use super::{StoredJob, backup, removal, restore, stamps, standby};
 use crate::decide::place;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -21,7 +22,7 @@ const REFUSALS_MAX: usize = 3;
 const REASON_CHARS_MAX: usize = 600;
 
 pub struct JobRequest {
-    pub id: u64,
+    pub id: VolumeJobId,
     pub copy: Arc<VolumeCopy>,
     pub kind: VolumeJobKind,
     /// `None` selects a suitable node.
@@ -65,7 +66,7 @@ pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec
     for target in request.target.map_or_else(|| candidates(tables, &request.copy), |node| vec![node]) {
         stored.job.target = target;
         match check(tables, &stored).and_then(|()| check_room(tables, &stored)) {
-            Ok(()) => return Ok([write_job(&stored), clear_replaced(tables, &stored)].concat()),
+            Ok(()) => return Ok(create_job(tables, stored)),
             Err(reason) if refusals.len() < REFUSALS_MAX && !refusals.contains(&reason) => {
                 refusals.push(reason)
             }
@@ -81,7 +82,7 @@ pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec
 
 /// Returns an error if a job other than a standby copy is using the volumes.
 pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
-    let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, copy.active_job()?)));
+    let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, tables.active_job(copy)?)));
     let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) else { return Ok(()) };
     let (data, name) = (&copy.data, copy.data.name());
     Err(match job.kind.backup_target() {
@@ -95,7 +96,7 @@ pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), Stri
 /// Returns the changes that record a step. They fail the job if it is no longer safe, and are empty if it has ended.
 pub fn advance(
     tables: &Tables,
-    id: u64,
+    id: VolumeJobId,
     step: JobStep,
     now: Timestamp,
     random: &mut dyn Random,
@@ -165,7 +166,8 @@ pub fn advance(
         }
     }
     standby::record_result(&mut stored, now);
-    changes.extend(write_job(&stored));
+    changes.extend(changed_copies(tables, stored.copies));
+    changes.push(ProposedChange::VolumeJob(ObjectWrite::update(stored.job)));
     changes
 }
 
@@ -178,6 +180,8 @@ pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> 
     };
     let job = VolumeJob {
         id: request.id,
+        meta: ObjectMeta::default(),
+        copies: Vec::new(),
         kind: request.kind.clone(),
         target: request.copy.node,
         phase: VolumeJobPhase::Copying,
@@ -191,26 +195,34 @@ pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> 
     StoredJob { job, source: request.copy.node, copies }
 }
 
-pub(super) fn write_job(stored: &StoredJob) -> Vec<ProposedChange> {
-    let with_job =
-        |copy: &Arc<VolumeCopy>| VolumeCopy { job: Some(stored.job.clone()), ..VolumeCopy::clone(copy) };
-    stored.copies.iter().map(|copy| ProposedChange::VolumeCopy(ObjectWrite::update(with_job(copy)))).collect()
+/// Returns the changes that store a new job, and delete the standby jobs in progress that it replaces.
+pub(super) fn create_job(tables: &Tables, stored: StoredJob) -> Vec<ProposedChange> {
+    let StoredJob { mut job, mut copies, .. } = stored;
+    let replaced: BTreeMap<_, _> =
+        copies.iter().filter_map(|copy| tables.active_job(copy)).map(|job| (job.id, removal(job))).collect();
+    copies.sort_by(|one, other| one.data.cmp(&other.data));
+    for copy in &mut copies {
+        Arc::make_mut(copy).job = Some(job.id);
+        job.copies.push(copy.id);
+    }
+    let mut changes = changed_copies(tables, copies);
+    changes.push(ProposedChange::VolumeJob(ObjectWrite::create(job)));
+    changes.extend(replaced.into_values());
+    changes
 }
 
-/// Removes the standby jobs that this job replaces from their other volumes.
-pub(super) fn clear_replaced(tables: &Tables, stored: &StoredJob) -> Vec<ProposedChange> {
-    let replaced: Vec<u64> = stored.copies.iter().filter_map(|copy| Some(copy.active_job()?.id)).collect();
-    let others = tables.volume_copies.iter().filter(|other| {
-        other.active_job().is_some_and(|job| replaced.contains(&job.id))
-            && !stored.copies.iter().any(|copy| copy.id == other.id)
-    });
-    let cleared = others.map(|other| VolumeCopy { job: None, ..VolumeCopy::clone(other) });
-    cleared.map(|other| ProposedChange::VolumeCopy(ObjectWrite::update(other))).collect()
+fn changed_copies(tables: &Tables, copies: Vec<Arc<VolumeCopy>>) -> Vec<ProposedChange> {
+    let write = |copy: Arc<VolumeCopy>| match tables.volume_copies.get(copy.id) {
+        None => Some(ObjectWrite::Create(copy)),
+        Some(stored) if *stored == copy => None,
+        Some(_) => Some(ObjectWrite::update(Arc::unwrap_or_clone(copy))),
+    };
+    copies.into_iter().filter_map(write).map(ProposedChange::VolumeCopy).collect()
 }
 
 /// Returns all other nodes, the best target first.
 fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
-    let failed = copy.job.as_ref().filter(|job| matches!(job.phase, VolumeJobPhase::Failed { .. }));
+    let failed = tables.job_of(copy).filter(|job| matches!(job.phase, VolumeJobPhase::Failed { .. }));
     let mut nodes: Vec<NodeId> =
         tables.nodes.iter().map(|node| node.id).filter(|id| *id != copy.node).collect();
     nodes.sort_by_cached_key(|node| {
@@ -288,7 +300,7 @@ fn received(
         is_outdated: is_standby,
         is_standby,
         // A user may still wait for the tasks of the move that has left this copy.
-        job: present.filter(|_| is_standby).and_then(|present| present.job.clone()),
+        job: present.filter(|_| is_standby).and_then(|present| present.job),
         inherited_history: Some(history),
         expected: stamps::on_target(&stored.job, copy),
         copied_at: is_standby.then_some(copied_at),

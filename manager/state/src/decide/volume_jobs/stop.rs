@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use common::object::volume_job::{VolumeJob, VolumeJobPhase};
-use common::object::{Service, ServiceId, ServiceMode, Task, TaskSlot, VolumeCopy};
+use common::object::{Service, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::StoredJob;
 use super::group::tasks_using;
@@ -19,8 +19,8 @@ pub(in crate::decide) fn stop_tasks(
     pass: &mut PlanningPass,
     slots: &mut BTreeSet<(ServiceId, TaskSlot)>,
 ) -> bool {
-    let jobs = pass.tables().volume_copies.iter().filter_map(|copy| copy.job.as_ref());
-    let stopping: BTreeSet<u64> =
+    let jobs = pass.tables().volume_jobs.iter();
+    let stopping: Vec<_> =
         jobs.filter(|job| job.phase == VolumeJobPhase::Stopping).map(|job| job.id).collect();
     let mut waits = false;
     for id in stopping {
@@ -35,10 +35,7 @@ pub(in crate::decide) fn stop_tasks(
         }
         waits |= !tasks.is_empty();
         if tasks.is_empty() {
-            let job = VolumeJob { phase: VolumeJobPhase::Stopped, since: pass.now, ..job };
-            for copy in copies {
-                pass.draft.set_copy(VolumeCopy { job: Some(job.clone()), ..VolumeCopy::clone(&copy) });
-            }
+            pass.draft.set_volume_job(VolumeJob { phase: VolumeJobPhase::Stopped, since: pass.now, ..job });
         }
     }
     waits
