@@ -2,7 +2,7 @@
 //! error.
 //!
 //! Each request uses its own connection, so there is no connection state to clean up. Every wait and every size is
-//! bounded. Not here: the use of the responses (`command/`), and the JSON types (`common::engine_api`).
+//! bounded. Not here: the use of the responses (`command/`), and the JSON types (`model::engine_api`).
 
 pub mod last_known;
 mod responsive;
@@ -16,22 +16,22 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::engine_api::{ApiErrorKind, ErrorBody};
 use common::paths::{self, DaemonSocket};
-use common::transport::tls::TlsIo;
 use dashboard::cluster_options::ClusterOptions;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body as _, Incoming};
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
-use last_known::LeaderLost;
+use model::engine_api::{ApiErrorKind, ErrorBody};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::net::{TcpStream, UnixStream};
+use transport::tls::TlsIo;
 
 use crate::context::endpoint::DaemonEndpoint;
 use crate::exit::ExitReason;
+use last_known::LeaderLost;
 
 /// How long the CLI waits for a response of the daemon. Longer than the daemon's own limit for a request.
 const CLIENT_REQUEST_TIME_MAX: Duration = Duration::from_secs(30);

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use common::error_chain::Report;
+use model::error_chain::Report;
 
 use crate::client::ClientError;
 

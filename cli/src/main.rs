@@ -32,8 +32,8 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::error::ErrorKind;
-use common::error_chain::Report;
 use common::paths::DaemonSocket;
+use model::error_chain::Report;
 
 use arguments::{Arguments, ClusterCommand, Command, DaemonArgs};
 use client::ApiClient;

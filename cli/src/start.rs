@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
-use common::limits::{DAEMON_LOG_TAIL_BYTES, DAEMON_START_POLL};
 use common::paths::{self, DaemonSocket};
+use model::limits::{DAEMON_LOG_TAIL_BYTES, DAEMON_START_POLL};
 
 use crate::client::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};

@@ -9,9 +9,10 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{SHA256, digest};
-
-use crate::identity::token::to_hex;
-use crate::limits::STATE_FILE_BYTES_MAX;
+use model::error_chain::Report;
+use model::identity::token::to_hex;
+use model::limits::STATE_FILE_BYTES_MAX;
+use model::object::task_error::{TaskCause, TaskError};
 
 /// Why a state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +26,13 @@ pub enum DiskError {
     },
     #[error("{} is damaged: {reason}", path.display())]
     Damaged { path: PathBuf, reason: String },
+}
+
+impl From<&DiskError> for TaskError {
+    fn from(error: &DiskError) -> Self {
+        let cause = if error.is_full() { TaskCause::DiskFull } else { TaskCause::Other };
+        Self::new(cause, Report(error).to_string())
+    }
 }
 
 impl DiskError {

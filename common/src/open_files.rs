@@ -5,9 +5,8 @@
 
 use std::io;
 
+use model::limits::{API_CONNECTIONS_MAX, OPEN_FILES_RESERVED};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-
-use crate::limits::{API_CONNECTIONS_MAX, OPEN_FILES_RESERVED};
 
 /// Limit on open files that a daemon tries to set for its own process. If the hard limit of the process is higher, the
 /// daemon uses the hard limit.

@@ -5,14 +5,13 @@
 //! directories.
 
 use std::ffi::{OsStr, OsString};
-use std::fmt;
-use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{fmt, io};
 
-use crate::wire::assignment::hash_words;
+use model::wire::assignment::hash_words;
 
 /// Unix socket on which a daemon serves its API, as given by `--host` or `SWARM_HOST`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use model::object::{NodeId, ServiceId, TaskId, TaskSpec, TaskStatus};
+use model::time::Timestamp;
+use model::wire::logs::{LogLine, LogRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
-
-use crate::object::{NodeId, ServiceId, TaskId, TaskSpec, TaskStatus};
-use crate::time::Timestamp;
-use crate::wire::logs::{LogLine, LogRequest};
 
 /// Gives access to the tasks of this node that run as processes, without a container.
 pub trait ProcessTasks: Send + Sync + 'static {

@@ -3,9 +3,8 @@
 //! Only supports what the archives of images contain: files, folders and symbolic links with short names. The content
 //! of an entry is not interpreted. The archive can come from another node, so invalid headers are errors.
 
+use model::limits::TAR_EXTENSION_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt};
-
-use crate::limits::TAR_EXTENSION_BYTES_MAX;
 
 /// Maximum size of a file in a tar archive.
 const TAR_ENTRY_BYTES_MAX: u64 = 1 << 42;

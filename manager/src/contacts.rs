@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use common::limits::GOSSIP_CONTACTS_MAX;
-use common::object::{Node, NodeId, NodeState};
-use common::transport::Peer;
+use model::limits::GOSSIP_CONTACTS_MAX;
+use model::object::{Node, NodeId, NodeState};
+use transport::Peer;
 
 use crate::store::Tables;
 
@@ -26,7 +26,7 @@ fn last_known(node: &Node) -> Option<Peer> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::{NodeAvailability, NodeRole};
+    use model::object::{NodeAvailability, NodeRole};
 
     use crate::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 

@@ -3,8 +3,9 @@
 //! Both machines connect with the same certificate, so the address of the node alternates. A node that has moved
 //! changes its address once.
 
-use common::time::Monotonic;
 use std::time::Duration;
+
+use model::time::Monotonic;
 
 /// A node counts as copied when its address has changed back to the previous address this number of times in a row: two
 /// machines then use its identity.

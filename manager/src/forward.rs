@@ -8,16 +8,16 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use common::engine_api::access::AuditAnswer;
-use common::error_chain::Report;
-use common::limits::{FRAME_BYTES_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
-use common::object::{FeatureLevel, NodeId, Version};
-use common::random::{Random, SystemRandom};
-use common::time::{Clock, Monotonic, Timestamp};
-use common::transport::{Peer, StreamKind, Transport, TransportStream};
-use common::wire::codec::encoded_bytes;
-use common::wire::frame::{MessageError, expect_message, write_message};
+use common::frame::{MessageError, expect_message, write_message};
+use model::engine_api::access::AuditAnswer;
+use model::error_chain::Report;
+use model::limits::{FRAME_BYTES_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
+use model::object::{FeatureLevel, NodeId, Version};
+use model::random::{Random, SystemRandom};
+use model::time::{Clock, Monotonic, Timestamp};
+use model::wire::codec::encoded_bytes;
 use serde::{Deserialize, Serialize};
+use transport::{Peer, StreamKind, Transport, TransportStream};
 
 use crate::audit::Audit;
 use crate::audit::select::AuditFilter;
@@ -193,7 +193,7 @@ impl Forward {
                 let audit = self.audit.get().cloned().unwrap_or_default();
                 ManagerResponse::Audit(within_a_frame(audit.read(selection.bounded()).await))
             }
-            ManagerRequest::LevelMax => ManagerResponse::LevelMax(common::program::level_max()),
+            ManagerRequest::LevelMax => ManagerResponse::LevelMax(model::program::level_max()),
             ManagerRequest::Load(query) => {
                 self.own_load(&query).map_or(ManagerResponse::NotLeader, ManagerResponse::Load)
             }
@@ -395,8 +395,9 @@ enum AskError {
 }
 
 /// Decodes a request or response between managers, for `manager/fuzz`.
+#[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
-    use common::wire::codec::{decode, encode};
+    use model::wire::codec::{decode, encode};
 
     if let Ok(request) = decode::<ManagerRequest>(bytes) {
         let again: ManagerRequest = decode(&encode(&request)).expect("an encoded message can be decoded");
@@ -408,6 +409,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
+#[cfg(any(test, feature = "testing"))]
 pub fn fuzz_seed(proposal: Proposal) -> Vec<u8> {
-    [vec![0xff], common::wire::codec::encode(&ManagerRequest::Propose(proposal))].concat()
+    [vec![0xff], model::wire::codec::encode(&ManagerRequest::Propose(proposal))].concat()
 }

@@ -16,27 +16,24 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use common::blob::BlobFolder;
-use common::engine_api::access::{AuditObject, AuditRecord, AuditWho};
-use common::error_chain::Report;
-use common::identity::DataKeys;
-use common::identity::NodeIdentity;
-use common::limits::CONTROL_RETRY;
-use common::metrics::MetricsPage;
-use common::object::cluster::EncryptionAtRest;
-use common::object::node::ManagerRecord;
-use common::object::{Cluster, ClusterId, ClusterSpec, LivenessPreset, NetworkId, Node, NodeId, Version};
-use common::random::SystemRandom;
+use common::frame::MessageError;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, Timestamp};
-use common::transport::quic::KnownKeyLookup;
-use common::transport::{
-    IncomingStream, PeerIdentity, StreamKind, Transport, TransportError, TransportStream,
-};
-use common::wire::frame::MessageError;
 use futures_util::future::BoxFuture;
 use gossip::{GossipHandle, RemovedNode};
+use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
+use model::error_chain::Report;
+use model::identity::{DataKeys, NodeIdentity};
+use model::limits::CONTROL_RETRY;
+use model::metrics::MetricsPage;
+use model::object::cluster::EncryptionAtRest;
+use model::object::node::ManagerRecord;
+use model::object::{Cluster, ClusterId, ClusterSpec, LivenessPreset, NetworkId, Node, NodeId, Version};
+use model::random::SystemRandom;
+use model::time::{Clock, Timestamp};
 use tokio::sync::watch;
 use tracing::debug;
+use transport::quic::KnownKeyLookup;
+use transport::{IncomingStream, PeerIdentity, StreamKind, Transport, TransportError, TransportStream};
 
 use crate::api::ClusterControl;
 use crate::audit::{Audit, redact};

@@ -7,12 +7,12 @@
 use std::collections::BTreeMap;
 
 use cluster_state::problems::ServiceJudge;
-use common::engine_api::load::{Load, ServiceLoad};
-use common::engine_api::problem::{Problem, ProblemSeverity, ServiceState};
-use common::metrics::{Counter, DurationHistogram, MetricsPage, escape_label_value};
-use common::object::node::NodeState;
-use common::object::{NodeRole, Task, TaskState};
-use common::time::Timestamp;
+use model::engine_api::load::{Load, ServiceLoad};
+use model::engine_api::problem::{Problem, ProblemSeverity, ServiceState};
+use model::metrics::{Counter, DurationHistogram, MetricsPage, escape_label_value};
+use model::object::node::NodeState;
+use model::object::{NodeRole, Task, TaskState};
+use model::time::Timestamp;
 
 use crate::raft::RaftGroupStatus;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
@@ -198,7 +198,7 @@ pub fn count_placed_tasks(before: &Tables, changes: &[ProposedChange]) -> u64 {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::{NodeId, ServiceId, TaskId, TaskSlot};
+    use model::object::{NodeId, ServiceId, TaskId, TaskSlot};
 
     use super::*;
 

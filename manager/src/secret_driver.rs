@@ -12,19 +12,20 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use common::engine_api::convert::secret_value_from_api;
-use common::engine_api::secret_provider::{GET_SECRET, PLUGIN_MEDIA_TYPE, SecretAnswer, SecretRequest};
-use common::limits::WITHHELD_REASON_CHARS_MAX;
-use common::object::PayloadKind;
-use common::object::sensitive::SensitiveBytes;
-use common::wire::assignment::PayloadKey;
 use futures_util::future::{AbortHandle, abortable, pending};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use model::engine_api::convert::secret_value_from_api;
+use model::engine_api::secret_provider::{GET_SECRET, PLUGIN_MEDIA_TYPE, SecretAnswer, SecretRequest};
+use model::limits::WITHHELD_REASON_CHARS_MAX;
+use model::object::PayloadKind;
+use model::object::sensitive::SensitiveBytes;
+use model::wire::assignment::PayloadKey;
 use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{debug, warn};
@@ -33,7 +34,6 @@ use zeroize::Zeroizing;
 use crate::api::{check_data, request_json};
 use crate::dispatch::assignments::PendingProviderQueries;
 use crate::dispatch::payloads::ProviderQuery;
-use std::time::Duration;
 
 /// Maximum time that a secret provider can take to return one value.
 const SECRET_DRIVER_WAIT: Duration = Duration::from_secs(5);

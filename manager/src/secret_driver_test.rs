@@ -1,14 +1,16 @@
 //! Tests of secret drivers, with providers on real Unix sockets.
 
-use super::*;
-use common::object::PayloadId;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
 use common::shutdown::BackgroundTasks;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Response, server};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use model::object::PayloadId;
 use tokio::net::UnixListener;
+
+use super::*;
 
 /// Timeout that is long enough for a busy machine.
 const SOON: Duration = Duration::from_secs(60);

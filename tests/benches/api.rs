@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::engine_api::ErrorBody;
-use common::engine_api::node::Node;
 use common::shutdown::BackgroundTasks;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
+use model::engine_api::ErrorBody;
+use model::engine_api::node::Node;
 use serde_json::Value;
 use tokio::net::UnixStream;
 

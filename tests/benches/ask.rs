@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
-use common::time::Monotonic;
+use model::time::Monotonic;
 use tokio::sync::mpsc;
 
 use crate::api::ApiConnection;

@@ -3,13 +3,13 @@
 //! The dashboard and the browser are real. The data is prepared, because this machine cannot run 1,000 nodes.
 
 use anyhow::Context;
-use common::engine_api::load::Load;
-use common::engine_api::overview::{ClusterOverview, NodeOverview, ServiceOverview, TaskOverview};
-use common::limits::{LOAD_POINTS_MAX, OVERVIEW_SERVICES_MAX, OVERVIEW_TASKS_MAX};
 use harness::browser::Browser;
 use harness::browser::dashboard::DashboardProcess;
 use harness::browser::prepared_api::{PreparedApi, Responses};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
+use model::engine_api::load::Load;
+use model::engine_api::overview::{ClusterOverview, NodeOverview, ServiceOverview, TaskOverview};
+use model::limits::{LOAD_POINTS_MAX, OVERVIEW_SERVICES_MAX, OVERVIEW_TASKS_MAX};
 
 use crate::machine::{ProcessUsage, milliseconds};
 use crate::options::BenchmarkOptions;

@@ -8,17 +8,17 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::object::ports::EndpointMode;
-use common::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
-use common::random::SystemRandom;
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::SystemClock;
-use common::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements};
+use model::object::ports::EndpointMode;
+use model::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
+use model::random::SystemRandom;
+use model::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
 use tokio::net::UdpSocket;
-use worker::mesh::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
-use worker::mesh::names::{DnsClient, Zone};
-use worker::mesh::table::KnownService;
+use traffic::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
+use traffic::names::{DnsClient, Zone};
+use traffic::table::KnownService;
 
 use crate::machine::now;
 use crate::options::BenchmarkOptions;

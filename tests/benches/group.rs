@@ -7,19 +7,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
-use common::object::{
-    ClusterId, LivenessPreset, Node, NodeDescription, NodeId, NodeRole, NodeSpec, ObjectMeta, Version,
-};
-use common::random::{Random, SystemRandom};
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::quic::{QuicSettings, QuicTransport};
 use harness::run;
 use harness::wait::wait_until;
 use manager::forward::Forward;
 use manager::raft::{AddressResolver, MembershipError, RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
+use model::object::{
+    ClusterId, LivenessPreset, Node, NodeDescription, NodeId, NodeRole, NodeSpec, ObjectMeta, Version,
+};
+use model::random::{Random, SystemRandom};
+use model::time::Clock;
+use transport::quic::{QuicSettings, QuicTransport};
 
 const CLUSTER: ClusterId = ClusterId(5);
 const DAY: Duration = Duration::from_secs(24 * 3600);

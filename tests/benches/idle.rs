@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use common::time::Monotonic;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
+use model::time::Monotonic;
 
 use crate::machine::{self, ProcessUsage, now};
 use crate::options::BenchmarkOptions;

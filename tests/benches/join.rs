@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::engine_api::node::Node;
-use common::engine_api::swarm::JoinRequest;
-use common::time::Monotonic;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use harness::node::NodeOptions;
+use model::engine_api::node::Node;
+use model::engine_api::swarm::JoinRequest;
+use model::time::Monotonic;
 
 use crate::api::ApiConnection;
 use crate::machine::{self, milliseconds, now};

@@ -9,17 +9,18 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use common::object::node::NodeDescription;
-use common::object::service::RuntimeKind;
-use common::object::{
-    Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId,
-    TaskSlot, TaskState,
-};
-use common::random::{Random, SeededRandom};
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use manager::decide::place::{PlacementState, TaskPlacement, place};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use model::object::node::NodeDescription;
+use model::object::service::RuntimeKind;
+use model::object::{
+    Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId,
+    TaskSlot, TaskState,
+};
+use model::random::{Random, SeededRandom};
+use model::time::Clock;
 
 use crate::machine::{ProcessUsage, now};
 use crate::options::BenchmarkOptions;

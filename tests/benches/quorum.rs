@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::time::Monotonic;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use hyper::Method;
+use model::time::Monotonic;
 
 use crate::api::ApiConnection;
 use crate::machine::{self, milliseconds, now};

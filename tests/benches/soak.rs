@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::time::Monotonic;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use harness::services::TestRuntime;
 use hyper::Method;
+use model::time::Monotonic;
 use serde_json::{Value, json};
 
 use crate::api::ApiConnection;

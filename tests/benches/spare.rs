@@ -1,11 +1,11 @@
 //! Creates nodes that have a certificate but never connect, so that only the benchmark writes to their objects.
 
 use anyhow::Context;
-use common::identity::{JoinToken, NodeKey};
-use common::object::NodeAvailability;
-use common::transport::quic::join;
-use common::wire::join::{CertificateRequest, NodeJoinResponse};
 use harness::cluster::TestCluster;
+use model::identity::{JoinToken, NodeKey};
+use model::object::NodeAvailability;
+use model::wire::join::{CertificateRequest, NodeJoinResponse};
+use transport::quic::join;
 
 /// Requests this number of certificates from the manager `index`, and returns the IDs of the new nodes.
 pub async fn nodes(cluster: &TestCluster, index: usize, count: usize) -> anyhow::Result<Vec<String>> {

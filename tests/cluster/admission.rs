@@ -5,11 +5,11 @@ use std::net::UdpSocket;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::engine_api::swarm::JoinRequest;
 use harness::client::ApiResponse;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::sample;
 use hyper::Method;
+use model::engine_api::swarm::JoinRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 

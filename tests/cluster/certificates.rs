@@ -7,25 +7,24 @@ mod renewal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cfssl::CfsslServer;
-use common::identity::RootAuthority;
-use common::identity::custom_root::public_key;
-use common::identity::token::JoinToken;
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::quic::{QuicSettings, QuicTransport};
-use common::transport::{Peer, StreamKind, Transport, TransportError};
 use harness::cluster::{SOON, TestCluster, options};
-use harness::commands;
 use harness::docker::{DockerCommand, ProgramOutput};
 use harness::faketime::wall_clock;
 use harness::node::NodeOptions;
-use harness::run;
-use harness::sample;
 use harness::services::{TestRuntime, TestTask};
+use harness::{commands, run, sample};
+use model::identity::RootAuthority;
+use model::identity::custom_root::public_key;
+use model::identity::token::JoinToken;
+use model::time::Clock;
 use serde_json::json;
+use transport::quic::{QuicSettings, QuicTransport};
+use transport::{Peer, StreamKind, Transport, TransportError};
 
 use crate::wall_clock::{count_log_lines, identity_of};
+use cfssl::CfsslServer;
 
 const DAY: i64 = 24 * 3600;
 /// Deadline for operations with many round trips between nodes on a busy machine.

@@ -11,18 +11,19 @@ mod plan;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::random::SeededRandom;
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
 use harness::client::NodeClient;
 use harness::cluster::TestCluster;
 use harness::engine::TestEngine;
 use harness::faketime::{WallClock, wall_clock};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::loads::{LoadOptions, WriteLoad};
-use harness::netns::NetworkHosts;
+use harness::netns::{self, NetworkHosts};
 use harness::services::{TestRuntime, TestSpec};
-use harness::{disk, netns, record};
+use harness::{disk, record};
+use model::random::SeededRandom;
+use model::time::Clock;
 use serde_json::json;
 
 use plan::{ChaosEvent, ChaosFault, below, plan};

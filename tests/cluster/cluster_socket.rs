@@ -68,7 +68,7 @@ impl TwoEngines {
     /// Gives the users of the worker a role, or removes it if `role` is empty.
     async fn permit(&self, role: &str) {
         let node = self.cluster.id(1);
-        let change = |spec: &mut common::engine_api::node::NodeSpec| {
+        let change = |spec: &mut model::engine_api::node::NodeSpec| {
             spec.labels.remove(ACCESS_LABEL);
             if !role.is_empty() {
                 spec.labels.insert(ACCESS_LABEL.into(), role.into());

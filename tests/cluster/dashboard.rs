@@ -11,13 +11,14 @@ mod shell;
 
 use std::time::Duration;
 
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::browser::Browser;
 use harness::browser::dashboard::DashboardProcess;
 use harness::cluster::{SOON, TestCluster};
 use harness::node::NodeOptions;
 use harness::sample::is_left_out;
 use harness::services::TestRuntime;
+use model::time::Clock;
 use serde_json::json;
 
 /// The dashboard should report a killed node within this time. A busy machine needs longer, so the test only prints it.

@@ -6,11 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
-use harness::disk;
 use harness::loads::{LoadOptions, WriteLoad};
-use harness::sample;
+use harness::{disk, sample};
+use model::time::Clock;
 
 /// Size of the disk of a node, which is sufficient for the Raft log of one test.
 const DISK_BYTES: u64 = 24 << 20;
@@ -273,7 +273,7 @@ async fn damaged_file_is_reported_and_kept_until_it_is_restored() {
     let label = |number: usize| format!("value{number}");
     make_snapshots_often(&cluster).await;
     for number in 0..40 {
-        let change = |spec: &mut common::engine_api::node::NodeSpec| {
+        let change = |spec: &mut model::engine_api::node::NodeSpec| {
             spec.labels.insert("newest".into(), label(number));
         };
         cluster.client(0).change_node(cluster.id(0), change).await.unwrap();

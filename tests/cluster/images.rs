@@ -9,14 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use common::engine_api::access::AuditAnswer;
-use common::limits::FRAME_BYTES_MAX;
+use common::clock::SystemClock;
+use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
-use common::time::SystemClock;
-use common::transport::quic::{QuicSettings, QuicTransport};
-use common::transport::{Peer, StreamKind, Transport};
-use common::wire::frame::{expect_message, write_message};
-use common::wire::images::{ImageRequest, ImageResponse};
 use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
@@ -24,8 +19,13 @@ use harness::engine::TestEngine;
 use harness::node::NodeOptions;
 use harness::run;
 use harness::services::{IMAGE, TestRuntime};
+use model::engine_api::access::AuditAnswer;
+use model::limits::FRAME_BYTES_MAX;
+use model::wire::images::{ImageRequest, ImageResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
+use transport::quic::{QuicSettings, QuicTransport};
+use transport::{Peer, StreamKind, Transport};
 
 /// Deadline for operations of a Docker Engine on a busy machine.
 const LATER: Duration = Duration::from_secs(180);

@@ -5,11 +5,11 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::engine_api::swarm::InitRequest;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::NodeOptions;
 use harness::sample;
 use harness::services::{TestRuntime, TestSpec, TestTask, summary};
+use model::engine_api::swarm::InitRequest;
 use serde_json::json;
 
 /// Deadline for dozens of containers on a busy machine.

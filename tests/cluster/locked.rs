@@ -12,14 +12,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::random::{Random, SeededRandom};
-use harness::binary;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::{TestShell, eventually, row};
 use harness::docker::DockerCommand;
 use harness::node::TestDaemon;
-use harness::sample;
 use harness::services::TestRuntime;
+use harness::{binary, sample};
+use model::random::{Random, SeededRandom};
 use serde_json::{Value, json};
 
 const LOCKED: &str = "Swarm is encrypted and needs to be unlocked before it can be used. Please use \"docker swarm unlock\" to unlock it.";

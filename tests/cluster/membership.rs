@@ -1,9 +1,9 @@
 //! Membership of nodes in a cluster: join, promotion, demotion, leave and removal.
 
-use common::engine_api::node::Node;
-use common::engine_api::swarm::InitRequest;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::NodeOptions;
+use model::engine_api::node::Node;
+use model::engine_api::swarm::InitRequest;
 
 /// Waits until a node is a reachable manager, or until it is no longer one if `expected` is `false`.
 async fn wait_for_role(cluster: &TestCluster, index: usize, expected: bool) {
@@ -79,7 +79,7 @@ async fn nodes_are_promoted_and_demoted() {
     wait_for_role(&cluster, other, false).await;
 
     let node = cluster.client(next).node(cluster.id(next)).await.unwrap();
-    let spec = common::engine_api::node::NodeSpec { role: "worker".into(), ..node.spec };
+    let spec = model::engine_api::node::NodeSpec { role: "worker".into(), ..node.spec };
     let refused = cluster.client(next).update_node(&node.id, node.version.index, &spec).await.unwrap();
     assert_eq!(
         (refused.status, refused.message().as_str()),

@@ -18,21 +18,21 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::ports::PortProtocol;
+use common::clock::SystemClock;
+use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
-use common::time::SystemClock;
-use common::transport::quic::{QuicSettings, QuicTransport};
-use common::transport::{Peer, StreamKind, Transport};
-use common::wire::frame::{expect_message, write_message};
-use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
 use harness::cluster::{SOON, TestCluster, options};
-use harness::netns;
-use harness::run;
 use harness::services::{IMAGE, TestRuntime, TestSpec, TestTask};
-use load::{MeshLoad, PEER};
+use harness::{netns, run};
+use model::object::ports::PortProtocol;
+use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
+use transport::quic::{QuicSettings, QuicTransport};
+use transport::{Peer, StreamKind, Transport};
+
+use load::{MeshLoad, PEER};
 
 /// Port on which the tasks listen. Each task has its own address.
 const TARGET: u16 = 28_600;

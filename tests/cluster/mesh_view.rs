@@ -5,10 +5,10 @@ use std::net::SocketAddr;
 use std::process::Stdio;
 use std::time::Duration;
 
-use common::engine_api::mesh::{MeshConnections, MeshService, MeshView};
 use harness::binary;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::services::{TestRuntime, TestSpec};
+use model::engine_api::mesh::{MeshConnections, MeshService, MeshView};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::identity::NodeIdentity;
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::quic::{QuicSettings, QuicTransport};
-use common::transport::{Peer, StreamKind, Transport, TransportError};
 use harness::cluster::{SOON, TestCluster};
 use harness::run;
+use model::identity::NodeIdentity;
+use model::time::Clock;
+use transport::quic::{QuicSettings, QuicTransport};
+use transport::{Peer, StreamKind, Transport, TransportError};
 
 /// Status message of a node that announced that it was stopping.
 const STOPPED: &str = "node was stopped, waiting for it to return";

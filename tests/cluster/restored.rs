@@ -27,7 +27,7 @@ fn replace(folder: &Path, image: &Path) {
 
 async fn write(cluster: &TestCluster, through: usize, labels: std::ops::Range<u32>) {
     for label in labels {
-        let add = |spec: &mut common::engine_api::node::NodeSpec| {
+        let add = |spec: &mut model::engine_api::node::NodeSpec| {
             drop(spec.labels.insert(format!("l{label}"), "x".into()));
         };
         cluster.client(through).change_node(cluster.id(0), add).await.unwrap();

@@ -15,12 +15,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::client::{ApiResponse, NodeClient};
 use harness::cluster::{SOON, TestCluster, options};
 use harness::services::{TestRuntime, TestSpec, TestTask};
 use harness::skip::skipped;
 use harness::wait::wait_until;
+use model::time::Clock;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
@@ -28,7 +29,7 @@ use search::{find_in_files, is_in_memory};
 
 /// Returns a unique value for a secret.
 fn value() -> String {
-    let id = common::object::TaskId::generate(&mut common::random::SystemRandom);
+    let id = model::object::TaskId::generate(&mut model::random::SystemRandom);
     format!("hunter2-{id}")
 }
 

@@ -3,12 +3,13 @@
 
 use std::time::Duration;
 
-use common::engine_api::swarm::InitRequest;
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
 use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster};
 use harness::loads::{LoadOptions, WriteLoad, WriteLoadReport};
 use harness::sample;
+use model::engine_api::swarm::InitRequest;
+use model::time::{Clock, Monotonic};
 
 const NO_LEADER: &str = "The swarm does not have a leader";
 
@@ -176,7 +177,7 @@ async fn paused_leader_is_replaced_and_steps_down() {
                 for index in others {
                     let nodes = cluster.client(index).within(Duration::from_secs(3)).nodes().await;
                     let nodes = nodes.map_err(|error| format!("{error:#}"))?;
-                    let leads = |node: &common::engine_api::node::Node| {
+                    let leads = |node: &model::engine_api::node::Node| {
                         node.manager_status.as_ref().is_some_and(|manager| manager.leader)
                             && node.id != cluster.id(leader)
                     };

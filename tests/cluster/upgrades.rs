@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use common::engine_api::upgrade::StateDigest;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::node::NodeOptions;
 use harness::sample;
 use harness::services::{TestRuntime, TestSpec, TestTask};
+use model::engine_api::upgrade::StateDigest;
 use serde_json::json;
 
 const OLD: &[&str] = &["--lab"];

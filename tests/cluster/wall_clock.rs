@@ -1,10 +1,10 @@
 //! Wall clocks that are wrong or jump, and certificates that expire.
 
-use common::identity::NodeIdentity;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::faketime::wall_clock;
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::sample;
+use model::identity::NodeIdentity;
 
 pub const MINUTE: i64 = 60;
 pub const HOUR: i64 = 60 * MINUTE;

@@ -23,7 +23,8 @@ fn build() -> PathBuf {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.toml");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // All cargo commands select the same features, so this build reuses everything that `cargo test` has compiled.
-    cargo.args(["build", "--quiet", "--package", "swarm", "--bin", "swarm", "--manifest-path"]).arg(manifest);
+    cargo.args(["build", "--quiet", "--package", "swarm", "--bin", "swarm", "--features", "daemon/testing"]);
+    cargo.arg("--manifest-path").arg(manifest);
     if let Some(target) = profile_folder.parent() {
         cargo.arg("--target-dir").arg(target);
     }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::engine_api::ErrorBody;
-use common::engine_api::node::{Node, NodeSpec};
-use common::engine_api::swarm::{InitRequest, JoinRequest, Swarm};
-use common::engine_api::system::{RaftStatus, SwarmInfo};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{HeaderMap, Method, Request};
 use hyper_util::rt::TokioIo;
+use model::engine_api::ErrorBody;
+use model::engine_api::node::{Node, NodeSpec};
+use model::engine_api::swarm::{InitRequest, JoinRequest, Swarm};
+use model::engine_api::system::{RaftStatus, SwarmInfo};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::engine_api::swarm::{InitRequest, JoinRequest};
 use futures_util::future::join_all;
+use model::engine_api::swarm::{InitRequest, JoinRequest};
 use tokio::sync::SemaphorePermit;
 
 use crate::client::NodeClient;

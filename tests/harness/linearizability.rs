@@ -256,7 +256,7 @@ fn violation(reason: &str, number: u32, operations: &[&RegisterOperation]) -> Bo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::random::{Random, SeededRandom};
+    use model::random::{Random, SeededRandom};
     use proptest::prelude::*;
 
     const OPEN: u64 = u64::MAX;

@@ -9,17 +9,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::random::{Random, SeededRandom};
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, Monotonic, SystemClock};
+use model::random::{Random, SeededRandom};
+use model::time::{Clock, Monotonic};
 
 use crate::client::{ApiResponse, NodeClient, RequestError};
 use crate::history::{
     History, NOTHING, RegisterCall, RegisterOperation, RegisterOutcome, RegisterValue,
     find_version_regression,
 };
-use crate::linearizability;
-use crate::sample;
+use crate::{linearizability, sample};
 
 /// Pause of a client after each write. Without a pause, the clients of one test would use all processors.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -229,8 +229,8 @@ fn outcome(answer: &Result<ApiResponse, RequestError>) -> RegisterOutcome {
 fn parse(
     answer: &ApiResponse,
     label: &str,
-) -> anyhow::Result<(RegisterValue, u64, common::engine_api::node::Node)> {
-    let node: common::engine_api::node::Node = answer.json()?;
+) -> anyhow::Result<(RegisterValue, u64, model::engine_api::node::Node)> {
+    let node: model::engine_api::node::Node = answer.json()?;
     let value = node.spec.labels.get(label).map_or(Ok(NOTHING), |label| label.parse())?;
     Ok((value, node.version.index, node))
 }
@@ -240,7 +240,7 @@ fn path(register: &str) -> String {
 }
 
 fn error_text(error: &RequestError) -> String {
-    common::error_chain::Report(error).to_string()
+    model::error_chain::Report(error).to_string()
 }
 
 #[cfg(test)]
@@ -249,12 +249,12 @@ mod tests {
     use std::convert::Infallible;
 
     use bytes::Bytes;
-    use common::engine_api::node::{Node, NodeSpec};
     use http_body_util::{BodyExt, Full};
     use hyper::body::Incoming;
     use hyper::service::service_fn;
     use hyper::{Method, Request, Response};
     use hyper_util::rt::TokioIo;
+    use model::engine_api::node::{Node, NodeSpec};
 
     use crate::run;
     use crate::wait::wait_until;

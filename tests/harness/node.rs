@@ -9,11 +9,13 @@ use std::process::{Child, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::identity::{IdentityFile, NodeIdentity, file as identity_file};
+use model::identity::NodeIdentity;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
-use worker::traffic::process as traffic;
+use traffic::process as traffic;
+use transport::identity_file;
+use transport::identity_file::IdentityFile;
 
 use crate::client::NodeClient;
 use crate::disk::SmallDisk;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::time::Clock;
 
 /// Shortest and longest pause between two checks. The pause grows, so that fast changes are noticed quickly, and slow
 /// ones do not cost much processor time.

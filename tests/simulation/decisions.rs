@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::limits::STOPPED_NODE_WAIT;
-use common::object::{NodeRole, NodeState};
-use common::wire::session::GoodbyeReason;
 use harness::sample;
+use model::limits::STOPPED_NODE_WAIT;
+use model::object::{NodeRole, NodeState};
+use model::wire::session::GoodbyeReason;
 
 use crate::decide::nodes::NodeSimulation;
 use crate::decide::roles::RoleSimulation;

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use common::time::{Monotonic, Timestamp};
-use gossip::{GossipEvent, MemberState, RemovedNode};
+use gossip::{GossipEvent, RemovedNode};
 use harness::sample;
+use model::member_state::MemberState;
+use model::time::{Monotonic, Timestamp};
 
 use crate::simulator::network::SimulatedNetwork;
 use crate::simulator::table::DurationSummary;

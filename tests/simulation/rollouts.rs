@@ -5,12 +5,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::limits::LOAD_PERIOD;
-use common::object::rollout::RolloutPhase;
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, Task};
-use common::random::{Random, SeededRandom};
 use harness::sample;
+use model::limits::LOAD_PERIOD;
+use model::object::rollout::RolloutPhase;
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, Task};
+use model::random::{Random, SeededRandom};
 
 use crate::services::cluster::{ServiceWorld, serves};
 use crate::services::traffic::{SimulatedTraffic, promote};

@@ -4,17 +4,17 @@
 //! The plan of the deployment, the planner and the stores are real. The Raft log is simulated: followers receive entries
 //! one after the other, and a new leader removes entries that only the killed one had.
 
-use common::limits::DECISION_TASKS_MAX;
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{AccessRole, Cluster, ClusterId};
-use common::random::{Random, SeededRandom};
-use common::time::Timestamp;
 use harness::sample;
 use manager::api::stack_rules::{self, DeployOptions, PlanContext, StackContent};
 use manager::api::{Proposer, admit};
 use manager::decide::{Ctx, Planner};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use model::limits::DECISION_TASKS_MAX;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{AccessRole, Cluster, ClusterId};
+use model::random::{Random, SeededRandom};
+use model::time::Timestamp;
 use serde_json::{Value, json};
 
 use crate::simulator::seeds;

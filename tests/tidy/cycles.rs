@@ -1,4 +1,4 @@
-//! Rule: the modules of the manager's API have no circular imports.
+//! Rule: the modules of the manager's API and of the worker have no circular imports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,30 +6,34 @@ use tidy::{identifiers, without_comments_and_strings, without_tests};
 
 use super::{SourceFile, Violations, rust};
 
-/// Folder whose modules are checked: its subfolders and files. Each of them can only import modules of lower levels.
-const FOLDER: &str = "manager/api/src/";
+/// Folders whose modules are checked: their subfolders and files. Each of them can only import modules of lower levels.
+const FOLDERS: [&str; 2] = ["manager/api/src/", "worker/src/"];
 /// Prefix of the imports of these modules.
 const IMPORT: &str = "crate::";
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
 pub fn modules_have_no_circular_imports(files: &[SourceFile]) -> Violations {
-    let imports = imports(files);
+    FOLDERS.iter().flat_map(|folder| circular_imports(files, folder)).collect()
+}
+
+fn circular_imports(files: &[SourceFile], folder: &str) -> Violations {
+    let imports = imports(files, folder);
     let mut complaints = Vec::new();
     for module in imports.keys() {
         if let Some(path) = path_to(module, module, &imports, &mut BTreeSet::new()) {
-            complaints.push(format!("{FOLDER}{module}: circular import: {module} -> {}", path.join(" -> ")));
+            complaints.push(format!("{folder}{module}: circular import: {module} -> {}", path.join(" -> ")));
         }
     }
     complaints
 }
 
 /// Returns the modules that each module imports. `lib.rs` of the folder itself is not a module of a level.
-fn imports(files: &[SourceFile]) -> Imports {
+fn imports(files: &[SourceFile], folder: &str) -> Imports {
     let mut imports = Imports::new();
     for file in rust(files).filter(|file| !file.path.ends_with("_test.rs") && !file.path.contains("/tests/"))
     {
-        let Some(inside) = file.path.strip_prefix(FOLDER).filter(|path| *path != "lib.rs") else { continue };
+        let Some(inside) = file.path.strip_prefix(folder).filter(|path| *path != "lib.rs") else { continue };
         let module = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
         let code = without_comments_and_strings(&file.text);
         let code = without_tests(&code);
@@ -65,7 +69,8 @@ fn path_to<'a>(
 
 #[test]
 fn circular_imports_are_found() {
-    let file = |path: &str, text: &str| SourceFile { path: format!("{FOLDER}{path}"), text: text.into() };
+    let file =
+        |path: &str, text: &str| SourceFile { path: format!("{}{path}", FOLDERS[1]), text: text.into() };
     let tree = |engine: &str| {
         [
             file("lib.rs", "mod router;\nuse crate::router::Router;\n"),

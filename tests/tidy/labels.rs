@@ -4,7 +4,7 @@ use tidy::{identifiers, without_comments_and_strings, without_tests};
 
 use crate::{SourceFile, Violations, is_test, is_within, rust};
 
-const POLICY: &str = "common/src/policy/";
+const POLICY: &str = "common/model/src/policy/";
 
 const PERMITTED: [&str; 6] = [
     POLICY,
@@ -14,7 +14,7 @@ const PERMITTED: [&str; 6] = [
     "worker/src/runtime/docker/names.rs",
     "worker/src/runtime/docker/volumes.rs",
     // Contains the domain `swarm.invalid`.
-    "common/src/transport/domain_tls.rs",
+    "common/transport/src/domain_tls.rs",
 ];
 
 /// Reports the name of a label as a string or as a constant. Both may appear in the text of a message.
@@ -68,7 +68,7 @@ fn code_that_reads_a_label_is_reported() {
     ];
     for (path, text, is_reported) in cases {
         let policy = r#"pub const COPY_LABEL: &str = "swarm.copy";"#;
-        let files = [(path, text), ("common/src/policy/data.rs", policy)];
+        let files = [(path, text), ("common/model/src/policy/data.rs", policy)];
         let files = files.map(|(path, text)| SourceFile { path: path.into(), text: text.into() });
         assert_eq!(only_the_policy_reads_labels(&files).len(), usize::from(is_reported), "{text}");
     }

@@ -4,15 +4,17 @@
 //! tasks: the journal contains the last known assignments, and the runtimes report which tasks still exist. A task that
 //! is in no assignment is removed only after a complete set of assignments has arrived.
 //!
+//! - `runner`: carries out the steps of one task. `logs`: serves the logs of tasks.
 //! - `journal`: writes changes to disk. `strays`: removes tasks that exist in a runtime but are not assigned.
 //!   `processes`: gives the API access to process tasks. `mesh_tasks`: describes the tasks for the traffic process.
 //!
-//! Not here: the next step of a task (`task::next_step`), carrying out steps (`task::runner`), the connection to the
-//! leader (`session`).
+//! Not here: the next step of a task (`task::next_step`), the connection to the leader (`session`).
 
 mod journal;
+mod logs;
 mod mesh_tasks;
 mod processes;
+mod runner;
 mod strays;
 #[cfg(test)]
 mod updates_test;
@@ -23,36 +25,35 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use common::disk::DiskError;
-use common::identity::DataKey;
-use common::limits::{LEAVE_TASKS_WAIT, LOG_STREAMS_MAX, STOP_PARALLEL_MAX};
-use common::metrics::MetricsPage;
-use common::object::node::Platform;
-use common::object::ports::PortProtocol;
-use common::object::service::RuntimeKind;
-use common::object::task_error::TaskError;
-use common::object::{NodeId, TaskId, TaskState, TaskStatus};
-use common::random::Random;
+use common::platform;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, Timestamp};
-use common::transport::TransportStream;
-use common::wire::assignment::{AssignedNetwork, AssignmentUpdate, PayloadKey, TaskReport};
-use common::wire::http::HttpTable;
 use futures_util::stream::StreamExt;
+use model::identity::DataKey;
+use model::limits::{LEAVE_TASKS_WAIT, LOG_STREAMS_MAX, STOP_PARALLEL_MAX};
+use model::metrics::MetricsPage;
+use model::object::ports::PortProtocol;
+use model::object::service::RuntimeKind;
+use model::object::task_error::TaskError;
+use model::object::{NodeId, TaskId, TaskState, TaskStatus};
+use model::random::Random;
+use model::time::{Clock, Timestamp};
+use model::wire::assignment::{AssignedNetwork, AssignmentUpdate, PayloadKey, TaskReport};
+use model::wire::http::HttpTable;
 use tokio::sync::{Notify, Semaphore, watch};
 use tracing::{info, warn};
+use traffic::table::MeshTable;
+use transport::TransportStream;
 
-use crate::disk::TaskJournal;
+use self::runner::{TaskRunner, failed_steps};
 use crate::lease::Leases;
-use crate::load::TaskProcess;
-use crate::mesh::port_owner::PortOwners;
-use crate::mesh::relay::TrafficRelays;
-use crate::mesh::table::MeshTable;
+use crate::machine::port_owner::PortOwners;
+use crate::relays::TrafficRelays;
 use crate::runtime::{ClusterAddress, TaskRuntime};
 use crate::setup::{LocalNode, cluster_addresses};
 use crate::task::assigned::AssignmentError;
+use crate::task::disk::TaskJournal;
 use crate::task::next_step::TaskStopReason;
 use crate::task::order::DesiredTask;
-use crate::task::runner::{TaskRunner, failed_steps};
 use crate::task::slots::StepPermits;
 use crate::task::table::{TaskEntry, TaskTable, restored_tasks};
 
@@ -81,6 +82,17 @@ pub struct AgentHandle {
 }
 
 pub struct Agent;
+
+/// The first process of a running task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskProcess {
+    pub task: TaskId,
+    pub pid: i32,
+    /// Text that the name of the task's own control group contains: the ID of the container or of the process task.
+    pub group_name: String,
+    /// The task runs in a container, which always has its own control group.
+    pub is_container: bool,
+}
 
 /// State that the agent shares with the task runners and the journal writer.
 pub struct AgentState {
@@ -128,7 +140,7 @@ impl Agent {
         let AgentSettings { node, hostname, folder, local_key, runtimes, random, clock, tasks } = settings;
         let (disk, restored) = TaskJournal::open(&folder, &local_key)?;
         let shared = Arc::new(AgentState {
-            local_node: LocalNode { node, hostname, platform: Platform::of_this_machine() },
+            local_node: LocalNode { node, hostname, platform: platform::of_this_machine() },
             slots: runtimes.keys().map(|kind| (*kind, Arc::default())).collect(),
             runtimes,
             random: Mutex::new(random),
@@ -175,7 +187,8 @@ impl AgentHandle {
     /// Starts to request and renew leases. Must be called once.
     pub fn start_leases(&self, leases: Leases) {
         let leases = self.shared.leases.get_or_init(|| Arc::new(leases)).clone();
-        self.shared.tasks.spawn_until_stopped(leases.renew_all(self.clone()));
+        let agent = self.clone();
+        self.shared.tasks.spawn_until_stopped(leases.renew_all(move |task| agent.watch(task).is_some()));
     }
 
     /// Prepares for a new session: queues a report for every accepted task, and expects a complete set of assignments.
@@ -214,7 +227,7 @@ impl AgentHandle {
 
     /// Serves a log request on this stream until all requested logs are sent.
     pub async fn serve_logs(&self, stream: TransportStream) {
-        crate::logs::serve(self, stream).await;
+        self::logs::serve(self, stream).await;
     }
 
     /// Writes the Prometheus metrics of this node's tasks: the number of tasks per state, and how often each step, such

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use common::limits::{LEAVE_TASKS_WAIT, REPORTS_ANSWER_WAIT, START_PARALLEL_MAX, STOP_GRACE_DEFAULT};
-use common::object::container::{Mount, ReadyCheck, ReadyProbe};
-use common::object::data_stamp::{AssignedData, DataRequirement};
-use common::object::{LocalData, PayloadId, ServiceId};
-use common::wire::assignment::AssignedPayload;
+use TaskState::*;
+use model::limits::{LEAVE_TASKS_WAIT, REPORTS_ANSWER_WAIT, START_PARALLEL_MAX, STOP_GRACE_DEFAULT};
+use model::object::container::{Mount, ReadyCheck, ReadyProbe};
+use model::object::data_stamp::{AssignedData, DataRequirement};
+use model::object::{LocalData, PayloadId, ServiceId};
+use model::wire::assignment::AssignedPayload;
 use tokio::time::Instant;
 
 use super::*;
 use crate::payloads::tests::{payload, reference};
 use crate::world_test::{AgentFixture, start_agent};
-use TaskState::*;
 
 #[tokio::test(start_paused = true)]
 async fn task_runs_from_assignment_to_removal() {
@@ -76,7 +76,7 @@ async fn secrets_are_released_when_a_task_ends() {
     assert_eq!(files(&world, 1).0, ["value"]);
     assert_eq!(world.agent.payloads(), [(PayloadId(1), 1)]);
     let on_disk =
-        std::fs::read(world.folder.path().join("agent").join(crate::disk::TASK_JOURNAL_FILE)).unwrap();
+        std::fs::read(world.folder.path().join("agent").join(crate::task::disk::TASK_JOURNAL_FILE)).unwrap();
     assert!(!on_disk.is_empty() && !on_disk.windows(5).any(|bytes| bytes == b"value"));
     world.engine.end(TaskId(1), 0);
     world.wait_for_state(1, Complete).await;
@@ -437,7 +437,8 @@ async fn complete_set_removes_unassigned_tasks() {
     // The journal is lost, so the agent does not know the tasks. They continue to run until a session provides a
     // complete set of assignments.
     world.agent.stop().await;
-    std::fs::remove_file(world.folder.path().join("agent").join(crate::disk::TASK_JOURNAL_FILE)).unwrap();
+    std::fs::remove_file(world.folder.path().join("agent").join(crate::task::disk::TASK_JOURNAL_FILE))
+        .unwrap();
     world.agent = start_agent(&world.folder, &world.engine, world.clock.clone());
     tokio::time::sleep(Duration::from_secs(3600)).await;
     assert_eq!((world.agent.known_tasks(), world.engine.running()), (0, 4));
@@ -539,7 +540,7 @@ async fn damaged_journal_does_not_affect_running_tasks() {
     world.assign(1, Running);
     world.wait_for_state(1, Running).await;
     world.agent.stop().await;
-    let journal = world.folder.path().join("agent").join(crate::disk::TASK_JOURNAL_FILE);
+    let journal = world.folder.path().join("agent").join(crate::task::disk::TASK_JOURNAL_FILE);
     let mut bytes = std::fs::read(&journal).unwrap();
     let middle = bytes.len() / 3;
     bytes[middle] ^= 0xff;

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use common::object::data_stamp::DataInventory;
-use common::object::node::{EngineDescription, NodeResources, NodeTlsInfo, Platform};
-use common::object::resources::GenericStock;
-use common::object::{FeatureLevel, NodeDescription};
-use common::program;
+use common::platform;
+use model::object::data_stamp::DataInventory;
+use model::object::node::{EngineDescription, NodeResources, NodeTlsInfo};
+use model::object::resources::GenericStock;
+use model::object::{FeatureLevel, NodeDescription};
+use model::program;
 
 /// Maximum number of folders with network file systems that a node reports.
 const NETWORK_FOLDERS_MAX: usize = 64;
@@ -33,7 +34,7 @@ pub fn describe(provided: ProvidedDescription) -> NodeDescription {
         swarm_version: program::version().into(),
         level_max: program::level_max(),
         level: provided.level,
-        platform: Platform::of_this_machine(),
+        platform: platform::of_this_machine(),
         resources: NodeResources {
             nano_cpus: nano_cpus(),
             memory_bytes: memory_bytes(),

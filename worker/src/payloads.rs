@@ -11,14 +11,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::limits::WITHHELD_REASON_CHARS_MAX;
-use common::object::container::{ContainerSpec, FileReference};
-use common::object::payload_template::{PayloadTemplateValues, expand_payload};
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::object::task_error::{TaskCause, TaskError};
-use common::object::template::TemplateValues;
-use common::object::{PayloadId, PayloadKind, TaskId, TaskSpec};
-use common::wire::assignment::{AssignedPayload, AssignedSpec, PayloadKey};
+use model::limits::WITHHELD_REASON_CHARS_MAX;
+use model::object::container::{ContainerSpec, FileReference};
+use model::object::payload_template::{PayloadTemplateValues, expand_payload};
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::task_error::{TaskCause, TaskError};
+use model::object::template::TemplateValues;
+use model::object::{PayloadId, PayloadKind, TaskId, TaskSpec};
+use model::wire::assignment::{AssignedPayload, AssignedSpec, PayloadKey};
 
 use crate::runtime::TaskFile;
 
@@ -204,8 +204,8 @@ fn waiting(kind: PayloadKind, reference: &FileReference) -> String {
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use common::object::node::Platform;
-    use common::object::{NodeId, ServiceId, TaskSlot};
+    use model::object::node::Platform;
+    use model::object::{NodeId, ServiceId, TaskSlot};
 
     pub fn payload(id: u128, version: u64, data: &str) -> AssignedPayload {
         AssignedPayload {

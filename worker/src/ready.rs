@@ -6,15 +6,16 @@
 
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::object::TaskId;
-use common::object::container::{ReadyCheck, ReadyProbe};
+use model::error_chain::Report;
+use model::object::TaskId;
+use model::object::container::{ReadyCheck, ReadyProbe};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use traffic::task_port;
 
-use crate::mesh::port_owner::PortOwners;
-use crate::mesh::task_port;
+use crate::machine::port_owner::PortOwners;
 use crate::runtime::TaskRuntime;
+use crate::runtime::first_checks::first_pause;
 
 /// Interval and timeout of a task's readiness checks if its spec does not set them.
 const READY_PERIOD_DEFAULT: Duration = Duration::from_secs(1);
@@ -24,9 +25,6 @@ const READY_PERIOD_MIN: Duration = Duration::from_millis(10);
 /// Maximum number of bytes that are read from the response to an HTTP readiness check.
 const READY_ANSWER_BYTES_MAX: usize = 1 << 10;
 
-/// Minimum pause between the first checks of a task.
-const FIRST_PAUSE_MIN: Duration = Duration::from_millis(50);
-
 /// Returns the pause until the next readiness check of a task that has been running for `age`.
 ///
 /// Until the first success, the pause is a quarter of the age, if this is shorter than the interval in the spec. An
@@ -34,12 +32,6 @@ const FIRST_PAUSE_MIN: Duration = Duration::from_millis(50);
 pub fn pause(check: &ReadyCheck, was_ready: bool, age: Duration) -> Duration {
     let interval = or_default(check.interval);
     if was_ready { interval } else { first_pause(age).min(interval) }
-}
-
-/// Returns the pause until the next check of a task that has been running for `age`, and for which no check has
-/// succeeded yet.
-pub fn first_pause(age: Duration) -> Duration {
-    (age / 4).max(FIRST_PAUSE_MIN)
 }
 
 /// Runs the readiness check once. The error tells users why the task is not ready.
@@ -128,12 +120,12 @@ fn status_of(answer: &[u8]) -> Option<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::TaskAddresses;
     use crate::runtime::fake::FakeRuntime;
-    use common::time::SystemClock;
+    use common::clock::SystemClock;
     use std::net::Ipv4Addr;
     use std::sync::Arc;
     use tokio::net::TcpListener;
+    use traffic::task_port::TaskAddresses;
 
     #[test]
     fn a_status_is_read_from_any_first_line() {

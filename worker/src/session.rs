@@ -11,39 +11,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::identity::{ValueDecryptionKey, ValueEncryptionError, ValueEncryptionKey};
-use common::limits::{
+use common::frame::{MessageError, expect_message, write_message};
+use common::session_frame::{read_known_message, send_trial_message};
+use futures_util::future::BoxFuture;
+use model::error_chain::Report;
+use model::identity::{ValueDecryptionKey, ValueEncryptionError, ValueEncryptionKey};
+use model::limits::{
     FRAME_BYTES_MAX, REPORTS_PER_MESSAGE_MAX, RESYNC_PAUSE, SESSION_CONNECT_WAIT, SESSION_RETRY_MAX,
     SESSION_RETRY_MIN,
 };
-use common::object::ServiceId;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{NodeDescription, NodeId};
-use common::random::Random;
-use common::transport::{Peer, StreamKind, TransportError, TransportStream};
-use common::wire::assignment::AssignmentUpdate;
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::join::KnownManager;
-use common::wire::load::LoadReport;
-use common::wire::session::{
-    ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage, read_known_message, send_trial_message,
-};
-use futures_util::future::BoxFuture;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{NodeDescription, NodeId, ServiceId};
+use model::random::Random;
+use model::wire::assignment::AssignmentUpdate;
+use model::wire::join::KnownManager;
+use model::wire::load::LoadReport;
+use model::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use transport::{Peer, StreamKind, StreamOpener, TransportError, TransportStream};
 
 use crate::agent::AgentHandle;
 
 /// Minimum time between two messages with task reports, so that reports from the same moment share a message. Does not
 /// apply after a full message.
 const REPORTS_WINDOW: Duration = Duration::from_millis(10);
-
-/// Opens a stream to another node over the network, or to the manager in this process through memory.
-pub type StreamOpener = Arc<
-    dyn Fn(Peer, StreamKind) -> BoxFuture<'static, Result<TransportStream, TransportError>> + Send + Sync,
->;
 
 /// The description and address that this node registers with the leader. Changes are sent during the session.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -210,7 +203,7 @@ impl LeaderSession {
                     Ok(Some(ManagerMessage::Goodbye)) => return SessionEnd::Goodbye,
                     Ok(Some(ManagerMessage::HttpRoutes(sealed))) => {
                         let plain = key.decrypt(sealed.reveal()).ok().map(SensitiveBytes::new);
-                        match plain.and_then(|plain| common::wire::codec::decode(plain.reveal()).ok()) {
+                        match plain.and_then(|plain| model::wire::codec::decode(plain.reveal()).ok()) {
                             Some(table) => agent.set_routes(table),
                             None => {
                                 warn!(manager = ?target, "cannot read the routes, keeping the previous ones")

@@ -2,9 +2,9 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use common::object::TaskState::{self, *};
-use common::random::SeededRandom;
 use common::shutdown::BackgroundTasks;
+use model::object::TaskState::{self, *};
+use model::random::SeededRandom;
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 
@@ -116,7 +116,7 @@ async fn assignments_come_in_and_reports_go_out_in_few_messages() {
     send(&mut stream, ManagerMessage::Ping).await;
     assert!(matches!(receive(&mut stream).await, NodeMessage::Pong));
     let begin = Instant::now();
-    world.engine.end(common::object::TaskId(7), 0);
+    world.engine.end(model::object::TaskId(7), 0);
     hear_states(&mut stream, &[(7, Complete)]).await;
     assert!(begin.elapsed() < Duration::from_millis(10));
     // After a reconnect, the node reports the states of all tasks again.
@@ -145,7 +145,7 @@ async fn an_unreachable_leader_does_not_keep_a_node_from_other_managers() {
 
 #[tokio::test(start_paused = true)]
 async fn only_the_latest_load_is_sent() {
-    use common::wire::load::LoadSample;
+    use model::wire::load::LoadSample;
     let world = AgentFixture::new(&[]);
     let mut manager = SimulatedManager::start(&world);
     let load = |cpu| {

@@ -4,13 +4,13 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use common::object::node::Platform;
-use common::object::ports::PublishMode;
-use common::object::template::{SpecTemplateError, TemplateValues, expand_templates, has_templates};
-use common::object::{NodeId, TaskId, TaskSlot, TaskState};
-use common::wire::assignment::{AssignedSpec, AssignedTask};
+use model::object::node::Platform;
+use model::object::ports::PublishMode;
+use model::object::template::{SpecTemplateError, TemplateValues, expand_templates, has_templates};
+use model::object::{NodeId, TaskId, TaskSlot, TaskState};
+use model::wire::assignment::{AssignedSpec, AssignedTask};
+use traffic::table::MeshTable;
 
-use crate::mesh::table::MeshTable;
 use crate::payloads::{PayloadProblem, TaskPayloads};
 use crate::runtime::{ClusterAddress, Predecessor, TaskSetup};
 
@@ -105,8 +105,8 @@ pub fn cluster_addresses(task: TaskId, spec: &AssignedSpec, mesh: &MeshTable) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::ports::PortConfig;
-    use common::object::{ServiceId, TaskSpec, TaskState};
+    use model::object::ports::PortConfig;
+    use model::object::{ServiceId, TaskSpec, TaskState};
 
     fn spec(env: &str) -> AssignedSpec {
         let mut task = TaskSpec::default();

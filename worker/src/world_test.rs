@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::identity::DataKey;
-use common::object::service::RuntimeKind;
-use common::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState, TaskStatus};
-use common::random::SeededRandom;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, Monotonic, Timestamp};
-use common::wire::assignment::{
+use model::identity::DataKey;
+use model::object::service::RuntimeKind;
+use model::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState, TaskStatus};
+use model::random::SeededRandom;
+use model::time::{Clock, Monotonic, Timestamp};
+use model::wire::assignment::{
     AssignedPayload, AssignedSpec, AssignedTask, AssignmentUpdate, PayloadKey, digest,
 };
 use tokio::time::Instant;

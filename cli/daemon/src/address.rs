@@ -8,7 +8,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use worker::runtime::docker::is_interface_of_node;
+use traffic::bridges::is_interface_of_node;
 
 /// Default UDP port for connections from other nodes.
 pub const DEFAULT_PORT: u16 = 2377;

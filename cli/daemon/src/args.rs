@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use common::object::resources::GenericStock;
-use common::object::service::RuntimeKind;
 use common::paths::{self, DaemonSocket};
+use model::object::resources::GenericStock;
+use model::object::service::RuntimeKind;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {

@@ -3,17 +3,16 @@
 
 use std::sync::Arc;
 
-use common::error_chain::Report;
-use common::limits::{ATTACH_WAIT, FRAME_BYTES_MAX};
-use common::object::TaskId;
-use common::transport::{Peer, StreamKind};
-use common::wire::attach::{AttachRequest, AttachResponse};
-use common::wire::frame::{expect_message, write_message};
+use common::frame::{expect_message, write_message};
 use hyper::StatusCode;
 use manager::api::{ApiError, ContainerAttachment};
+use model::error_chain::Report;
+use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX};
+use model::object::TaskId;
+use model::wire::attach::{AttachRequest, AttachResponse};
 use tokio::time::timeout;
+use transport::{Peer, StreamKind, StreamOpener};
 use worker::runtime::docker::AttachmentSettings;
-use worker::session::StreamOpener;
 
 use super::running::RunningNode;
 

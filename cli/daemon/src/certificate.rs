@@ -4,19 +4,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::identity::{
-    IdentityError, IdentityLock, InvalidUnlockKey, JoinToken, KeyError, NodeIdentity, NodeKey,
-};
-use common::limits::FRAME_BYTES_MAX;
-use common::object::NodeAvailability;
-use common::object::sensitive::Sensitive;
-use common::transport::quic::join::{self, JoinError};
-use common::transport::{Peer, StreamKind};
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::join::{CertificateRequest, IssuedCertificate, NodeJoinResponse, RenewRequest};
+use common::frame::{MessageError, expect_message, write_message};
+use model::error_chain::Report;
+use model::identity::{IdentityError, InvalidUnlockKey, JoinToken, KeyError, NodeIdentity, NodeKey};
+use model::limits::FRAME_BYTES_MAX;
+use model::object::NodeAvailability;
+use model::object::sensitive::Sensitive;
+use model::wire::join::{CertificateRequest, IssuedCertificate, NodeJoinResponse, RenewRequest};
 use tracing::debug;
-use worker::session::StreamOpener;
+use transport::identity_file::IdentityLock;
+use transport::quic::join::{self, JoinError};
+use transport::{Peer, StreamKind, StreamOpener};
 
 /// Maximum time for the renewal of a node certificate, from the connection to the response.
 const RENEW_WAIT: Duration = Duration::from_secs(5);
@@ -27,7 +25,7 @@ const JOIN_RETRY: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateRequestError {
     #[error(transparent)]
-    Token(#[from] common::identity::InvalidToken),
+    Token(#[from] model::identity::InvalidToken),
     #[error("cannot resolve {text}: {reason}")]
     Resolve { text: String, reason: String },
     #[error(transparent)]
@@ -108,7 +106,7 @@ async fn request_with_token(
         csr,
         token: token.reveal().into(),
         availability,
-        level_max: common::program::level_max(),
+        level_max: model::program::level_max(),
     };
     let issued = accept(join::request_certificate(addr, &root_pem, request).await?)?;
     // Uses `root_pem` as the root certificate, because its digest matches the join token. The root certificate in the

@@ -8,9 +8,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 
-use common::engine_api::system::CrashFile;
-use common::metrics::Counter;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::system::CrashFile;
+use model::metrics::Counter;
+use model::time::{Clock, Timestamp};
 
 use super::{build, log};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::identity::NodeIdentity;
-use common::object::node::EngineDescription;
-use common::object::resources::GenericStock;
-use common::object::service::RuntimeKind;
-use common::object::{FeatureLevel, NodeDescription};
+use model::identity::NodeIdentity;
+use model::object::node::EngineDescription;
+use model::object::resources::GenericStock;
+use model::object::service::RuntimeKind;
+use model::object::{FeatureLevel, NodeDescription};
 use tokio::sync::watch;
 use worker::describe::{ProvidedDescription, describe};
 

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use common::object::node::{NodeProblem, NodeProblemKind};
+use model::object::node::{NodeProblem, NodeProblemKind};
 use nix::sys::statvfs::statvfs;
 
 /// Percentage of free space below which a disk is nearly full, unless at least `DISK_FREE_BYTES_ENOUGH` are free.

@@ -9,13 +9,14 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use common::error_chain::Report;
-use common::identity::{DataKey, DataKeys, IdentityLock};
-use common::limits::{RENEW_RETRY_MAX, RENEW_RETRY_MIN};
-use common::object::cluster::EncryptionAtRest;
-use common::random::SystemRandom;
 use manager::manager::ManagerHandle;
+use model::error_chain::Report;
+use model::identity::{DataKey, DataKeys};
+use model::limits::{RENEW_RETRY_MAX, RENEW_RETRY_MIN};
+use model::object::cluster::EncryptionAtRest;
+use model::random::SystemRandom;
 use tracing::{info, warn};
+use transport::identity_file::IdentityLock;
 
 use super::running::RunningNode;
 

@@ -7,11 +7,11 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-use common::limits::{DESCRIBE_PERIOD, ENGINE_SILENCE_MAX};
-use common::object::node::EngineDescription;
-use manager::api::{EngineInfo, describe_engine, ping_engine};
 use std::time::Duration;
+
+use manager::api::{EngineInfo, describe_engine, ping_engine};
+use model::limits::{DESCRIBE_PERIOD, ENGINE_SILENCE_MAX};
+use model::object::node::EngineDescription;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};

@@ -14,34 +14,33 @@ use std::time::Duration;
 
 use anyhow::Context;
 use common::blob::BlobFolder;
-use common::engine_api::mesh::MeshView;
-use common::engine_api::system::{DebugInfo, GossipMember};
-use common::error_chain::Report;
-use common::identity::{IdentityFile, LockedIdentity, StoredIdentity, UnlockKey, file as identity_file};
-use common::limits::{JOIN_WAIT, RECOVERY_GRACE};
-use common::object::{AccessRole, NodeId, NodeRole, TaskId, TaskState};
-use common::transport::TransportStream;
-use common::wire::attach::AttachRequest;
-use common::wire::session::GoodbyeReason;
 use futures_util::future::BoxFuture;
 use manager::api::{
     ApiError, ApiHost, ClusterControl, ContainerAttachment, HostStatus, InitOptions, JoinOptions, LabFault,
     LocalState, NodeFailure, ProcessTaskServer, RestoreOptions,
 };
+use model::engine_api::mesh::MeshView;
+use model::engine_api::system::{DebugInfo, GossipMember};
+use model::error_chain::Report;
+use model::identity::UnlockKey;
+use model::limits::{JOIN_WAIT, RECOVERY_GRACE};
+use model::object::{AccessRole, NodeId, NodeRole, TaskId, TaskState};
+use model::wire::attach::AttachRequest;
+use model::wire::session::GoodbyeReason;
 use tokio::sync::mpsc;
 use tracing::{error, info, warn};
+use transport::identity_file::{IdentityFile, LockedIdentity, StoredIdentity};
+use transport::{TransportStream, identity_file};
 
 use super::address::{self, NodeAddresses};
 use super::certificate::{self, CertificateRequestError};
 use super::encryption_keys::manage_encryption_keys;
 use super::new_cluster::{self, NewCluster};
-use super::port;
 use super::recovery::{self, MissingFile};
 use super::running::{NodeSetup, RunningNode};
 use super::state::NodeFile;
 use super::supervise::{NodeStopOrder, supervise};
-use super::view;
-use super::{attach, build, crash, log, metrics, worker_access};
+use super::{attach, build, crash, log, metrics, port, view, worker_access};
 
 /// Maximum number of queued orders to the daemon to stop its node. The node must stop, for example, after the cluster
 /// has removed it.

@@ -7,13 +7,14 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use common::object::service::RuntimeKind;
-use common::object::{Cluster, ClusterSpec, LivenessPreset, NodeAvailability, NodeState};
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
 use manager::api::cluster_rules;
 use manager::audit::Audit;
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::service::RuntimeKind;
+use model::object::{Cluster, ClusterSpec, LivenessPreset, NodeAvailability, NodeState};
+use model::time::Clock;
 use tempfile::TempDir;
 use worker::runtime::files::TaskFiles;
 

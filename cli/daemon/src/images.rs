@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use common::engine_api::image::{ImagePushEvent, ImagePushState};
-use common::error_chain::Report;
 use manager::api::{ImageFetch, ImageFetcher};
+use model::engine_api::image::{ImagePushEvent, ImagePushState};
+use model::error_chain::Report;
 use worker::runtime::docker::{ImageExchange, ImageNodes, ImageProgress};
 
 use super::running::RunningNode;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use common::object::NodeId;
+use model::object::NodeId;
 use nix::unistd::{AccessFlags, access};
 use worker::runtime::RunError;
 use worker::runtime::docker::{self, LeftoverScope, remove_leftovers};
@@ -14,7 +14,7 @@ use super::state::StateFolder;
 /// Removes the traffic process, secrets, containers and packet filter rules of the node whose state is in `state_dir`.
 /// The caller must have ended its daemon and its process tasks.
 pub async fn remove_all(state_dir: &Path) -> Result<(), RunError> {
-    worker::traffic::process::end(state_dir);
+    traffic::process::end(state_dir);
     TaskFiles::new(common::paths::secrets_dir(state_dir)).close();
     match StateFolder::new(state_dir.into()).node() {
         Some(node) => remove(node, Some(Path::new(ENGINE_SOCKET)), LeftoverScope::AllContainers).await,

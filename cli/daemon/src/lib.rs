@@ -51,23 +51,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::identity::ApiServerNames;
-use common::limits::OPEN_FILES_RESERVED;
+use common::clock::SystemClock;
 use common::open_files;
 use common::shutdown::BackgroundTasks;
-use common::time::SystemClock;
+pub use manager::api::check_stack;
 use manager::api::{ApiHost, ApiServer, EngineSettings};
 use manager::audit::Audit;
+use model::identity::ApiServerNames;
+use model::limits::OPEN_FILES_RESERVED;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
+pub use traffic::process as traffic_process;
 use worker::runtime::files::TaskFiles;
 use worker::runtime::process;
-
-pub use args::Args;
-pub use manager::api::check_stack;
-pub use worker::traffic::process as traffic_process;
 
 use self::api_socket::{ApiSocket, StoredListeners};
 use self::args::EngineOption;
@@ -78,6 +76,7 @@ use self::running::NodeSetup;
 use self::state::{NodeFile, StateFolder};
 use self::task_sockets::TaskSockets;
 use self::traces::Traces;
+pub use args::Args;
 
 /// Maximum time for an orderly stop of the whole daemon.
 const STOP_WAIT: Duration = Duration::from_secs(12);
@@ -94,9 +93,9 @@ pub fn run_child_process() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     match arguments.next()? {
         entry if entry == process::ENTRY => Some(process::supervisor_main(arguments)),
-        entry if entry == worker::traffic::process::ENTRY => Some(mesh::traffic_main(arguments)),
+        entry if entry == traffic::process::ENTRY => Some(mesh::traffic_main(arguments)),
         entry if entry == worker::lease::guard::ENTRY => Some(worker::lease::guard::main()),
-        entry if entry == worker::folder_helper::ENTRY => Some(worker::folder_helper::main()),
+        entry if entry == worker::folder::helper::ENTRY => Some(worker::folder::helper::main()),
         _ => None,
     }
 }
@@ -104,9 +103,9 @@ pub fn run_child_process() -> Option<ExitCode> {
 /// Runs the daemon until it receives SIGTERM or SIGINT.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     process::close_inherited_files();
-    worker::folder_helper::use_processes();
+    worker::folder::helper::use_processes();
     if args.simulate_next_version {
-        common::program::simulate_next_version();
+        model::program::simulate_next_version();
     }
     // This check precedes everything that writes to the state directory.
     NodeFile::check_version(&StateFolder::new(args.state_dir()))
@@ -221,7 +220,7 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         warn!(%error, "could not notify the service manager");
     }
-    info!(socket = %socket.path().display(), version = common::program::version(), "daemon is ready");
+    info!(socket = %socket.path().display(), version = model::program::version(), "daemon is ready");
     wait_for_signal().await?;
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Stopping]); // the notification is optional
     info!("stopping");

@@ -1,8 +1,8 @@
 //! Selects the managers that this node contacts when it does not know the leader.
 
-use common::random::Random;
-use common::transport::Peer;
 use gossip::GossipNode;
+use model::random::Random;
+use transport::Peer;
 
 /// To find the leader, a node first contacts the managers that the leader reported earlier. If none of them is the
 /// leader, it also contacts other nodes that claim to be managers in gossip, but at most this number, because such
@@ -40,10 +40,11 @@ pub fn managers_to_try(known: &[Peer], members: &[GossipNode], random: &mut dyn 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::NodeId;
-    use common::random::SeededRandom;
-    use common::time::Monotonic;
-    use gossip::{GossipIdentity, MemberState};
+    use gossip::GossipIdentity;
+    use model::member_state::MemberState;
+    use model::object::NodeId;
+    use model::random::SeededRandom;
+    use model::time::Monotonic;
 
     fn peer(node: u8, host: u8) -> Peer {
         Peer { node: NodeId(node.into()), addr: ([10, 0, 0, host], 2377).into() }

@@ -6,16 +6,16 @@ use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use common::identity::TrafficIdentity;
-use common::object::NodeId;
 use common::shutdown::BackgroundTasks;
-use common::transport::Transport;
-use common::transport::quic::QuicTransport;
 use gossip::GossipHandle;
+use model::identity::TrafficIdentity;
+use model::object::NodeId;
 use tokio::process::Child;
+use traffic::process;
+use transport::Transport;
+use transport::quic::QuicTransport;
 use worker::agent::AgentHandle;
 use worker::mesh::{LocalTasks, Mesh, MeshSettings};
-use worker::traffic::process;
 
 use super::args::{Args, LogFormat};
 use super::log;
@@ -91,7 +91,7 @@ pub fn traffic_main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
     let apply_options = |options: &[String]| {
         let has = |flag| options.iter().any(|option| option == flag);
         if has(NEXT_VERSION) {
-            common::program::simulate_next_version();
+            model::program::simulate_next_version();
         }
         let format = if has(JSON_LOG) { LogFormat::Json } else { LogFormat::Text };
         let _ = log::start(format, options.first().map_or("info", String::as_str), None); // the daemon has checked the rules

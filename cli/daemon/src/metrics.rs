@@ -10,10 +10,10 @@ pub mod serve;
 
 use std::time::Duration;
 
-use common::metrics::{MetricsPage, escape_label_value};
-use common::transport::Transport;
-use gossip::MemberState;
 use manager::api::LocalState;
+use model::member_state::MemberState;
+use model::metrics::{MetricsPage, escape_label_value};
+use transport::Transport;
 use worker::runtime::docker::write_image_metrics;
 
 use super::running::RunningNode;

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use common::identity::{
-    IdentityLock, JoinToken, NodeIdentity, NodeKey, RootAuthority, StoredIdentity, UnlockKey,
-};
-use common::object::cluster::{Authority, EncryptionAtRest};
-use common::object::node::{IssuedNodeCertificate, ManagerRecord};
-use common::object::{Cluster, ClusterId, Node, NodeId, NodeRole, NodeSpec};
-use common::random::{Random, SystemRandom};
-use common::time::Timestamp;
-use common::wire::session::GoodbyeReason;
 use manager::api::{ClusterControl, InitOptions};
 use manager::raft;
 use manager::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use model::identity::{JoinToken, NodeIdentity, NodeKey, RootAuthority, UnlockKey};
+use model::object::cluster::{Authority, EncryptionAtRest};
+use model::object::node::{IssuedNodeCertificate, ManagerRecord};
+use model::object::{Cluster, ClusterId, Node, NodeId, NodeRole, NodeSpec};
+use model::random::{Random, SystemRandom};
+use model::time::Timestamp;
+use model::wire::session::GoodbyeReason;
+use transport::identity_file::{IdentityLock, StoredIdentity};
 
 use super::running::{NodeSetup, RunningNode};
 use super::state::NodeFile;
@@ -58,7 +57,7 @@ pub fn create(init: &InitOptions, now: Timestamp) -> anyhow::Result<NewCluster> 
     };
     let cluster = Cluster {
         spec: init.spec.clone(),
-        level: common::program::level_max(),
+        level: model::program::level_max(),
         next_raft_id: FIRST_RAFT_ID + 1,
         address_pools: init.address_pools.clone(),
         subnet_size: init.subnet_size,

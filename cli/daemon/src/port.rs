@@ -2,13 +2,13 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-
-use common::error_chain::Report;
-use common::object::ports::PortProtocol;
-use manager::api::ApiError;
 use std::time::Duration;
+
+use manager::api::ApiError;
+use model::error_chain::Report;
+use model::object::ports::PortProtocol;
 use tokio::net::TcpListener;
-use worker::mesh::holder::port_holder;
+use worker::machine::holder::port_holder;
 
 /// How long `init` and `join` wait for a UDP port that the node still uses for the cluster that it has just left.
 const PORT_RELEASE_WAIT: Duration = Duration::from_secs(2);

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use common::disk::DiskError;
-use common::identity::IdentityFileError;
 use manager::raft::RaftStartError;
+use transport::identity_file::IdentityFileError;
 
 use super::port::PortUnavailable;
 

@@ -8,19 +8,18 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use common::identity::{
-    DataKey, DataKeys, IdentityLock, NodeIdentity, NodeKey, RootAuthority, StoredIdentity,
-    file as identity_file,
-};
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::node::ManagerRecord;
-use common::object::{Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec, NodeState};
-use common::random::{Random, SystemRandom};
-use common::time::Timestamp;
-use common::wire::session::GoodbyeReason;
 use manager::api::{ClusterControl, RestoreOptions};
 use manager::raft::{self, FirstManager};
 use manager::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::node::ManagerRecord;
+use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec, NodeState};
+use model::random::{Random, SystemRandom};
+use model::time::Timestamp;
+use model::wire::session::GoodbyeReason;
+use transport::identity_file;
+use transport::identity_file::{IdentityLock, StoredIdentity};
 
 use super::address::NodeAddresses;
 use super::running::{NodeSetup, RunningNode};

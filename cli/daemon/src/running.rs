@@ -11,29 +11,29 @@ mod streams;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use anyhow::Context;
-use common::identity::{
-    DataKey, DataKeys, IdentityLock, NodeIdentity, StoredIdentity, TrafficIdentity, file as identity_file,
-};
-use common::object::data_stamp::DataInventory;
-use common::object::node::{NodeProblem, NodeProblemKind};
-use common::object::service::RuntimeKind;
-use common::object::{NodeId, NodeRole};
-use common::random::{Random, SystemRandom};
 use common::shutdown::BackgroundTasks;
-use common::time::Clock;
-use common::transport::quic::{QuicSettings, QuicTransport};
-use common::transport::{IncomingQueues, IncomingStream, Peer, Transport};
-use common::wire::join::KnownManager;
-use common::wire::session::GoodbyeReason;
 use gossip::{GossipHandle, GossipIdentity, GossipOptions};
 use manager::api::{EngineSettings, ProcessTaskServer, TaskContainerServer};
 use manager::audit::Audit;
 use manager::manager::{ManagerHandle, ManagerSettings};
 use manager::raft::{self, StopReason};
+use model::identity::{DataKey, DataKeys, NodeIdentity, TrafficIdentity};
+use model::object::data_stamp::DataInventory;
+use model::object::node::{NodeProblem, NodeProblemKind};
+use model::object::service::RuntimeKind;
+use model::object::{NodeId, NodeRole};
+use model::random::{Random, SystemRandom};
+use model::time::Clock;
+use model::wire::join::KnownManager;
+use model::wire::session::GoodbyeReason;
 use tokio::sync::{Notify, mpsc, watch};
 use tracing::{info, warn};
+use transport::identity_file::{IdentityLock, StoredIdentity};
+use transport::quic::{QuicSettings, QuicTransport};
+use transport::{IncomingQueues, IncomingStream, Peer, Transport, identity_file};
 use worker::agent::{Agent, AgentHandle, AgentSettings};
 use worker::mesh::Mesh;
 use worker::runtime::docker::{Attachments, ImageExchange};
@@ -48,7 +48,6 @@ use super::managers::managers_to_try;
 use super::mesh::{MeshParts, TrafficStarter};
 use super::runtimes::{self, Runtimes};
 use super::state::{NodeFile, StateFolder};
-use std::time::Duration;
 
 /// How long a stopping node waits until the leader has acknowledged that its session ends.
 const GOODBYE_WAIT: Duration = Duration::from_millis(500);
@@ -480,7 +479,7 @@ impl RunningNode {
         // Removes the tasks from this machine, because the other machine with the same identity runs them.
         self.agent.leave().await;
         self.stop_parts().await;
-        worker::traffic::process::end(self.setup.folder.path());
+        traffic::process::end(self.setup.folder.path());
     }
 
     /// Stops all parts of the node and releases its port. Does not notify the other nodes.
@@ -547,5 +546,5 @@ fn leader_peers(gossip: &GossipHandle, tasks: &BackgroundTasks) -> watch::Receiv
 
 /// Deletes a directory and its contents. Does nothing if the directory does not exist.
 pub fn remove_folder(path: PathBuf) -> anyhow::Result<()> {
-    worker::folder_helper::remove(&path).with_context(|| format!("cannot remove {}", path.display()))
+    worker::folder::helper::remove(&path).with_context(|| format!("cannot remove {}", path.display()))
 }

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anyhow::Context;
-use common::object::NodeId;
-use common::object::service::RuntimeKind;
 use common::shutdown::BackgroundTasks;
+use model::object::NodeId;
+use model::object::service::RuntimeKind;
 use tokio::sync::watch;
+use traffic::dns::TaskDirectory;
 use worker::mesh::LocalTasks;
-use worker::mesh::dns::TaskDirectory;
 use worker::runtime::TaskRuntime;
 use worker::runtime::docker::{Attachments, DockerRuntime, DockerSettings, ImageExchange, prefers_offline};
-use worker::runtime::fake::FakeRuntime;
 use worker::runtime::process::ProcessRuntime;
 use worker::volume::VolumeExchange;
 
@@ -84,7 +83,10 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                 attached.group = Arc::new(move |task| groups.group(task));
                 runtime
             }
-            RuntimeKind::Fake => Arc::new(FakeRuntime::new(setup.clock.clone())),
+            #[cfg(feature = "testing")]
+            RuntimeKind::Fake => Arc::new(worker::runtime::fake::FakeRuntime::new(setup.clock.clone())),
+            #[cfg(not(feature = "testing"))]
+            RuntimeKind::Fake => anyhow::bail!("only builds for tests contain the runtime fake"),
             RuntimeKind::Attachment => {
                 anyhow::bail!("invalid --runtime=attachment: use --runtime=container, which includes it")
             }

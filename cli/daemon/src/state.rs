@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use common::blob::BlobFolder;
 use common::disk::{self, DiskError};
-use common::identity::{IdentityFile, file as identity_file};
-use common::object::{FeatureLevel, LivenessPreset, NodeId};
-use common::wire::join::KnownManager;
+use model::object::{FeatureLevel, LivenessPreset, NodeId};
+use model::wire::join::KnownManager;
 use serde::{Deserialize, Serialize};
+use transport::identity_file;
+use transport::identity_file::IdentityFile;
 
 use super::address::NodeAddresses;
 
@@ -194,7 +195,7 @@ impl NodeFile {
         );
         let level =
             serde_json::from_slice(&content).map_or(FeatureLevel::FIRST, |used: UsedLevel| used.level);
-        let level_max = common::program::level_max();
+        let level_max = model::program::level_max();
         anyhow::ensure!(
             level <= level_max,
             "it has feature level {level}, but this version of swarm only supports level {level_max}. {advice}"

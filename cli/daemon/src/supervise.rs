@@ -4,17 +4,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::identity::NodeIdentity;
-use common::limits::{DESCRIBE_PERIOD, RENEW_RETRY_MAX, RENEW_RETRY_MIN};
-use common::object::{NodeId, NodeRole};
-use common::random::SystemRandom;
-use common::time::{Monotonic, Timestamp};
-use common::transport::{Peer, Transport};
-use common::wire::session::ClusterMembership;
 use gossip::{GossipEvent, GossipUpdate};
 use manager::raft::StopReason;
+use model::identity::NodeIdentity;
+use model::limits::{DESCRIBE_PERIOD, RENEW_RETRY_MAX, RENEW_RETRY_MIN};
+use model::object::{NodeId, NodeRole};
+use model::random::SystemRandom;
+use model::time::{Monotonic, Timestamp};
+use model::wire::session::ClusterMembership;
 use tokio::sync::mpsc;
 use tracing::{debug, error, info, warn};
+use transport::{Peer, Transport};
 
 use super::running::RunningNode;
 use super::{certificate, crash};
@@ -214,7 +214,7 @@ async fn apply_membership(
         info!(preset = ?wanted.liveness, "liveness preset changed");
         let _ = running.gossip.set_preset(wanted.liveness).await; // gossip may have stopped
     }
-    let (level_before, level) = (running.file().level, wanted.level.min(common::program::level_max()));
+    let (level_before, level) = (running.file().level, wanted.level.min(model::program::level_max()));
     running.update_file(|file| {
         file.level = file.level.max(level);
         if !wanted.managers.is_empty() {

@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 
 use anyhow::{Context, ensure};
-use common::object::TaskId;
-use common::object::task_socket::TaskGrant;
 use manager::api::TaskListener;
+use model::object::TaskId;
+use model::object::task_socket::TaskGrant;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
@@ -99,7 +99,7 @@ impl TaskApiSockets for TaskSockets {
 
 #[cfg(test)]
 mod tests {
-    use common::object::AccessRole;
+    use model::object::AccessRole;
 
     use super::*;
 

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use common::engine_api::system::GossipMember;
-use common::transport::Transport;
-use common::wire::join::KnownManager;
-use gossip::{GossipNode, MemberState};
+use gossip::GossipNode;
 use manager::api::{HostStatus, LocalState, NodeFailure};
 use manager::raft::StopReason;
+use model::engine_api::system::GossipMember;
+use model::member_state::MemberState;
+use model::wire::join::KnownManager;
+use transport::Transport;
 
 use super::running::RunningNode;
 

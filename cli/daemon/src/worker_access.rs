@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use common::error_chain::Report;
-use common::object::AccessRole;
-use common::transport::{StreamKind, TransportStream};
+use model::error_chain::Report;
+use model::object::AccessRole;
+use transport::{StreamKind, TransportStream};
 
 use super::running::RunningNode;
 

@@ -3,7 +3,7 @@
 //! Not here: how a command runs (`cli/src/dashboard/actions.rs`), and the button itself (`component::Action`).
 
 use askama::Template;
-use common::object::node::{is_safe_hostname, is_safe_in_shell};
+use model::object::node::{is_safe_hostname, is_safe_in_shell};
 
 use crate::component::Action;
 use crate::part::Part;

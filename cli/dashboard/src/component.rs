@@ -2,8 +2,8 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use common::engine_api::problem::ProblemSeverity;
-use common::time::Timestamp;
+use model::engine_api::problem::ProblemSeverity;
+use model::time::Timestamp;
 
 /// Symbol for the state of an object. The shape alone identifies the state. The colour (`tone`) only emphasizes it.
 #[derive(Clone, Debug, PartialEq, Eq, Template)]

@@ -1,7 +1,7 @@
 //! The warning that a page shows old data, because the cluster has no leader.
 
 use askama::Template;
-use common::engine_api::problem::Problem;
+use model::engine_api::problem::Problem;
 
 use crate::component::{CommandLine, Mark, Shape, Tone};
 use crate::page::Row;

@@ -1,8 +1,8 @@
 //! A page of the dashboard: a title and parts, within the frame that all pages share.
 
 use askama::Template;
-use common::object::AccessRole;
-use common::time::Timestamp;
+use model::object::AccessRole;
+use model::time::Timestamp;
 
 use crate::cluster_options::ClusterOptions;
 use crate::component::ClockTime;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::object::AccessRole;
-use common::time::Timestamp;
+use model::object::AccessRole;
+use model::time::Timestamp;
 
 use crate::cluster_options::ClusterOptions;
 use crate::page::PageContext;

@@ -1,6 +1,6 @@
 //! Names, states, errors and reservations of tasks.
 
-use common::engine_api::task::TaskSpec;
+use model::engine_api::task::TaskSpec;
 
 use crate::component::{Mark, Shape, Tone};
 use crate::text;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 /// Formats a duration as a whole number with one unit: `40 s`, `12 min`, `6 d`.
 pub fn duration(duration: Duration) -> String {

@@ -1,7 +1,7 @@
 //! The state of a service as a mark and a short text. The managers determine the state.
 
-use common::engine_api::problem::ServiceState;
-use common::object::service::UpdateState;
+use model::engine_api::problem::ServiceState;
+use model::object::service::UpdateState;
 
 use crate::component::{Mark, Shape, Tone};
 

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use common::limits::TEMPLATE_OUTPUT_BYTES_MAX;
+use model::limits::TEMPLATE_OUTPUT_BYTES_MAX;
 use serde_json::{Value, json};
 
 use crate::template::Template;

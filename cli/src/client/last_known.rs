@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use common::engine_api::ApiErrorKind;
-use common::engine_api::problem::Problem;
-use common::error_chain::Report;
 use hyper::Method;
+use model::engine_api::ApiErrorKind;
+use model::engine_api::problem::Problem;
+use model::error_chain::Report;
 
 use super::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
+use model::time::{Clock, Monotonic};
 use serde::de::DeserializeOwned;
 
 use super::{ApiClient, ClientError};

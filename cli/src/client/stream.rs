@@ -3,13 +3,13 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use common::transport::tls::TlsIo;
 use http_body_util::{BodyExt, Full};
 use hyper::Method;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper_util::rt::TokioIo;
+use transport::tls::TlsIo;
 
 use super::{ApiClient, ClientError, drive, error_from_response, request};
 

@@ -1,8 +1,11 @@
 //! `swarm audit`: shows the audit log of the cluster.
 
-use common::engine_api::access::{AuditAnswer, AuditRecord};
-use common::limits::{AUDIT_RECORDS_DEFAULT, AUDIT_RECORDS_MAX};
-use common::time::{Clock, SystemClock};
+use std::time::Duration;
+
+use common::clock::SystemClock;
+use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::limits::{AUDIT_RECORDS_DEFAULT, AUDIT_RECORDS_MAX};
+use model::time::Clock;
 use serde_json::Value;
 
 use crate::client::{ApiClient, escape};
@@ -10,7 +13,6 @@ use crate::exit::CommandFailure;
 use crate::output::listing::{ListFlags, ListFormat, Listing};
 use crate::output::{note, print};
 use crate::parse::moment;
-use std::time::Duration;
 
 /// Polling interval of `swarm audit --follow`.
 const AUDIT_FOLLOW_PERIOD: Duration = Duration::from_secs(1);

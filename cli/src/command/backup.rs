@@ -11,9 +11,9 @@ use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use common::backup::{BackupHeader, BackupKey, BackupMeta, EncryptedBackup, KeySource};
-use common::limits::BACKUP_ROUNDS;
-use common::object::sensitive::Sensitive;
-use common::random::{Random, SystemRandom};
+use model::limits::BACKUP_ROUNDS;
+use model::object::sensitive::Sensitive;
+use model::random::{Random, SystemRandom};
 use serde_json::json;
 
 use crate::client::ApiClient;

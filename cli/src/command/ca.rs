@@ -2,11 +2,12 @@
 //! complete.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use common::engine_api::node::Node;
-use common::engine_api::swarm::{Swarm, TlsInfo};
-use common::identity::token::{root_digest, to_hex};
-use common::object::sensitive::Sensitive;
+use model::engine_api::node::Node;
+use model::engine_api::swarm::{Swarm, TlsInfo};
+use model::identity::token::{root_digest, to_hex};
+use model::object::sensitive::Sensitive;
 use serde_json::{Value, json};
 
 use super::cluster_flags::member;
@@ -15,7 +16,6 @@ use crate::client::ApiClient;
 use crate::output::{note, print_line};
 use crate::parse::duration::Nanoseconds;
 use crate::parse::external_ca;
-use std::time::Duration;
 
 /// Maximum size of a certificate or key file that a user passes to `swarm ca`.
 const CA_FILE_BYTES_MAX: u64 = 1 << 20;

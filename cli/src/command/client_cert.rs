@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Subcommand;
-use common::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
-use common::identity::NodeKey;
-use common::identity::client::request_to_pem;
+use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
+use model::identity::NodeKey;
+use model::identity::client::request_to_pem;
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, escape};

@@ -1,6 +1,6 @@
 //! Cluster settings as command-line options, shared by `swarm init` and `swarm update`.
 
-use common::policy::access::PROMETHEUS_LABEL;
+use model::policy::access::PROMETHEUS_LABEL;
 use serde_json::{Value, json};
 
 use crate::parse::duration::Nanoseconds;

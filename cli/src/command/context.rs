@@ -1,8 +1,8 @@
 //! `swarm context`: manages contexts. A context is a name for a daemon's address and the client certificates for it.
 
 use clap::Subcommand;
-use common::identity::certificate::certificates_from_pem;
 use common::paths::DaemonSocket;
+use model::identity::certificate::certificates_from_pem;
 use serde_json::{Value, json};
 
 use crate::context::endpoint::DaemonAddress;

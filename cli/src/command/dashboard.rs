@@ -1,7 +1,7 @@
 //! `swarm dashboard`: serves the dashboard to the browser of this user.
 
-use common::engine_api::system::Info;
 use dashboard::cluster_options::ClusterOptions;
+use model::engine_api::system::Info;
 
 use crate::client::ApiClient;
 use crate::command::exec::terminal::TerminationSignals;

@@ -1,16 +1,17 @@
 //! `swarm doctor`: lists the problems of the cluster, each with the command that helps.
 
-use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::engine_api::system::{GossipMember, RemoteManager, SwarmInfo};
-use common::engine_api::upgrade::UpgradeStatus;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::engine_api::system::{GossipMember, RemoteManager, SwarmInfo};
+use model::engine_api::upgrade::UpgradeStatus;
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::listing::{ListFlags, ListFormat, Listing};
-use crate::output::problem::printable;
-use crate::output::{human, note, print, problem};
+use crate::output::problem::{self, printable};
+use crate::output::{human, note, print};
 
 /// Find problems of the cluster
 ///

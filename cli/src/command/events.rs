@@ -1,8 +1,9 @@
 //! `swarm events`: prints the events of the cluster, and resumes the stream after a lost connection.
 
-use common::engine_api::event::Event;
-use common::limits::EVENT_BYTES_MAX;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::event::Event;
+use model::limits::EVENT_BYTES_MAX;
+use model::time::{Clock, Timestamp};
 use serde_json::Value;
 
 use crate::client::retry::Reconnection;

@@ -1,7 +1,7 @@
 //! `swarm gossip members`: lists the nodes with the state that gossip has detected.
 
 use clap::Subcommand;
-use common::engine_api::system::GossipMember;
+use model::engine_api::system::GossipMember;
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;

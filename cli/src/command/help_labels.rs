@@ -1,7 +1,7 @@
 //! `swarm help labels`: generates the reference of all labels from their table. Pure.
 
-use common::object::{AccessRole, FeatureLevel};
-use common::policy::table::{Label, LabelledObject, SECTIONS};
+use model::object::{AccessRole, FeatureLevel};
+use model::policy::table::{Label, LabelledObject, SECTIONS};
 
 const INTRODUCTION: &str = "\
 # Labels
@@ -55,6 +55,6 @@ mod tests {
         assert!(page.contains("`swarm.balance[.PORT]` (service)\n"));
         assert!(page.contains("`swarm.copy` (service, volume)\n"));
         assert!(page.contains("`swarm.access` (node; needs the role admin)\n"));
-        assert_eq!(page.matches("Effect:").count(), common::policy::table::all().count());
+        assert_eq!(page.matches("Effect:").count(), model::policy::table::all().count());
     }
 }

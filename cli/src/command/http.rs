@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Subcommand;
-use common::engine_api::http::{AcmeRequest, HttpRouteStatus, HttpSettingsRequest, HttpStatus};
+use model::engine_api::http::{AcmeRequest, HttpRouteStatus, HttpSettingsRequest, HttpStatus};
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;

@@ -3,8 +3,8 @@
 use std::fmt::Write;
 use std::time::Duration;
 
-use common::engine_api::swarm::Swarm;
-use common::engine_api::system::SwarmInfo;
+use model::engine_api::swarm::Swarm;
+use model::engine_api::system::SwarmInfo;
 use serde_json::{Value, json};
 
 use super::cluster_flags::member_or_null;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use common::engine_api::node::Node;
-use common::engine_api::swarm::Swarm;
 use common::paths;
+use model::engine_api::node::Node;
+use model::engine_api::swarm::Swarm;
 use serde_json::{Value, json};
 
 use super::AvailabilityArg;

@@ -1,6 +1,6 @@
 //! `swarm join`: adds this node to a cluster.
 
-use common::engine_api::swarm::JoinRequest;
+use model::engine_api::swarm::JoinRequest;
 use serde_json::Value;
 
 use super::cluster_flags::member_or_null;

@@ -1,6 +1,6 @@
 //! `swarm join-token`: displays or rotates the tokens that new nodes need to join the cluster.
 
-use common::engine_api::swarm::Swarm;
+use model::engine_api::swarm::Swarm;
 use serde_json::Value;
 
 use super::NodeRoleArg;

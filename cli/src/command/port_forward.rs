@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
-use common::engine_api::service::Service;
-use common::engine_api::task::Task;
-use common::error_chain::Report;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use model::engine_api::service::Service;
+use model::engine_api::task::Task;
+use model::error_chain::Report;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 use clap::Subcommand;
-use common::engine_api::system::{RaftMemberStatus, RaftStatus};
+use model::engine_api::system::{RaftMemberStatus, RaftStatus};
 
 use crate::client::ApiClient;
 use crate::output::inspect::{self, InspectFormat};

@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal};
 
 use clap::Subcommand;
-use common::engine_api::registry::{RegistryLoginRequest, RegistryLoginResult, RegistrySummary};
-use common::object::registry::{DOCKER_HUB, parse_registry};
+use model::engine_api::registry::{RegistryLoginRequest, RegistryLoginResult, RegistrySummary};
+use model::object::registry::{DOCKER_HUB, parse_registry};
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, escape};

@@ -1,9 +1,10 @@
 //! `swarm rollout`: shows and controls the update of a service.
 
 use clap::Subcommand;
-use common::engine_api::service::{Explanation, Service};
-use common::object::service::UpdateState;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::service::{Explanation, Service};
+use model::object::service::UpdateState;
+use model::time::{Clock, Timestamp};
 
 use super::service::flags::wait::WaitFlags;
 use super::service::{explain, roll_back_to_previous, wait_until_converged};

@@ -4,8 +4,9 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use common::object::TaskState;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::object::TaskState;
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use super::cluster_flags::member_or_null;
@@ -13,9 +14,8 @@ use super::edit::text;
 use super::node;
 use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::ExitReason;
-use crate::output::human;
 use crate::output::listing::{ListFlags, ListFormat, Listing};
-use crate::output::natural;
+use crate::output::{human, natural};
 use crate::parse::filter::FilterOption;
 use crate::parse::image;
 

@@ -1,7 +1,7 @@
 //! `swarm unlock`: unlocks this manager after a restart.
 
-use common::engine_api::swarm::UnlockKey;
-use common::engine_api::system::SwarmInfo;
+use model::engine_api::swarm::UnlockKey;
+use model::engine_api::system::SwarmInfo;
 use serde_json::Value;
 
 use super::cluster_flags::member_or_null;

@@ -1,6 +1,6 @@
 //! `swarm unlock-key`: displays or rotates the key that unlocks managers.
 
-use common::engine_api::swarm::UnlockKey;
+use model::engine_api::swarm::UnlockKey;
 use serde_json::Value;
 
 use super::cluster_flags::member_or_null;

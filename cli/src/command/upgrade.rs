@@ -1,7 +1,8 @@
 //! `swarm upgrade`: displays the progress of an upgrade, and raises the feature level of the cluster.
 
-use common::engine_api::upgrade::UpgradeStatus;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::upgrade::UpgradeStatus;
+use model::time::{Clock, Timestamp};
 
 use crate::client::ApiClient;
 use crate::output::inspect::{self, InspectFormat};

@@ -1,7 +1,7 @@
 //! `swarm version`: displays the versions of this program and of the daemon that it connects to.
 
-use common::engine_api::API_VERSION;
-use common::object::node::image_architecture;
+use model::engine_api::API_VERSION;
+use model::object::node::image_architecture;
 use serde_json::{Value, json};
 
 use super::edit::text;

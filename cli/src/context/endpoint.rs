@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use anyhow::Context;
 use common::paths::{DaemonSocket, DaemonSocketError};
-use common::transport::tls::TlsClient;
+use transport::tls::TlsClient;
 
 use super::store;
 use crate::exit::CommandFailure;
@@ -129,7 +129,7 @@ impl TlsFiles {
         };
         let ca = read("CA certificate", &self.tlscacert)?;
         let certificate = read("client certificate", &self.tlscert)?;
-        let key = common::object::sensitive::Sensitive::new(read("client key", &self.tlskey)?);
+        let key = model::object::sensitive::Sensitive::new(read("client key", &self.tlskey)?);
         Ok(TlsClient::new(&ca, Some((&certificate, key.reveal())))?)
     }
 }

@@ -11,7 +11,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use common::identity::token::{root_digest, to_hex};
+use model::identity::token::{root_digest, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::DEFAULT;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::engine_api::event::Event;
-use common::limits::EVENT_BYTES_MAX;
 use common::shutdown::BackgroundTasks;
 use dashboard::events::EventHistory;
+use model::engine_api::event::Event;
+use model::limits::EVENT_BYTES_MAX;
 use tokio::sync::watch;
 
 use crate::client::{ApiClient, ClientError};

@@ -1,16 +1,17 @@
 //! Keeps an open page up to date: sends the changed parts and new log lines to the browser as server-sent events.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use common::limits::DASHBOARD_REFRESH_PERIOD;
-use common::time::Timestamp;
 use dashboard::page::{Page, PageContext};
 use dashboard::part::{self, PartUpdate};
+use model::limits::DASHBOARD_REFRESH_PERIOD;
+use model::time::Timestamp;
 use serde::Serialize;
 use tokio::sync::{Notify, mpsc};
 
 use super::pages::{PageAddress, describe};
 use super::{Dashboard, logs};
-use std::time::Duration;
 
 /// Minimum pause between two updates of the dashboard. Changes during the pause are displayed together.
 const DASHBOARD_REFRESH_PAUSE: Duration = Duration::from_millis(500);

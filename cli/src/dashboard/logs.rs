@@ -3,17 +3,19 @@
 //! If tasks write faster than the browser can display, only the newest lines of each group are sent.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
-use common::engine_api::node::Node;
-use common::engine_api::service::Service;
-use common::engine_api::task::Task;
-use common::limits::{DASHBOARD_LOG_TASKS_MAX, DASHBOARD_REFRESH_PERIOD, LOG_LINES_WAITING_MAX};
-use common::object::service::UpdateState;
-use common::object::stack::STACK_LABEL;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use dashboard::service::log_line::{LogLine, LogSource, LogText};
 use dashboard::{name, task as task_text};
+use model::engine_api::node::Node;
+use model::engine_api::service::Service;
+use model::engine_api::task::Task;
+use model::limits::{DASHBOARD_LOG_TASKS_MAX, DASHBOARD_REFRESH_PERIOD, LOG_LINES_WAITING_MAX};
+use model::object::service::UpdateState;
+use model::object::stack::STACK_LABEL;
+use model::time::{Clock, Timestamp};
 use tokio::sync::mpsc;
 
 use super::Dashboard;
@@ -23,7 +25,6 @@ use crate::command::service::log_reader::{LogTarget, PrintableLine, ServiceLogRe
 use crate::command::service::logs::LogFlags;
 use crate::exit::ExitReason;
 use crate::parse::moment;
-use std::time::Duration;
 
 /// Interval between two groups of log lines that the dashboard sends to the browser.
 const DASHBOARD_LOG_PERIOD: Duration = Duration::from_millis(250);

@@ -28,16 +28,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::engine_api::access::AuditWho;
 use common::handshakes::{Handshake, Handshakes};
-use common::limits::{DASHBOARD_STOP_TIME_MAX, DASHBOARD_UNTRUSTED_CONNECTIONS_MAX};
-use common::object::AccessRole;
-use common::random::{Random, SystemRandom};
 use common::shutdown::BackgroundTasks;
 use dashboard::cluster_options::ClusterOptions;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use model::engine_api::access::AuditWho;
+use model::limits::{DASHBOARD_STOP_TIME_MAX, DASHBOARD_UNTRUSTED_CONNECTIONS_MAX};
+use model::object::AccessRole;
+use model::random::{Random, SystemRandom};
 use tokio::net::{TcpListener, TcpStream};
 
 use self::changes::ClusterChanges;

@@ -1,16 +1,17 @@
 //! Requests the data of a page from the daemon.
 
-use common::engine_api::load::NodeLoad;
-use common::engine_api::node::Node;
-use common::engine_api::overview::ClusterOverview;
-use common::engine_api::task::Task;
-use common::error_chain::Report;
-use common::limits::DASHBOARD_LOAD_WAIT;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use dashboard::events::{EventFilter, EventKind};
 use dashboard::node::NodePageData;
 use dashboard::page::{Page, PageContext};
 use dashboard::stack::StackPageData;
+use model::engine_api::load::NodeLoad;
+use model::engine_api::node::Node;
+use model::engine_api::overview::ClusterOverview;
+use model::engine_api::task::Task;
+use model::error_chain::Report;
+use model::limits::DASHBOARD_LOAD_WAIT;
+use model::time::{Clock, Timestamp};
 use percent_encoding::percent_decode_str;
 
 use super::{Dashboard, service};

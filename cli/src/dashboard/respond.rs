@@ -4,13 +4,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use futures_util::stream;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full, Limited, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, StatusCode};
+use model::time::{Clock, Timestamp};
 use tokio::sync::mpsc;
 
 use super::guard::{RequestOrigin, path_after_token};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::limits::DASHBOARD_UNTRUSTED_CONNECTIONS_MAX;
-use common::object::AccessRole;
 use common::paths::DaemonSocket;
 use dashboard::cluster_options::ClusterOptions;
+use model::limits::DASHBOARD_UNTRUSTED_CONNECTIONS_MAX;
+use model::object::AccessRole;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

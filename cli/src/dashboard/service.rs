@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::load::ServiceLoad;
-use common::engine_api::network::Network;
-use common::engine_api::problem::Problem;
-use common::engine_api::service::{Explanation, Service, SpecVersion};
-use common::limits::DASHBOARD_LOAD_WAIT;
 use dashboard::service::ServiceData;
+use model::engine_api::load::ServiceLoad;
+use model::engine_api::network::Network;
+use model::engine_api::problem::Problem;
+use model::engine_api::service::{Explanation, Service, SpecVersion};
+use model::limits::DASHBOARD_LOAD_WAIT;
 use serde_json::json;
 
 use crate::client::{ApiClient, ClientError, escape};

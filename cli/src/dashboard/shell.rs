@@ -6,16 +6,18 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use bytes::Bytes;
-use common::error_chain::Report;
-use common::limits::{DASHBOARD_REFRESH_PERIOD, DASHBOARD_STOP_TIME_MAX};
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use dashboard::page::Page;
 use dashboard::shell::keys::TerminalInput;
 use dashboard::shell::screen::{PROCESS_ID_REPORT, Terminal, TerminalSize};
 use dashboard::shell::{self, ShellState};
 use futures_util::future::BoxFuture;
+use model::error_chain::Report;
+use model::limits::{DASHBOARD_REFRESH_PERIOD, DASHBOARD_STOP_TIME_MAX};
+use model::time::Clock;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, watch};
@@ -26,7 +28,6 @@ use super::{Dashboard, random_code};
 use crate::client::ApiClient;
 use crate::client::upgrade::RawStream;
 use crate::command::exec::{self, terminal};
-use std::time::Duration;
 
 /// Maximum number of shells that are open in the dashboard. Each shell occupies a connection, and browsers only open
 /// six connections to a server. The other pages and the input of the shells need the rest.

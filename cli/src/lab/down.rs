@@ -6,8 +6,8 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use common::limits::LAB_STOP_TIME_MAX;
 use daemon::leftovers;
+use model::limits::LAB_STOP_TIME_MAX;
 use nix::sys::signal::Signal;
 
 use super::process::daemons_within;

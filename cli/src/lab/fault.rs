@@ -4,8 +4,8 @@
 //! socket still responds, so that users can check how the node sees the cluster.
 
 use anyhow::Context;
-use common::limits::LAB_STOP_TIME_MAX;
 use daemon::traffic_process;
+use model::limits::LAB_STOP_TIME_MAX;
 use nix::sys::signal::Signal;
 
 use super::process::ProcessState;

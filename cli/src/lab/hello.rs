@@ -8,8 +8,9 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::limits::LAB_START_TIME_MAX;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::limits::LAB_START_TIME_MAX;
+use model::time::Clock;
 use serde_json::{Value, json};
 
 use super::record::LabRecord;

@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use common::limits::LAB_NODES_MAX;
+use model::limits::LAB_NODES_MAX;
 
 /// UDP port of all nodes in a lab, which have different IP addresses. This is not the default port of a daemon, because
 /// a normal daemon on this machine occupies that port on all addresses.

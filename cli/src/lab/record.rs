@@ -4,18 +4,17 @@
 //! `daemon.log` and `state/`. The directory of a lab is also its lock, and each command that changes the lab holds this
 //! lock.
 
-use std::fmt;
 use std::fs::{self, File, TryLockError};
-use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::{fmt, io};
 
 use anyhow::Context;
 use common::disk;
-use common::object::NodeRole;
 use common::paths::{self, DaemonSocket};
+use model::object::NodeRole;
 use serde::{Deserialize, Serialize};
 
 use super::process::{ProcessId, ProcessState};

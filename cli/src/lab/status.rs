@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::engine_api::node::Node;
+use model::engine_api::node::Node;
 use serde::Serialize;
 
 use super::process::ProcessState;
@@ -118,7 +118,7 @@ fn show(rows: &[NodeStatusRow], no_trunc: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::engine_api::node::{ManagerStatus, NodeSpec};
+    use model::engine_api::node::{ManagerStatus, NodeSpec};
 
     fn node() -> LabNode {
         LabNode {

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::limits::LAB_STOP_TIME_MAX;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::limits::LAB_STOP_TIME_MAX;
+use model::time::Clock;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 

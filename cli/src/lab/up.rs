@@ -10,13 +10,14 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::engine_api::node::Node;
-use common::engine_api::swarm::{InitRequest, JoinRequest, JoinTokens, Swarm};
-use common::engine_api::system::{Info, SwarmInfo};
-use common::limits::{DAEMON_LOG_TAIL_BYTES, DAEMON_START_POLL, LAB_NODES_MAX, LAB_START_TIME_MAX};
+use common::clock::SystemClock;
 use common::paths::{self, DaemonSocket};
-use common::time::{Clock, SystemClock};
 use futures_util::future::try_join_all;
+use model::engine_api::node::Node;
+use model::engine_api::swarm::{InitRequest, JoinRequest, JoinTokens, Swarm};
+use model::engine_api::system::{Info, SwarmInfo};
+use model::limits::{DAEMON_LOG_TAIL_BYTES, DAEMON_START_POLL, LAB_NODES_MAX, LAB_START_TIME_MAX};
+use model::time::Clock;
 use serde::Deserialize;
 
 use super::process::{ProcessId, ProcessState, daemons_within};

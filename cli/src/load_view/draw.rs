@@ -1,6 +1,6 @@
 //! Content of the terminal during `swarm top`.
 
-use common::engine_api::load::{ClusterLoad, Load, NodeLoad};
+use model::engine_api::load::{ClusterLoad, Load, NodeLoad};
 
 use super::rows::{LoadRow, LoadSubject, bytes, fit_columns};
 use super::top::{KEYS_HELP, RowWindow, TopData, TopState};
@@ -93,7 +93,7 @@ fn table(state: &TopState, rows: &[LoadRow], width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::load::RequestLoad;
+    use model::engine_api::load::RequestLoad;
 
     use super::*;
     use crate::load_view::fixture::{cluster, load, task};

@@ -1,6 +1,6 @@
 //! Load of a small cluster, for tests.
 
-use common::engine_api::load::{ClusterLoad, Load, NodeLoad, ServiceLoad, TaskLoad};
+use model::engine_api::load::{ClusterLoad, Load, NodeLoad, ServiceLoad, TaskLoad};
 
 pub fn load(cpus: f64, memory_mib: u64, connections: f64) -> Load {
     Load {

@@ -1,6 +1,6 @@
 //! Graphs of the load in the last minutes, drawn with characters.
 
-use common::engine_api::load::{Load, LoadPoint};
+use model::engine_api::load::{Load, LoadPoint};
 
 use super::rows::{bytes, percent};
 use crate::output::table::align;

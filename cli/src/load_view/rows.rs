@@ -1,6 +1,6 @@
 //! Rows and columns of the tables with the load of services, nodes and tasks.
 
-use common::engine_api::load::{ClusterLoad, Load, LoadPoint, NodeLoad, RequestLoad, ServiceLoad, TaskLoad};
+use model::engine_api::load::{ClusterLoad, Load, LoadPoint, NodeLoad, RequestLoad, ServiceLoad, TaskLoad};
 use serde_json::{Value, json};
 
 use crate::output::listing::Listing;

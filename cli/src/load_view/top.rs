@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-use common::engine_api::load::{ClusterLoad, TaskLoad};
+use model::engine_api::load::{ClusterLoad, TaskLoad};
 
 use super::keys::TopKey;
 use super::rows::{LoadRow, LoadSubject};

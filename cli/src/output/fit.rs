@@ -2,7 +2,7 @@
 //!
 //! Pure. Not here: the width of the terminal, and whether there is one (`table::show`).
 
-use common::object::id::{ID_LENGTH, SHORT_ID_LENGTH};
+use model::object::id::{ID_LENGTH, SHORT_ID_LENGTH};
 
 use super::table::{self, align};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 /// Returns a duration in Docker's words, such as `5 seconds`, `About an hour` or `3 months`.
 pub fn duration(duration: Duration) -> String {

@@ -4,7 +4,7 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
-use common::object::id::SHORT_ID_LENGTH;
+use model::object::id::SHORT_ID_LENGTH;
 use serde_json::Value as Json;
 
 use super::template::{OutputTemplateError, Template};

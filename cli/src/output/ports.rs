@@ -1,6 +1,6 @@
 //! Format of published ports in lists.
 
-use common::engine_api::service::Port;
+use model::engine_api::service::Port;
 
 /// Describes the ports that are published on the routing mesh. Combines adjacent ports: `*:8080-8081->80-81/tcp`. `at`
 /// returns the address on which the nodes listen for a published port, or `*` if they listen on all addresses.

@@ -1,8 +1,8 @@
 //! Describes a problem with the command that helps. `swarm doctor`, `swarm service explain` and commands that wait for
 //! services print the same texts.
 
-use common::engine_api::problem::Problem;
 use dashboard::cluster_options::ClusterOptions;
+use model::engine_api::problem::Problem;
 
 /// Removes control characters from all texts of a problem, and adds `options` to its commands, so that the commands also
 /// reach this cluster from a new terminal.

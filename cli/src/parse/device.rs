@@ -1,6 +1,6 @@
 //! Values of `--device HOST[:TASK[:PERMISSIONS]]` and `--gpus all|N|device=…`, with the syntax of `docker run`.
 
-use common::engine_api::container::Device;
+use model::engine_api::container::Device;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeviceOption {

@@ -1,6 +1,6 @@
 //! References to images, as users write them: `nginx`, `registry:5000/team/app:1.2@sha256:…`.
 
-use common::object::registry::{DOCKER_HUB, split_registry};
+use model::object::registry::{DOCKER_HUB, split_registry};
 
 /// The parts of an image reference, as the user has written them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

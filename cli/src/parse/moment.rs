@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use super::duration::Nanoseconds;
 

@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use common::engine_api::service::Port;
-use common::policy::connections::HOST_IP_LABEL;
+use model::engine_api::service::Port;
+use model::policy::connections::HOST_IP_LABEL;
 
 use super::{csv, number};
 

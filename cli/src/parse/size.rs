@@ -1,6 +1,6 @@
 //! Sizes in bytes. All units are binary: `50M`, `1g` and `1.5GiB` are valid input, and `23.54GiB` is the output format.
 
-pub use common::size::parse;
+pub use model::size::parse;
 
 /// Formats a size in bytes with a binary unit and at most four significant digits, such as `23.54GiB`, as Docker does.
 pub fn show(bytes: i64) -> String {

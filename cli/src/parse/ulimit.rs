@@ -1,6 +1,6 @@
 //! Value of `--ulimit NAME=SOFT[:HARD]`. -1 means no limit.
 
-use common::engine_api::container::Ulimit;
+use model::engine_api::container::Ulimit;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UlimitOption {

@@ -4,9 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::engine_api::task::Task;
-use common::object::TaskState;
-use common::time::Timestamp;
+use model::engine_api::task::Task;
+use model::object::TaskState;
+use model::time::Timestamp;
 
 use super::show::{ProgressLine, shorten_error};
 use super::{ROWS_MAX, is_wanted, state};

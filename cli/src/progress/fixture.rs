@@ -1,9 +1,9 @@
 //! Creates tasks and explanations of services from short texts, for the tests in this directory.
 
-use common::engine_api::problem::{Problem, ServiceState, ServiceVerdict};
-use common::engine_api::service::{Explanation, ServiceStatus, SlotTask, UpdateStatus};
-use common::engine_api::task::Task;
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ServiceState, ServiceVerdict};
+use model::engine_api::service::{Explanation, ServiceStatus, SlotTask, UpdateStatus};
+use model::engine_api::task::Task;
+use model::time::Timestamp;
 use serde_json::json;
 
 pub const START: Timestamp = Timestamp(1_795_161_600_000_000_000);

@@ -13,8 +13,8 @@ pub mod show;
 #[cfg(test)]
 pub mod fixture;
 
-use common::engine_api::task::Task;
-use common::object::TaskState;
+use model::engine_api::task::Task;
+use model::object::TaskState;
 
 /// Maximum number of slots for which the progress display has one line each. For services with more slots, it shows
 /// only how many tasks are running.

@@ -1,9 +1,9 @@
 //! Displays the verdict about a service and the states of its tasks. Pure.
 
-use common::engine_api::problem::{Problem, ServiceState};
-use common::engine_api::service::{Explanation, SlotTask};
-use common::object::TaskState;
-use common::object::service::UpdateState;
+use model::engine_api::problem::{Problem, ServiceState};
+use model::engine_api::service::{Explanation, SlotTask};
+use model::object::TaskState;
+use model::object::service::UpdateState;
 
 use super::ROWS_MAX;
 use super::show::{ProgressLine, shorten_error};

@@ -1,7 +1,7 @@
 //! Tests of the progress display, on a terminal and on other outputs.
 
-use common::engine_api::problem::ServiceState;
-use common::engine_api::service::Explanation;
+use model::engine_api::problem::ServiceState;
+use model::engine_api::service::Explanation;
 
 use super::*;
 use crate::progress::fixture::{cause, explanation, update};

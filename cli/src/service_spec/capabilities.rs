@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::engine_api::container::ContainerSpec;
+use model::engine_api::container::ContainerSpec;
 
 use crate::parse::service_value::capability;
 

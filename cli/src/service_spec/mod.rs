@@ -25,9 +25,9 @@ pub mod references;
 mod unknown_members;
 
 use anyhow::Context;
-use common::engine_api::container::ContainerSpec;
-use common::engine_api::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
-use common::engine_api::task::{Limits, Placement, Reservations, Resources, TaskSpec};
+use model::engine_api::container::ContainerSpec;
+use model::engine_api::service::{EndpointSpec, Mode, ServiceSpec, UpdateConfig};
+use model::engine_api::task::{Limits, Placement, Reservations, Resources, TaskSpec};
 use serde::Deserialize;
 use serde_json::Value;
 

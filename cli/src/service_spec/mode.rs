@@ -1,6 +1,6 @@
 //! Mode of a service, and its number of tasks.
 
-use common::engine_api::service::Mode;
+use model::engine_api::service::Mode;
 
 /// Returns `true` if the tasks of the service run to completion.
 pub fn is_job(mode: &Mode) -> bool {

@@ -1,7 +1,7 @@
 //! Attaches the tasks of a service to networks.
 
-use common::engine_api::service::ServiceSpec;
-use common::engine_api::task::NetworkAttachment;
+use model::engine_api::service::ServiceSpec;
+use model::engine_api::task::NetworkAttachment;
 
 use super::setting_error;
 use crate::parse::network::NetworkOption;

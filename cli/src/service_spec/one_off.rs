@@ -1,9 +1,9 @@
 //! Specs for one-off work, such as a database migration: a job with one task that is never restarted.
 
-use common::engine_api::container::{ContainerSpec, HealthCheck};
-use common::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
-use common::engine_api::task::{NetworkAttachment, RestartPolicy, TaskSpec};
-use common::object::project::ProjectFolderName;
+use model::engine_api::container::{ContainerSpec, HealthCheck};
+use model::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
+use model::engine_api::task::{NetworkAttachment, RestartPolicy, TaskSpec};
+use model::object::project::ProjectFolderName;
 
 use super::{container, new_spec};
 

@@ -1,6 +1,6 @@
 //! Changes on which nodes the tasks of a service run: constraints, preferences and reserved generic resources.
 
-use common::engine_api::task::{GenericResource, Preference, Spread, TaskSpec};
+use model::engine_api::task::{GenericResource, Preference, Spread, TaskSpec};
 
 use super::lists::update_strings;
 use super::setting_error;

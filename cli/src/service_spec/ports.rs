@@ -1,6 +1,6 @@
 //! Published ports of a service, with the labels that contain their listen addresses.
 
-use common::engine_api::service::{Port, ServiceSpec};
+use model::engine_api::service::{Port, ServiceSpec};
 
 use crate::parse::publish::{PublishedPortOption, host_ip_label};
 

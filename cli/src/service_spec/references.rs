@@ -1,6 +1,6 @@
 //! Gives the tasks of a service access to secrets and configs.
 
-use common::engine_api::container::{
+use model::engine_api::container::{
     ConfigReference, ContainerSpec, CredentialSpec, FileTarget, RuntimeTarget, SecretReference,
 };
 

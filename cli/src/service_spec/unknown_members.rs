@@ -62,7 +62,7 @@ fn write_elements(document: &mut Value, before: &[Value], after: Vec<Value>) {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::container::Mount;
+    use model::engine_api::container::Mount;
     use serde_json::json;
 
     use crate::service_spec::{container, edit, setting_error};

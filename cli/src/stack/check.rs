@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::policy::data::is_data_label;
+use model::policy::data::is_data_label;
 
 use super::keys::{self, KeyRule, Shape, Treatment};
 use super::load::NOWHERE;

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use common::engine_api::container::Mount;
-use common::engine_api::service::ServiceSpec;
-use common::object::project::ProjectFolderName;
-use common::policy::stack::{MountChoice, PROJECT_LABEL, SEED_LABEL};
+use model::engine_api::container::Mount;
+use model::engine_api::service::ServiceSpec;
+use model::object::project::ProjectFolderName;
+use model::policy::stack::{MountChoice, PROJECT_LABEL, SEED_LABEL};
 
 use super::ProjectPath;
 

@@ -2,7 +2,7 @@
 //!
 //! The caller queries the cluster. The manager also rejects missing objects, but cannot name the line of the file.
 
-use common::engine_api::node::Node;
+use model::engine_api::node::Node;
 
 use super::node::{SourcePosition, YamlNode};
 use super::problem::Problems;

@@ -3,13 +3,13 @@
 //! A key that changes what a program may do or access is an error if Swarm does not support it. A key for tuning causes
 //! a warning, and a key for development is ignored. Each message states the alternative.
 
-use common::object::closest_word;
-
-use super::short_form;
 use Shape::{
     Command, Flag, Free, Hosts, Items, Members, Named, Number, Numbers, Pairs, Section, Shorthand, Text,
     Texts,
 };
+use model::object::closest_word;
+
+use super::short_form;
 
 pub struct KeyRule {
     pub name: &'static str,

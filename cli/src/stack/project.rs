@@ -10,14 +10,14 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::engine_api::container::{ConfigReference, FileTarget, Mount, VolumeOptions};
-use common::engine_api::payload::PayloadSpec;
-use common::engine_api::stack::StackDeployRequest;
-use common::object::project::{ProjectFolderName, short_digest};
-use common::object::sensitive::Sensitive;
-use common::object::stack::STACK_LABEL;
-use common::policy::Labels;
-use common::policy::stack::{MOUNTS_LABEL, MountChoice, PROJECT_LABEL, SEED_LABEL};
+use model::engine_api::container::{ConfigReference, FileTarget, Mount, VolumeOptions};
+use model::engine_api::payload::PayloadSpec;
+use model::engine_api::stack::StackDeployRequest;
+use model::object::project::{ProjectFolderName, short_digest};
+use model::object::sensitive::Sensitive;
+use model::object::stack::STACK_LABEL;
+use model::policy::Labels;
+use model::policy::stack::{MOUNTS_LABEL, MountChoice, PROJECT_LABEL, SEED_LABEL};
 
 use super::deployed::{DeployedStack, mounts};
 use super::load::NOWHERE;

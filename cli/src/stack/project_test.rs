@@ -1,6 +1,6 @@
 //! Tests of the choice between project files, data and paths of the nodes.
 
-use common::policy::stack::MountChoice::{Data, Files, Host};
+use model::policy::stack::MountChoice::{Data, Files, Host};
 
 use super::LocalContent::{EmptyFolder, File, Folder, Missing, Special};
 use super::*;

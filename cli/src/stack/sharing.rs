@@ -4,15 +4,14 @@
 //! below that folder. Older engines cannot mount a part of a volume. A bind mount of such a part would be unsafe,
 //! because a task could replace it with a link to any path of the node.
 //!
-//! Not here: which mounts share a path (`common::object::mount_groups`), and paths of the nodes, which the manager groups.
+//! Not here: which mounts share a path (`model::object::mount_groups`), and paths of the nodes, which the manager groups.
 
 use std::path::{Path, PathBuf};
 
-use common::engine_api::container::Mount;
-use common::engine_api::stack::StackDeployRequest;
-use common::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
-use common::policy::stack::MountChoice;
-use common::policy::stack::MountChoice::{Data, Files, Host};
+use model::engine_api::container::Mount;
+use model::engine_api::stack::StackDeployRequest;
+use model::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
+use model::policy::stack::MountChoice::{self, Data, Files, Host};
 
 use super::deployed::mounts;
 use super::{DeployedStack, LocalContent, Project, ProjectPath};

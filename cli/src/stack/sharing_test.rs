@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use common::engine_api::service::ServiceSpec;
-use common::policy::stack::PROJECT_LABEL;
+use model::engine_api::service::ServiceSpec;
+use model::policy::stack::PROJECT_LABEL;
 use proptest::prelude::*;
 
 use super::*;

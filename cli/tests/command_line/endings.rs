@@ -3,8 +3,8 @@
 use std::process::Stdio;
 
 use common::backup::{BackupHeader, KeySource};
-use common::engine_api::ApiErrorKind;
-use common::random::SystemRandom;
+use model::engine_api::ApiErrorKind;
+use model::random::SystemRandom;
 use serde_json::{Value, json};
 
 use crate::fake_api::{CommandOutput, Routes, swarm};

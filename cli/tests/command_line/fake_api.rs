@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 
-use common::engine_api::{ApiErrorKind, ErrorBody};
+use model::engine_api::{ApiErrorKind, ErrorBody};
 
 /// Responses of the fake API to each request `METHOD /path`. They are sent in turn, and the last one is repeated.
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! Tests of the requests that commands send to the API.
 
-use common::engine_api::ApiErrorKind;
+use model::engine_api::ApiErrorKind;
 use serde_json::{Value, json};
 
 use crate::fake_api::{CommandOutput, FakeApi, Routes};

@@ -1,6 +1,6 @@
 //! Tests of `swarm service`: requests to the API, output and exit codes.
 
-use common::engine_api::ApiErrorKind;
+use model::engine_api::ApiErrorKind;
 use serde_json::{Value, json};
 
 use crate::fake_api::{CommandOutput, FakeApi};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use common::disk;
-use common::identity::file;
 use common_fuzz::take_byte;
+use transport::identity_file;
 
 const KIND: &str = "identity";
 
@@ -32,7 +32,7 @@ pub fn run(mut data: &[u8]) {
             disk::load(&path, KIND).expect("a saved file is valid").expect("the file exists");
         assert!(format == 1 && content == data);
     }
-    let _ = file::load(&path);
+    let _ = identity_file::load(&path);
     // Remove the file after each input, so that no files accumulate, regardless of how this program ends.
     let _ = std::fs::remove_file(&path);
     let _ = std::fs::remove_dir(&*FOLDER);

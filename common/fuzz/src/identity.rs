@@ -3,19 +3,19 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use common::identity::certificate::certificates_from_pem;
-use common::identity::client::{request_from_pem, request_to_pem};
-use common::identity::custom_root::{check_certificate, check_pair, public_key};
-use common::identity::external::parse_response;
-use common::identity::locked_key::LockedKey;
-use common::identity::{
+use common_fuzz::take_byte;
+use model::identity::certificate::certificates_from_pem;
+use model::identity::client::{request_from_pem, request_to_pem};
+use model::identity::custom_root::{check_certificate, check_pair, public_key};
+use model::identity::locked_key::LockedKey;
+use model::identity::{
     ClientCertificate, DataKey, NodeCertificate, NodeIdentity, NodeKey, RootAuthority, UnlockKey,
     WrappedDataKey,
 };
-use common::object::{AccessRole, ClientRecord, ClientSerial, ClusterId, NodeId, NodeRole};
-use common::random::SeededRandom;
-use common::time::Timestamp;
-use common_fuzz::take_byte;
+use model::object::{AccessRole, ClientRecord, ClientSerial, ClusterId, NodeId, NodeRole};
+use model::random::SeededRandom;
+use model::time::Timestamp;
+use transport::external_ca::parse_response;
 
 const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
 const DAY: Duration = Duration::from_secs(86_400);

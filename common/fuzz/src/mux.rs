@@ -1,7 +1,7 @@
 //! Fuzz target for the frames that another node sends on a shared connection.
 
 pub fn run(data: &[u8]) {
-    common::transport::mux::echo_untrusted(data);
+    transport::mux::echo_untrusted(data);
 }
 
 /// Returns a stream that is opened, sends two bytes, moves to the bulk lane and ends.

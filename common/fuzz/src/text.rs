@@ -1,11 +1,11 @@
 //! Fuzz target for text that users type or paste: IDs, join tokens and schedules. A parsed ID or token must result
 //! in the same text, and the times of a schedule must increase.
 
-use common::identity::JoinToken;
-use common::identity::token::tokens_match;
-use common::object::schedule::CronSchedule;
-use common::object::{ClusterId, NodeId};
-use common::time::Timestamp;
+use model::identity::JoinToken;
+use model::identity::token::tokens_match;
+use model::object::schedule::CronSchedule;
+use model::object::{ClusterId, NodeId};
+use model::time::Timestamp;
 
 /// 2027-10-31T00:30:00Z, half an hour before daylight saving time ends in Europe.
 const BEFORE_CLOCK_CHANGE: Timestamp = Timestamp(1_824_942_600_000_000_000);

@@ -5,32 +5,32 @@ use std::io::Cursor;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use common::identity::ValueDecryptionKey;
-use common::limits::JOIN_FRAME_BYTES_MAX;
-use common::object::cluster::EncryptionAtRest;
-use common::object::ports::PortProtocol;
-use common::object::project_archive::ProjectArchive;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{
+use common::frame::read_message;
+use common_fuzz::take_byte;
+use model::identity::ValueDecryptionKey;
+use model::limits::JOIN_FRAME_BYTES_MAX;
+use model::object::cluster::EncryptionAtRest;
+use model::object::ports::PortProtocol;
+use model::object::project_archive::ProjectArchive;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{
     AccessRole, Cluster, ClusterId, LivenessPreset, NetworkId, Node, NodeAvailability, NodeDescription,
     NodeId, NodeRole, PayloadId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus,
 };
-use common::random::SeededRandom;
-use common::time::Timestamp;
-use common::wire::assignment::{AssignedPayload, AssignedTask, AssignmentUpdate, TaskReport};
-use common::wire::blobs::{BlobRequest, BlobResponse};
-use common::wire::codec;
-use common::wire::frame::read_message;
-use common::wire::join::{
+use model::random::SeededRandom;
+use model::time::Timestamp;
+use model::wire::assignment::{AssignedPayload, AssignedTask, AssignmentUpdate, TaskReport};
+use model::wire::blobs::{BlobRequest, BlobResponse};
+use model::wire::codec;
+use model::wire::join::{
     CertificateRequest, IssuedCertificate, KnownManager, NodeJoinRequest, NodeJoinResponse, RenewRequest,
 };
-use common::wire::lease::{LeaseRequest, LeaseResponse};
-use common::wire::load::{LoadReport, LoadSample};
-use common::wire::logs::{LogLine, LogMessage, LogRequest, LogStream};
-use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, MeshUpdate};
-use common::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
-use common::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
-use common_fuzz::take_byte;
+use model::wire::lease::{LeaseRequest, LeaseResponse};
+use model::wire::load::{LoadReport, LoadSample};
+use model::wire::logs::{LogLine, LogMessage, LogRequest, LogStream};
+use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, MeshUpdate};
+use model::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
+use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::limits::GOSSIP_CONTACTS_MAX;
-use common::object::NodeId;
-use common::time::Monotonic;
-use common::transport::Peer;
+use model::limits::GOSSIP_CONTACTS_MAX;
+use model::member_state::MemberState;
+use model::object::NodeId;
+use model::time::Monotonic;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
+use transport::Peer;
 
 use super::identity::GossipIdentity;
-use super::roster::{GossipNode, MemberState, Roster};
+use super::roster::{GossipNode, Roster};
 
 /// A node that has been down for longer than this time is only considered in about every third call of
 /// `pick_merge_target`.

@@ -4,7 +4,7 @@
 //! node has missed all of them. A node that receives a digest responds with its members from all buckets with a
 //! different checksum.
 
-use common::object::NodeId;
+use model::object::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::identity::GossipIdentity;

@@ -14,9 +14,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::object::NodeId;
-use common::time::{Monotonic, Timestamp};
 use foca::{BroadcastHandler, Invalidates};
+use model::object::NodeId;
+use model::time::{Monotonic, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::digest::MemberDigest;

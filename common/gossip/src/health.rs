@@ -6,8 +6,8 @@
 
 use std::time::Duration;
 
-use common::object::NodeId;
-use common::time::Monotonic;
+use model::object::NodeId;
+use model::time::Monotonic;
 
 /// Maximum delay of a wake-up that counts as normal and is ignored.
 const LATENESS_TOLERATED: Duration = Duration::from_millis(10);

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use common::object::NodeId;
-use common::transport::Peer;
+use model::object::NodeId;
 use serde::{Deserialize, Serialize};
+use transport::Peer;
 
 /// The highest valid generation of a node. The limit prevents an overflow when a node increments its generation.
 pub(super) const GENERATION_MAX: u64 = 1 << 48;

@@ -21,5 +21,5 @@ pub use facts::{LeaderHint, RemovedNode};
 pub use identity::GossipIdentity;
 pub use membership::{GossipCounters, GossipMembership, GossipOptions};
 pub use presets::GossipPreset;
-pub use roster::{GossipEvent, GossipNode, MemberState};
+pub use roster::{GossipEvent, GossipNode};
 pub use shell::{GossipClosed, GossipHandle, GossipSubscription, GossipUpdate};

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::transport::Peer;
 use foca::{Notification, OwnedNotification, Runtime, Timer};
+use transport::Peer;
 
 use super::identity::GossipIdentity;
 use super::packet;

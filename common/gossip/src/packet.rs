@@ -7,8 +7,8 @@
 //! cannot get new fields. New information needs a new kind of fact, which older nodes skip.
 
 use bytes::{Buf, BufMut, Bytes};
-use common::limits::GOSSIP_DATAGRAM_BYTES_MAX;
 use foca::{Codec, Header, Member, Message};
+use model::limits::GOSSIP_DATAGRAM_BYTES_MAX;
 
 use super::facts::SharedFactBook;
 use super::identity::{GENERATION_MAX, GENERATION_RELAYED_MAX, GossipIdentity};
@@ -182,8 +182,8 @@ impl Codec<GossipIdentity> for PacketCodec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::NodeId;
     use foca::State;
+    use model::object::NodeId;
     use proptest::prelude::*;
     use std::net::SocketAddr;
 
@@ -255,7 +255,7 @@ mod tests {
         let facts = [
             Fact::Leader { hint: LeaderHint { term: 2, node, addr }, sequence: 3 },
             Fact::Left { node, generation: 4 },
-            Fact::Denied(RemovedNode { node, until: common::time::Timestamp(5) }),
+            Fact::Denied(RemovedNode { node, until: model::time::Timestamp(5) }),
             Fact::NewerGeneration { node, generation: 6 },
             Fact::Compare(MemberDigest::of([id].iter())),
             Fact::Members(vec![ListedMember { id, incarnation: 7, active: false }]),

@@ -6,8 +6,8 @@
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-use common::limits::GOSSIP_DATAGRAM_BYTES_MAX;
-use common::object::cluster::LivenessPreset;
+use model::limits::GOSSIP_DATAGRAM_BYTES_MAX;
+use model::object::cluster::LivenessPreset;
 
 use super::packet::FORMAT_BYTES;
 

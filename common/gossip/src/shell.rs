@@ -6,18 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use common::object::{LivenessPreset, NodeId};
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, Monotonic};
-use common::transport::{Datagram, Peer, Transport};
+use model::object::{LivenessPreset, NodeId};
+use model::time::{Clock, Monotonic};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tracing::{debug, info, warn};
+use transport::{Datagram, Peer, Transport};
 
 use super::facts::{LeaderHint, RemovedNode};
 use super::membership::{GossipCounters, GossipMembership, GossipOptions};
 use super::roster::{GossipEvent, GossipNode};
-use std::time::Duration;
 
 /// Maximum number of membership events that can wait for a slow subscriber. The subscriber loses older events and
 /// is notified about the loss.

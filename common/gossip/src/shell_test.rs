@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use common::clock::SystemClock;
+use model::member_state::MemberState;
+use model::object::cluster::LivenessPreset;
+use model::object::{ClusterId, NodeRole};
 use tokio::time::timeout;
+use transport::PeerIdentity;
+use transport::memory::MemoryNetwork;
 
 use super::*;
+use crate::GossipIdentity;
 use crate::presets::GossipPreset;
-use crate::{GossipIdentity, MemberState};
-use common::object::cluster::LivenessPreset;
-use common::object::{ClusterId, NodeRole};
-use common::time::SystemClock;
-use common::transport::PeerIdentity;
-use common::transport::memory::MemoryNetwork;
 
 /// Maximum time to wait for a state. The clock of these tests is virtual, so waiting takes no real time.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -6,7 +6,7 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 
-use common::time::Monotonic;
+use model::time::Monotonic;
 
 /// Priority of a timer. Of several timers with the same deadline, the one with the lowest rank fires first.
 pub(super) trait TimerRank {

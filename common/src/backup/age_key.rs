@@ -9,12 +9,10 @@ use std::io::{self, Read, Write};
 use std::iter::once;
 
 use age::secrecy::ExposeSecret;
+pub use age::stream::StreamWriter as EncryptingWriter;
 use age::{DecryptError, Decryptor, Encryptor, Identity, x25519};
 use age_core::format::{FileKey, Stanza};
-
-pub use age::stream::StreamWriter as EncryptingWriter;
-
-use crate::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::sensitive::{Sensitive, SensitiveBytes};
 
 /// Number of bytes at the start of a backup that contain its header. A longer header is invalid.
 pub const AGE_HEADER_BYTES_MAX: u64 = 4 << 10;

@@ -11,12 +11,12 @@
 use std::io::{self, Read, Write};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use model::wire::codec::{self, DecodeError};
 use zeroize::Zeroizing;
 
 use super::header::{BackupHeader, FORMAT, HEADER_BYTES};
 use super::key::BackupKey;
 use super::meta::BackupMeta;
-use crate::wire::codec::{self, DecodeError};
 
 /// Amount of cluster data in one encrypted piece of a backup.
 const BACKUP_PIECE_BYTES: usize = 256 << 10;
@@ -263,8 +263,8 @@ mod tests {
 
     use super::super::header::KeySource;
     use super::*;
-    use crate::object::ClusterId;
-    use crate::random::{SeededRandom, SystemRandom};
+    use model::object::ClusterId;
+    use model::random::{SeededRandom, SystemRandom};
     use proptest::prelude::*;
 
     fn key() -> BackupKey {
@@ -361,7 +361,7 @@ mod tests {
             let source = KeySource::Passphrase { salt: [3; 16], rounds: NonZeroU32::new(rounds).unwrap() };
             BackupHeader::new(source, &mut SystemRandom)
         };
-        let good = header(crate::limits::BACKUP_ROUNDS);
+        let good = header(model::limits::BACKUP_ROUNDS);
         assert_eq!(BackupHeader::from_bytes(&good.to_bytes()).unwrap(), good);
         for rounds in [1, u32::MAX] {
             assert!(matches!(

@@ -7,9 +7,10 @@
 
 use std::num::NonZeroU32;
 
+use model::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
+use model::random::Random;
+
 use super::file::BackupError;
-use crate::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
-use crate::random::Random;
 
 const MAGIC: &[u8; 8] = b"SWARMBAK";
 /// Format version of backups that this program writes and reads.

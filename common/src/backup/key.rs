@@ -11,12 +11,12 @@ use std::num::NonZeroU32;
 use aws_lc_rs::pbkdf2;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
+use model::identity::key::derive;
+use model::object::sensitive::Sensitive;
+use model::random::Random;
 use zeroize::Zeroizing;
 
 use super::header::{BackupHeader, KeySource};
-use crate::identity::key::derive;
-use crate::object::sensitive::Sensitive;
-use crate::random::Random;
 
 /// Length of a backup key.
 pub const BYTES: usize = 32;
@@ -97,7 +97,7 @@ impl fmt::Debug for BackupKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::random::SystemRandom;
+    use model::random::SystemRandom;
 
     #[test]
     fn key_is_parsed_from_its_text_and_other_texts_are_rejected() {

@@ -1,9 +1,8 @@
 //! Description of a backup, stored encrypted in its first piece.
 
+use model::object::{ClusterId, NodeId, Version};
+use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
-
-use crate::object::{ClusterId, NodeId, Version};
-use crate::time::Timestamp;
 
 /// Describes the origin and the content of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

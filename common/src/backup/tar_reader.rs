@@ -7,6 +7,7 @@ use std::io::{self, Read, Take};
 use std::ops::Range;
 use std::str::FromStr;
 
+use model::wire::volumes::{ExtendedAttribute, FileAttributes};
 use percent_encoding::percent_decode;
 use tar::{EntryType, Header};
 
@@ -14,7 +15,6 @@ use super::tar_writer::{
     ATTRIBUTE_PREFIX, FIELDS_BYTES_MAX, NANOSECONDS_PER_SECOND, TarEntry, TarEntryKind, padding,
 };
 use super::volume_file::invalid;
-use crate::wire::volumes::{ExtendedAttribute, FileAttributes};
 
 pub struct TarReader<R> {
     /// Ends with the content of the current entry.

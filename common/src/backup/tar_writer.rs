@@ -6,10 +6,10 @@
 use std::io::{self, Read, Write};
 use std::ops::Range;
 
+use model::wire::volumes::FileAttributes;
 use tar::{EntryType, Header};
 
 use super::volume_file::invalid;
-use crate::wire::volumes::FileAttributes;
 
 pub(super) const TAR_BLOCK_BYTES: u64 = 512;
 /// Maximum size of the pax fields of one entry. A larger entry is an error.

@@ -5,8 +5,9 @@
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 
+use model::object::sensitive::SensitiveBytes;
+
 use super::age_key::{PublicBackupKey, decrypt};
-use crate::object::sensitive::SensitiveBytes;
 
 /// The fastest level, because the node also runs tasks.
 const COMPRESSION_LEVEL: i32 = 1;

@@ -5,12 +5,12 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 
+use model::object::image::parse_hex;
+use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, sha256};
+use model::random::{Random, SystemRandom};
 use nix::sys::statvfs::statvfs;
 
 use crate::disk;
-use crate::object::image::parse_hex;
-use crate::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, sha256};
-use crate::random::{Random, SystemRandom};
 
 /// Free space that blobs leave for other files, such as the Raft log. A small disk only keeps a twentieth of its size.
 const RESERVE_BYTES: u64 = 1 << 30;

@@ -4,8 +4,6 @@
 //!
 //! Not here: the content and the key of blobs (`object::project_blobs`).
 
-mod client;
 mod folder;
 
-pub use client::{fetch_blob, request_blobs};
 pub use folder::BlobFolder;

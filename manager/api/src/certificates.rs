@@ -1,11 +1,11 @@
 //! Certificates for the API. During a CA rotation, the cluster has two root CAs: this module selects which one signs,
 //! and which ones clients and managers trust.
 
-use common::identity::authority::{AuthorityError, RootAuthority};
-use common::identity::{ApiServerNames, NodeKey};
-use common::limits::API_SERVER_CERTIFICATE_TIME;
-use common::object::{ClientRecord, ClientSerial, Cluster};
-use common::time::Timestamp;
+use model::identity::authority::{AuthorityError, RootAuthority};
+use model::identity::{ApiServerNames, NodeKey};
+use model::limits::API_SERVER_CERTIFICATE_TIME;
+use model::object::{ClientRecord, ClientSerial, Cluster};
+use model::time::Timestamp;
 
 /// Returns the root CAs, in PEM format, that clients and managers trust when they verify each other's certificates.
 pub fn trusted_roots(cluster: &Cluster) -> String {

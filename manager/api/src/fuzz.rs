@@ -45,8 +45,8 @@ pub fn backup_seeds(tables: &cluster_state::store::Tables) -> Vec<Vec<u8>> {
 
 /// Parses a service spec like a request to the API, and converts it to JSON and back. The result must be the same spec.
 pub fn service_spec(bytes: &[u8]) {
-    use common::engine_api::convert::{insert_defaults, service_spec_from_api, service_spec_to_api};
-    use common::engine_api::service::ServiceSpec;
+    use model::engine_api::convert::{insert_defaults, service_spec_from_api, service_spec_to_api};
+    use model::engine_api::service::ServiceSpec;
 
     let Ok(document) = super::http::json::read::<ServiceSpec>(bytes) else { return };
     let Ok(spec) = service_spec_from_api(document) else { return };
@@ -55,6 +55,6 @@ pub fn service_spec(bytes: &[u8]) {
     let mut shown = service_spec_to_api(&spec);
     let again = service_spec_from_api(shown.clone()).expect("a converted spec is valid");
     assert_eq!(again, spec);
-    insert_defaults(&mut shown, common::object::lifecycle::UpdateOrder::StopFirst);
+    insert_defaults(&mut shown, model::object::lifecycle::UpdateOrder::StopFirst);
     service_spec_from_api(shown).expect("defaults are valid");
 }

@@ -10,29 +10,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster_state::load::LoadQuery;
 use cluster_state::problems::{self, ProblemView};
-use cluster_state::store::RaftLeaderTerm;
-use cluster_state::store::{ClusterStore, ProposedChange, Rejection, Tables};
+use cluster_state::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use common::backup::BackupMeta;
 use common::blob::BlobFolder;
-use common::engine_api::access::AuditAnswer;
-use common::engine_api::mesh::MeshView;
-use common::engine_api::problem::Problem;
-use common::engine_api::system::{DebugInfo, GossipMember, RaftStatus};
-use common::error_chain::Report;
-use common::identity::UnlockKey;
-use common::object::cluster::{Authority, ExternalAuthority};
-use common::object::project_blobs::BlobDigest;
-use common::object::sensitive::Sensitive;
-use common::object::{
-    AccessRole, ClusterSpec, FeatureLevel, NodeAvailability, NodeId, NodeRole, TaskId, TaskState, Version,
-};
-use common::time::Timestamp;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::attach::AttachRequest;
-use common::wire::join::KnownManager;
-use common::wire::logs::LogRequest;
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
+use model::engine_api::access::AuditAnswer;
+use model::engine_api::mesh::MeshView;
+use model::engine_api::problem::Problem;
+use model::engine_api::system::{DebugInfo, GossipMember, RaftStatus};
+use model::error_chain::Report;
+use model::identity::UnlockKey;
+use model::object::cluster::{Authority, ExternalAuthority};
+use model::object::project_blobs::BlobDigest;
+use model::object::sensitive::Sensitive;
+use model::object::{
+    AccessRole, ClusterSpec, FeatureLevel, NodeAvailability, NodeId, NodeRole, TaskId, TaskState, Version,
+};
+use model::time::Timestamp;
+use model::wire::attach::AttachRequest;
+use model::wire::join::KnownManager;
+use model::wire::logs::LogRequest;
+use transport::{StreamKind, TransportStream};
 
 use crate::audit::select::AuditFilter;
 use crate::http::error::{ApiError, ApiErrorKind, NO_LEADER};

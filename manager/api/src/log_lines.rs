@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use common::object::{NodeId, ServiceId};
-use common::time::Timestamp;
-use common::wire::logs::{LogLine, LogRequest, LogStream};
+use model::object::{NodeId, ServiceId};
+use model::time::Timestamp;
+use model::wire::logs::{LogLine, LogRequest, LogStream};
 
 use crate::http::error::ApiError;
 use crate::http::request::{Query, shortened};
@@ -142,7 +142,7 @@ pub(crate) fn parse_tail(query: &Query) -> Result<Option<u64>, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::TaskId;
+    use model::object::TaskId;
 
     const NOTHING: LogLineFormat = LogLineFormat { timestamps: false, details: false, raw: false };
 

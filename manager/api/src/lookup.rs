@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use cluster_state::store::{Object, ObjectTable, Tables};
-use common::object::id::{ID_LENGTH, from_base36};
-use common::object::{
+use model::object::id::{ID_LENGTH, from_base36};
+use model::object::{
     Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service, ServiceId, Task, TaskId,
     TaskSlot, TaskState,
 };
@@ -101,7 +101,7 @@ fn task_of_slot(tables: &Tables, name: &str) -> Option<Arc<Task>> {
 /// Returns the name of a task, or `None` if its service no longer exists.
 pub(crate) fn full_task_name(tables: &Tables, task: &Task) -> Option<String> {
     let service = tables.services.get(task.service)?;
-    Some(common::engine_api::convert::task_name(service.name(), task))
+    Some(model::engine_api::convert::task_name(service.name(), task))
 }
 
 fn find_where<T: Object>(
@@ -181,7 +181,7 @@ from_number!(NetworkId, NodeId, PayloadId, ServiceId, TaskId);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::id::to_base36;
+    use model::object::id::to_base36;
     use proptest::prelude::*;
 
     proptest! {

@@ -1,6 +1,6 @@
 //! Prometheus metrics of the API, which every node has.
 
-use common::metrics::{Counter, DurationHistogram, MetricsPage};
+use model::metrics::{Counter, DurationHistogram, MetricsPage};
 
 /// API responses by the first digit of their HTTP status, from 1 to 5.
 pub static API_ANSWERS: [Counter; 5] = [const { Counter::new() }; 5];

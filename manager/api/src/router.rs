@@ -3,14 +3,15 @@
 use std::sync::{Arc, Mutex};
 
 use cluster_state::store::Tables;
-use common::error_chain::Report;
-use common::limits::{API_REQUEST_TIME_MAX, CLIENT_CERTIFICATES_MAX, NODE_API_REQUESTS_MAX};
-use common::object::{AccessRole, ClientSerial, NodeId};
-use common::random::{Random, SystemRandom};
-use common::rate_limit::RateLimiter;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use hyper::header::{HeaderValue, SERVER};
 use hyper::{Request, Response, StatusCode};
+use model::error_chain::Report;
+use model::limits::{API_REQUEST_TIME_MAX, CLIENT_CERTIFICATES_MAX, NODE_API_REQUESTS_MAX};
+use model::object::{AccessRole, ClientSerial, NodeId};
+use model::random::{Random, SystemRandom};
+use model::rate_limit::RateLimiter;
+use model::time::Clock;
 use tracing::{Instrument, debug, warn};
 
 use super::access::caller::{ApiCaller, CallerIdentity, require_role};

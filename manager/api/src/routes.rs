@@ -7,8 +7,8 @@
 //! What a request writes is checked in `access::proposal`. Some handlers also limit what it reads: only admins may see the
 //! join tokens (`cluster::membership`), or use networks and events of the engine (`network`, `events`).
 
-use common::object::AccessRole;
 use futures_util::future::BoxFuture;
+use model::object::AccessRole;
 
 use super::access::caller::ApiCaller;
 use super::cluster::{
@@ -18,12 +18,11 @@ use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
 use super::context::{ApiCall, ApiContext};
 use super::http::response::ApiResult;
-use super::image as images;
 use super::network::{containers, handlers as networks};
 use super::payload::handlers as payloads;
 use super::service::{explain, handlers as services, jobs, tasks};
 use super::stack::handlers as stacks;
-use super::{blobs, events, logs, overview, port_forward, volume};
+use super::{blobs, events, image as images, logs, overview, port_forward, volume};
 
 type Handler = for<'a> fn(&'a ApiContext, ApiCall) -> BoxFuture<'a, ApiResult>;
 
@@ -273,8 +272,8 @@ fn matched(pattern: &str, path: &[String]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use common::object::AccessRole::{Admin, Operator, Viewer};
-    use common::object::ClientSerial;
+    use model::object::AccessRole::{Admin, Operator, Viewer};
+    use model::object::ClientSerial;
 
     use super::*;
     use crate::access::caller::{ApiCaller, CallerIdentity, require_role};

@@ -9,12 +9,13 @@
 //! The requests of tasks take the same way. The manager checks that a task of the worker has the role.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use common::error_chain::Report;
-use common::object::NodeRole;
-use common::object::task_socket::TaskGrant;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Request, StatusCode};
+use model::error_chain::Report;
+use model::object::NodeRole;
+use model::object::task_socket::TaskGrant;
 use tokio::time::timeout;
 
 use crate::access::caller::{ApiCaller, CallerIdentity, ReportedUser};
@@ -25,7 +26,6 @@ use crate::http::connection::{ApiClientConnection, SocketScope};
 use crate::http::error::ApiError;
 use crate::http::response::ApiResult;
 use crate::responder::mark::{mark_cluster_view, unmark_cluster_view};
-use std::time::Duration;
 
 /// How long a worker tries to open a stream to a manager for an API request of a local user.
 const NODE_API_OPEN_WAIT: Duration = Duration::from_secs(5);

@@ -9,14 +9,16 @@ pub mod fake;
 
 use std::sync::{Arc, LazyLock, Mutex};
 
-use common::object::payload::PayloadSpec;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{
+use hyper::Request;
+use model::object::payload::PayloadSpec;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{
     NodeId, NodeRole, NodeState, Payload, PayloadId, PayloadKind, Service, ServiceId, ServiceSpec, Task,
     TaskId, TaskSlot, TaskState,
 };
+
 use fake::{FakeCluster, FakeHost, NOW, id_of};
-use hyper::Request;
+
 use manager::api; // `fake.rs` refers to it
 use manager::api::ApiHost;
 use manager::store::{ObjectWrite, ProposedChange};
@@ -89,11 +91,11 @@ pub fn spec_seeds() -> Vec<Vec<u8>> {
     [EVERYTHING, SMALL].map(|spec| spec.as_bytes().to_vec()).into()
 }
 
-const EVERYTHING: &str = include_str!("../../../common/src/engine_api/convert/everything.json");
+const EVERYTHING: &str = include_str!("../../../common/model/src/engine_api/convert/everything.json");
 const SMALL: &str = r#"{"Name":"other","Labels":{},"TaskTemplate":{"ContainerSpec":{"Image":"nginx:latest","Init":false,"DNSConfig":{}},"Resources":{"Limits":{},"Reservations":{}},"Placement":{},"ForceUpdate":0},"Mode":{"Replicated":{}},"EndpointSpec":{"Mode":"vip","Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8080,"PublishMode":"ingress"}]}}"#;
 
 pub fn seeds() -> Vec<Vec<u8>> {
-    let node = common::object::NodeId(id_of(1));
+    let node = model::object::NodeId(id_of(1));
     let body = r#"{"Name":"default","Labels":{"a":"b"},"Orchestration":{"TaskHistoryRetentionLimit":5},"Raft":{"SnapshotInterval":10000,"KeepOldSnapshots":0,"LogEntriesForSlowFollowers":500,"ElectionTick":10,"HeartbeatTick":1},"Dispatcher":{"HeartbeatPeriod":5000000000},"CAConfig":{"NodeCertExpiry":7776000000000000},"TaskDefaults":{},"EncryptionConfig":{"AutoLockManagers":false}}"#;
     let init = format!(
         r#"{{"ListenAddr":"0.0.0.0:2377","AdvertiseAddr":"10.0.0.1:2377","DataPathAddr":"10.0.0.1","DataPathPort":4789,"DefaultAddrPool":["10.0.0.0/8"],"SubnetSize":24,"ForceNewCluster":false,"Spec":{body},"AutoLockManagers":false,"Availability":"active"}}"#

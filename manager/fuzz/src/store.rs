@@ -1,14 +1,14 @@
 //! Fuzz targets for tables in a snapshot and for proposals in the Raft log.
 
-use common::object::{Cluster, Node, NodeId, NodeRole};
-use common::time::Timestamp;
-use common::wire::codec;
 use common_fuzz::take_byte;
 use manager::store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use model::object::{Cluster, Node, NodeId, NodeRole};
+use model::time::Timestamp;
+use model::wire::codec;
 
 /// Accepts every level, because a proposal can write any level.
-const LEVEL_MAX: common::object::FeatureLevel = common::object::FeatureLevel(u32::MAX);
+const LEVEL_MAX: model::object::FeatureLevel = model::object::FeatureLevel(u32::MAX);
 
 use crate::api::fake::FakeCluster;
 

@@ -16,11 +16,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use common::blob::BlobFolder;
-use common::error_chain::Report;
-use common::object::NodeId;
-use common::object::project_blobs::BlobDigest;
 use common::permits::PermitPool;
-use common::time::Monotonic;
+use model::error_chain::Report;
+use model::object::NodeId;
+use model::object::project_blobs::BlobDigest;
+use model::time::Monotonic;
 use tokio::sync::Semaphore;
 
 pub use self::serve::{BlobAccess, has_task_with_blob};
@@ -114,7 +114,7 @@ impl LocalBlobs {
 
 #[cfg(test)]
 mod tests {
-    use common::object::project_blobs::sha256;
+    use model::object::project_blobs::sha256;
 
     use super::*;
 

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use common::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, referenced_blobs};
-use common::object::{NodeId, PayloadKind};
-use common::transport::TransportStream;
-use common::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
-use common::wire::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
+use common::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
 use futures_util::future::BoxFuture;
+use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, referenced_blobs};
+use model::object::{NodeId, PayloadKind};
+use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
 use tracing::warn;
+use transport::TransportStream;
 
 use super::LocalBlobs;
 use crate::dispatch::payloads;
@@ -91,10 +91,11 @@ pub fn has_task_with_blob(tables: &Tables, node: NodeId, digest: &BlobDigest) ->
 
 #[cfg(test)]
 mod tests {
-    use common::blob::{BlobFolder, fetch_blob, request_blobs};
-    use common::object::project_blobs::sha256;
+    use common::blob::BlobFolder;
     use common::shutdown::BackgroundTasks;
     use futures_util::FutureExt;
+    use model::object::project_blobs::sha256;
+    use transport::blob_client::{fetch_blob, request_blobs};
 
     use super::*;
 

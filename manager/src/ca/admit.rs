@@ -1,12 +1,12 @@
 //! Checks join tokens and returns the role that they grant. Pure. The caller provides the time.
 
 use std::net::IpAddr;
-
-use common::identity::token::{JoinToken, tokens_match};
-use common::object::{Cluster, NodeRole};
-use common::rate_limit::{RateLimiter, client_network};
-use common::time::Monotonic;
 use std::time::Duration;
+
+use model::identity::token::{JoinToken, tokens_match};
+use model::object::{Cluster, NodeRole};
+use model::rate_limit::{RateLimiter, client_network};
+use model::time::Monotonic;
 
 /// Maximum number of requests with an invalid join token that one address can send within `WRONG_TOKENS_PERIOD`. After
 /// that, a manager rejects every join from the address. The value is large because a provisioning script with an
@@ -80,10 +80,10 @@ fn role_of_token(cluster: &Cluster, token: &str) -> Result<NodeRole, JoinRefusal
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::ClusterId;
-    use common::object::cluster::Authority;
-    use common::object::sensitive::Sensitive;
-    use common::random::SeededRandom;
+    use model::object::ClusterId;
+    use model::object::cluster::Authority;
+    use model::object::sensitive::Sensitive;
+    use model::random::SeededRandom;
     use std::time::Duration;
 
     fn cluster_with(worker: &str, manager: &str) -> Cluster {

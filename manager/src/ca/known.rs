@@ -1,9 +1,9 @@
 //! Checks callers against the store, in addition to their certificate. Pure.
 
-use common::identity::NodeCertificate;
-use common::limits::RECOVERY_GRACE;
-use common::object::{NodeId, NodeRole};
-use common::time::Timestamp;
+use model::identity::NodeCertificate;
+use model::limits::RECOVERY_GRACE;
+use model::object::{NodeId, NodeRole};
+use model::time::Timestamp;
 
 use crate::store::Tables;
 
@@ -40,10 +40,10 @@ pub fn is_not_manager(tables: &Tables, node: NodeId) -> bool {
 mod tests {
     use super::*;
     use crate::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
-    use common::object::cluster::Authority;
-    use common::object::node::IssuedNodeCertificate;
-    use common::object::sensitive::Sensitive;
-    use common::object::{Cluster, ClusterId, Node, NodeAvailability, NodeDescription};
+    use model::object::cluster::Authority;
+    use model::object::node::IssuedNodeCertificate;
+    use model::object::sensitive::Sensitive;
+    use model::object::{Cluster, ClusterId, Node, NodeAvailability, NodeDescription};
     use std::time::Duration;
 
     const UNTIL: Timestamp = Timestamp(1_795_161_600_000_000_000);

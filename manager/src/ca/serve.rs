@@ -2,25 +2,25 @@
 
 use std::net::IpAddr;
 use std::sync::Mutex;
+use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::{FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX, JOIN_FRAME_BYTES_MAX};
-use common::object::node::IssuedNodeCertificate;
-use common::object::{Cluster, Node, NodeId, NodeRole};
-use common::random::SystemRandom;
-use common::transport::{PeerIdentity, TransportStream};
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::join::{
+use common::frame::{MessageError, expect_message, write_message};
+use model::error_chain::Report;
+use model::limits::{FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX, JOIN_FRAME_BYTES_MAX};
+use model::object::node::IssuedNodeCertificate;
+use model::object::{Cluster, Node, NodeId, NodeRole};
+use model::random::SystemRandom;
+use model::wire::join::{
     CertificateRequest, IssuedCertificate, NodeJoinRequest, NodeJoinResponse, RenewRequest,
 };
 use tracing::{debug, info, warn};
+use transport::{PeerIdentity, TransportStream};
 
 use super::admit::{JoinRefusal, TokenCheck};
 use super::sign::{self, ExternalCaIdentity};
 use crate::dispatch::session::known_managers;
 use crate::forward::{Forward, ForwardError};
 use crate::store::{ObjectWrite, ProposedChange};
-use std::time::Duration;
 
 /// How long a manager waits for the request on a join stream.
 const JOIN_REQUEST_WAIT: Duration = Duration::from_secs(5);

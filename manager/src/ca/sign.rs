@@ -1,17 +1,16 @@
 //! Signs certificates: with the key of the root CA, if the cluster has it, or through an external CA.
 
-use common::error_chain::Report;
-use common::identity::certificate::certificates_from_pem;
-use common::identity::external::{self, ExternalCaRequest, ExternalError};
-use common::identity::{AuthorityError, CertificateError, NodeCertificate, NodeIdentity, RootAuthority};
-use common::object::cluster::ExternalAuthority;
-use common::object::node::IssuedNodeCertificate;
-use common::object::{Cluster, ClusterId, NodeId, NodeRole};
-use common::time::Timestamp;
+use cluster_state::root_ca::signs_for;
+use model::error_chain::Report;
+use model::identity::certificate::certificates_from_pem;
+use model::identity::{AuthorityError, CertificateError, NodeCertificate, NodeIdentity, RootAuthority};
+use model::object::cluster::ExternalAuthority;
+use model::object::node::IssuedNodeCertificate;
+use model::object::{Cluster, ClusterId, NodeId, NodeRole};
+use model::time::Timestamp;
 use tokio::sync::watch;
 use tracing::warn;
-
-use cluster_state::root_ca::signs_for;
+use transport::external_ca::{self, ExternalCaRequest, ExternalError};
 
 /// Identity that this manager uses for requests to external CAs.
 pub type ExternalCaIdentity = watch::Receiver<NodeIdentity>;
@@ -106,7 +105,7 @@ pub async fn request_external(
             role: subject.role,
         };
         let identity = me.borrow().clone();
-        match external::sign(&identity, request).await {
+        match external_ca::sign(&identity, request).await {
             Ok(leaf) => return Ok(leaf),
             Err(error) => {
                 warn!(url = authority.url, error = %Report(&error), "external CA did not sign a certificate");

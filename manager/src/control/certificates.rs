@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::limits::CONTROL_RETRY;
-use common::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
-use common::object::{CertificateId, Cluster, ManagedCertificate};
-use common::random::Random;
-use common::time::{Monotonic, Timestamp};
+use model::limits::CONTROL_RETRY;
+use model::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
+use model::object::{CertificateId, Cluster, ManagedCertificate};
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
 
 use super::paced::PacedCheck;
 use super::{CertificateRequest, ControlDecision, ControlEffect, ControlReason, ControlView};

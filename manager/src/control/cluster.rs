@@ -3,9 +3,9 @@
 //! Pure. Runs after each change of a node or of the cluster object, and in each full pass. A step that depends on the
 //! time is therefore at most `FULL_PASS_PERIOD` late.
 
-use common::object::Cluster;
-use common::random::Random;
-use common::time::Timestamp;
+use model::object::Cluster;
+use model::random::Random;
+use model::time::Timestamp;
 
 use super::nodes::NodeControl;
 use super::{ControlDecision, ControlReason};

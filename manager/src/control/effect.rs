@@ -2,9 +2,8 @@
 //!
 //! Pure. Not here: the code that carries out the effects (`effects`).
 
-use common::object::ServiceId;
-use common::object::VolumeJobId;
-use common::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
+use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
+use model::object::{ServiceId, VolumeJobId};
 
 use crate::decide::volume_jobs::{JobStep, StoredJob};
 use crate::http::orders::OrderFailure;

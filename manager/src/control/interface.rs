@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
-use common::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
-use common::object::NodeId;
-use common::time::{Monotonic, Timestamp};
-use common::transport::Peer;
 use gossip::{GossipNode, GossipUpdate};
+use model::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
+use model::object::NodeId;
+use model::time::{Monotonic, Timestamp};
+use transport::Peer;
 
 use super::{ControlEffect, EffectEvent};
 use crate::decide::liveness::SessionActivity;

@@ -5,16 +5,16 @@
 
 use std::sync::Arc;
 
-use common::identity::NodeIdentity;
-use common::limits::CONTROL_RETRY;
-use common::object::Version;
 use common::shutdown::BackgroundTasks;
-use common::transport::Peer;
-use common::wire::join::KnownManager;
 use gossip::GossipHandle;
+use model::identity::NodeIdentity;
+use model::limits::CONTROL_RETRY;
+use model::object::Version;
+use model::wire::join::KnownManager;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
+use transport::Peer;
 
 use super::ControlSettings;
 use super::term::LeaderTerm;

@@ -10,11 +10,11 @@
 //! A pass makes at most one decision for each topic. Each decision begins after the proposals of the previous one have
 //! ended, so that the leader's writes do not conflict with each other.
 
-use common::limits::CONTROL_RETRY;
-use common::object::{Cluster, Version};
-use common::random::Random;
-use common::time::{Monotonic, Timestamp};
 use gossip::{GossipEvent, GossipUpdate};
+use model::limits::CONTROL_RETRY;
+use model::object::{Cluster, Version};
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
 
 use super::certificates::{CertificateControl, OrderStep};
 use super::cluster::decide_cluster;

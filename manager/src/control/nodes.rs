@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::{FeatureLevel, Node, NodeId};
-use common::time::Monotonic;
-use common::wire::session::GoodbyeReason;
-use gossip::MemberState;
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::member_state::MemberState;
+use model::object::{FeatureLevel, Node, NodeId};
+use model::time::Monotonic;
+use model::wire::session::GoodbyeReason;
 
 use super::wake::WakeSchedule;
 use super::{ControlDecision, ControlReason, ControlView};

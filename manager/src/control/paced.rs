@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use common::time::Monotonic;
+use model::time::Monotonic;
 
 pub struct PacedCheck {
     pause: Duration,

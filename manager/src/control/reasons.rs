@@ -1,6 +1,6 @@
 //! Logs the reasons of the decisions of the control loop.
 
-use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use tracing::{debug, info, warn};
 
 use super::ControlReason;

@@ -3,11 +3,11 @@
 //!
 //! Pure. Only one step runs at a time, and its end causes the next check.
 
-use common::limits::ROLES_CHECK_PERIOD;
-use common::object::node::ManagerRecord;
-use common::object::{Cluster, Node, NodeRole};
-use common::time::{Monotonic, Timestamp};
-use common::transport::Peer;
+use model::limits::ROLES_CHECK_PERIOD;
+use model::object::node::ManagerRecord;
+use model::object::{Cluster, Node, NodeRole};
+use model::time::{Monotonic, Timestamp};
+use transport::Peer;
 
 use super::{ControlDecision, ControlReason, ControlView, PlannedRoleStep};
 use crate::decide::NodeReason;

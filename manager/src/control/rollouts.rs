@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::object::{Service, ServiceId};
-use common::time::Monotonic;
+use model::object::{Service, ServiceId};
+use model::time::Monotonic;
 
 use super::paced::PacedCheck;
 use super::{ControlDecision, ControlEffect, ControlView};

@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::limits::LOAD_PERIOD;
-use common::object::scaling::replicas;
-use common::object::{Service, ServiceId};
-use common::policy::scaling::ScalePolicy;
-use common::time::Monotonic;
+use model::limits::LOAD_PERIOD;
+use model::object::scaling::replicas;
+use model::object::{Service, ServiceId};
+use model::policy::scaling::ScalePolicy;
+use model::time::Monotonic;
 
 use super::paced::PacedCheck;
 use super::{ControlDecision, ControlEffect, ControlView};

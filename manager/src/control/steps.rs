@@ -3,8 +3,8 @@
 
 use std::future::pending;
 
-use common::limits::ROLE_STEP_WAIT;
 use common::shutdown::BackgroundTasks;
+use model::limits::ROLE_STEP_WAIT;
 use tokio::task::JoinHandle;
 use tracing::{info, warn};
 

@@ -4,13 +4,13 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::object::Version;
-use common::random::SystemRandom;
 use common::shutdown::BackgroundTasks;
 use common::traces::TRACED;
 use futures_util::stream::{self, StreamExt};
 use gossip::{GossipHandle, GossipSubscription, GossipUpdate};
+use model::error_chain::Report;
+use model::object::Version;
+use model::random::SystemRandom;
 use tokio::sync::mpsc;
 use tracing::field::Empty;
 use tracing::{Instrument, Span, debug, info_span};

@@ -6,15 +6,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::identity::{NodeIdentity, TrafficIdentity};
-use common::limits::DAEMONLESS_NODE_WAIT;
-use common::object::NodeId;
 use common::shutdown::BackgroundTasks;
-use common::transport::traffic_tls::{LinkPurpose, TrafficTls};
-use gossip::{GossipEvent, GossipHandle, GossipUpdate, MemberState};
+use gossip::{GossipEvent, GossipHandle, GossipUpdate};
+use model::identity::{NodeIdentity, TrafficIdentity};
+use model::limits::DAEMONLESS_NODE_WAIT;
+use model::member_state::MemberState;
+use model::object::NodeId;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
+use transport::traffic_tls::{LinkPurpose, TrafficTls};
 
 use super::ControlEvent;
 use crate::dispatch::Sessions;

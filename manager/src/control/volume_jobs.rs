@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::limits::CONTROL_RETRY;
-use common::object::VolumeJobId;
-use common::object::volume_job::VolumeJobPhase;
-use common::random::Random;
-use common::time::{Monotonic, Timestamp};
+use model::limits::CONTROL_RETRY;
+use model::object::VolumeJobId;
+use model::object::volume_job::VolumeJobPhase;
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
 
 use super::paced::PacedCheck;
 use super::{ControlDecision, ControlEffect, ControlReason, ControlView};

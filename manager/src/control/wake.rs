@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::NodeId;
-use common::time::Monotonic;
+use model::object::NodeId;
+use model::time::Monotonic;
 
 /// Nodes to check in the next pass, and nodes to check later. Each node has at most one later time: the last one
 /// requested.

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::registry::RegistryLogin;
-use common::object::{Attachment, Cluster, Node, NodeId, Task, TaskId, VolumeCopy};
+use model::object::registry::RegistryLogin;
+use model::object::{Attachment, Cluster, Node, NodeId, Task, TaskId, VolumeCopy};
 
 use super::assignments::is_plain;
 use super::{attached, mesh, payloads};
@@ -148,6 +148,6 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
 
 /// Returns `true` if a task in this state is part of the node's assignments.
 fn is_assigned(task: &Task) -> bool {
-    use common::object::TaskState::{Assigned, Orphaned};
+    use model::object::TaskState::{Assigned, Orphaned};
     task.status.state >= Assigned && task.status.state != Orphaned
 }

@@ -14,14 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::limits::{ASSIGNMENT_TASKS_MAX, SESSION_CHANGED_TASKS_MAX};
-use common::object::sandbox::is_sandboxed;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState};
-use common::wire::assignment::{
+use model::limits::{ASSIGNMENT_TASKS_MAX, SESSION_CHANGED_TASKS_MAX};
+use model::object::sandbox::is_sandboxed;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState};
+use model::wire::assignment::{
     AssignedPayload, AssignedSpec, AssignedTask, AssignmentUpdate, PayloadKey, payload_digest, task_digest,
 };
-use common::wire::mesh::MeshUpdate;
+use model::wire::mesh::MeshUpdate;
 
 use super::affected::AffectedPart;
 use super::payloads::{self, ProviderQuery};

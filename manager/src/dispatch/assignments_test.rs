@@ -1,21 +1,21 @@
 //! Rules of assignments: after applying every update, a node has exactly the assignments in the tables, and its digest
 //! matches.
 
-use super::*;
-use common::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
-use common::object::cluster::Authority;
-use common::object::container::{DriverConfig, FileReference};
-use common::object::payload::{PayloadSpec, PayloadVersion};
-use common::object::registry::RegistryLogin;
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::object::{
+use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
+use model::object::cluster::Authority;
+use model::object::container::{DriverConfig, FileReference};
+use model::object::payload::{PayloadSpec, PayloadVersion};
+use model::object::registry::RegistryLogin;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::{
     Attachment, Cluster, ClusterId, Payload, PayloadId, PayloadKind, Service, ServiceSpec, TaskSlot,
 };
-use common::time::Timestamp;
-use common::wire::assignment::digest;
+use model::time::Timestamp;
+use model::wire::assignment::digest;
 use proptest::prelude::*;
 
 use super::super::affected::for_each_affected_node;
+use super::*;
 use crate::store::AppliedChange;
 
 const NODE: NodeId = NodeId(7);

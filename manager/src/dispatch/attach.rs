@@ -3,14 +3,14 @@
 //!
 //! Not here: what nodes receive (`attached`), and the later life cycle of attachments (`decide::attachment`).
 
-use common::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};
-use common::object::attachment::AttachedNetwork;
-use common::object::{AccessRole, Attachment, Node, NodeAvailability, NodeId, NodeRole, TaskId};
-use common::random::SystemRandom;
-use common::transport::TransportStream;
-use common::wire::attach::{AttachRequest, AttachResponse};
-use common::wire::codec::encoded_bytes;
-use common::wire::frame::{MessageError, expect_message, write_message};
+use common::frame::{MessageError, expect_message, write_message};
+use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};
+use model::object::attachment::AttachedNetwork;
+use model::object::{AccessRole, Attachment, Node, NodeAvailability, NodeId, NodeRole, TaskId};
+use model::random::SystemRandom;
+use model::wire::attach::{AttachRequest, AttachResponse};
+use model::wire::codec::encoded_bytes;
+use transport::TransportStream;
 
 use crate::decide::allocate::free_address;
 use crate::forward::{Forward, ForwardError};
@@ -127,10 +127,10 @@ fn is_node_of_admins(node: &Node) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::network::{NetworkSpec, Subnet};
-    use common::object::{Network, NetworkId};
-    use common::policy::access::ACCESS_LABEL;
-    use common::wire::attach::AttachNetwork;
+    use model::object::network::{NetworkSpec, Subnet};
+    use model::object::{Network, NetworkId};
+    use model::policy::access::ACCESS_LABEL;
+    use model::wire::attach::AttachNetwork;
 
     use super::*;
 

@@ -6,12 +6,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::container::DnsConfig;
-use common::object::ports::EndpointMode;
-use common::object::service::{NetworkAttachment, RuntimeKind};
-use common::object::{Attachment, NetworkId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
-use common::wire::assignment::{AssignedSpec, AssignedTask};
-use common::wire::mesh::{EndpointState, MeshPolicy, RoutedEndpoint, RoutedService, ServiceTrust};
+use model::object::container::DnsConfig;
+use model::object::ports::EndpointMode;
+use model::object::service::{NetworkAttachment, RuntimeKind};
+use model::object::{Attachment, NetworkId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
+use model::wire::assignment::{AssignedSpec, AssignedTask};
+use model::wire::mesh::{EndpointState, MeshPolicy, RoutedEndpoint, RoutedService, ServiceTrust};
 
 use super::mesh::{assigned_networks, routed_network};
 use crate::store::Tables;

@@ -14,11 +14,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use cluster_state::http;
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::template::{TemplateValues, expand_hostname};
-use common::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
-use common::wire::assignment::AssignedNetwork;
-use common::wire::mesh::{
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::template::{TemplateValues, expand_hostname};
+use model::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
+use model::wire::assignment::AssignedNetwork;
+use model::wire::mesh::{
     EndpointState, MeshPolicy, MeshUpdate, RoutedEndpoint, RoutedService, RoutedServiceNetwork, ServiceTrust,
     endpoint_digest, service_digest,
 };

@@ -1,15 +1,16 @@
 //! Rules of mesh updates: after applying every update, a node has exactly the services and endpoints in the tables.
 //! This holds for complete checks and for checks of single objects.
 
-use super::*;
 use std::sync::Arc;
 
-use common::object::attachment::AttachedNetwork;
-use common::object::network::NetworkSpec;
-use common::object::service::NetworkAttachment;
-use common::object::{Attachment, Network, Node, NodeRole, ServiceSpec, TaskSlot};
-use common::policy::connections::Balance;
+use model::object::attachment::AttachedNetwork;
+use model::object::network::NetworkSpec;
+use model::object::service::NetworkAttachment;
+use model::object::{Attachment, Network, Node, NodeRole, ServiceSpec, TaskSlot};
+use model::policy::connections::Balance;
 use proptest::prelude::*;
+
+use super::*;
 
 const NODE: NodeId = NodeId(1);
 

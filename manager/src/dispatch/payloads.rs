@@ -12,15 +12,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::engine_api::convert::{SecretRequestContext, secret_request};
-use common::engine_api::secret_provider::SecretRequest;
-use common::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
-use common::object::container::FileReference;
-use common::object::registry::registry_of;
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::object::service::RuntimeKind;
-use common::object::{NodeId, PayloadId, PayloadKind, ServiceId, ServiceSpec, Task, TaskId, TaskState};
-use common::wire::assignment::{AssignedPayload, PayloadKey};
+use model::engine_api::convert::{SecretRequestContext, secret_request};
+use model::engine_api::secret_provider::SecretRequest;
+use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
+use model::object::container::FileReference;
+use model::object::registry::registry_of;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::service::RuntimeKind;
+use model::object::{NodeId, PayloadId, PayloadKind, ServiceId, ServiceSpec, Task, TaskId, TaskState};
+use model::wire::assignment::{AssignedPayload, PayloadKey};
 
 use crate::store::Tables;
 

@@ -2,9 +2,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use common::object::sensitive::SensitiveBytes;
-use common::wire::codec::encode;
-use common::wire::http::HttpTable;
+use model::object::sensitive::SensitiveBytes;
+use model::wire::codec::encode;
+use model::wire::http::HttpTable;
 
 use crate::store::ClusterStore;
 

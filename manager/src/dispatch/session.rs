@@ -9,27 +9,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::identity::custom_root::public_key;
-use common::identity::{ValueEncryptionError, ValueEncryptionKey};
-use common::limits::FRAME_BYTES_MAX;
-use common::object::cluster::Authority;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{Node, NodeDescription, NodeId, ServiceId};
-use common::random::SystemRandom;
-use common::rate_limit::RateLimiter;
-use common::time::Clock;
-use common::transport::TransportStream;
-use common::wire::assignment::{AssignmentUpdate, TaskReport};
-use common::wire::codec::{encode, encoded_bytes};
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::http::HttpTable;
-use common::wire::join::KnownManager;
-use common::wire::session::{
-    ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage, read_known_message, send_trial_message,
-};
+use common::frame::{MessageError, expect_message, write_message};
+use common::session_frame::{read_known_message, send_trial_message};
+use model::identity::custom_root::public_key;
+use model::identity::{ValueEncryptionError, ValueEncryptionKey};
+use model::limits::FRAME_BYTES_MAX;
+use model::object::cluster::Authority;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{Node, NodeDescription, NodeId, ServiceId};
+use model::random::SystemRandom;
+use model::rate_limit::RateLimiter;
+use model::time::Clock;
+use model::wire::assignment::{AssignmentUpdate, TaskReport};
+use model::wire::codec::{encode, encoded_bytes};
+use model::wire::http::HttpTable;
+use model::wire::join::KnownManager;
+use model::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
+use transport::TransportStream;
 
 use super::affected::AffectedPart;
 use super::assignments::{DirtyAssignments, PendingProviderQueries, SentAssignments};
@@ -277,7 +276,7 @@ impl Sessions {
             }
         };
         if let Err(error) = result {
-            debug!(node.id = %node, error = %common::error_chain::Report(&error), "dispatcher session failed");
+            debug!(node.id = %node, error = %model::error_chain::Report(&error), "dispatcher session failed");
         }
         self.leave(node, number).await;
     }

@@ -1,11 +1,13 @@
 //! Tests of a session over an in-process stream: the messages of both sides, and the events for the control loop.
 
+use std::time::Duration;
+
+use common::clock::SystemClock;
+use common::frame::read_message;
+use model::object::{NodeAvailability, NodeRole};
+
 use super::*;
 use crate::store::{ObjectWrite, Proposal, ProposedChange};
-use common::object::{NodeAvailability, NodeRole};
-use common::time::SystemClock;
-use common::wire::frame::read_message;
-use std::time::Duration;
 
 fn duplex() -> (TransportStream, TransportStream) {
     let (near, far) = tokio::io::duplex(1 << 16);
@@ -29,7 +31,7 @@ fn mine() -> SessionLeadership {
 }
 
 fn hello() -> NodeMessage {
-    let seal = common::identity::ValueDecryptionKey::generate(&mut SystemRandom).public();
+    let seal = model::identity::ValueDecryptionKey::generate(&mut SystemRandom).public();
     NodeMessage::Describe { description: Box::default(), addr: "10.0.0.1:2377".into(), seal }
 }
 
@@ -173,9 +175,9 @@ async fn a_node_cannot_store_a_description_of_any_size() {
 
 #[test]
 fn a_node_is_told_that_it_was_removed_only_if_the_removal_is_on_record() {
-    use common::object::cluster::Authority;
-    use common::object::{Cluster, ClusterId};
-    let none = || common::object::sensitive::Sensitive::new(String::new());
+    use model::object::cluster::Authority;
+    use model::object::{Cluster, ClusterId};
+    let none = || model::object::sensitive::Sensitive::new(String::new());
     let cluster = Cluster {
         denied: [(NodeId(2), Default::default())].into(),
         ..Cluster::new(ClusterId(1), Authority::new(String::new(), none(), none(), none()))
@@ -193,12 +195,12 @@ fn a_node_is_told_that_it_was_removed_only_if_the_removal_is_on_record() {
 async fn raw(stream: &mut TransportStream) -> (Vec<u8>, Vec<AssignmentUpdate>) {
     let (mut bytes, mut updates) = (Vec::new(), Vec::new());
     loop {
-        let reading = common::wire::frame::read_frame(&mut stream.recv, FRAME_BYTES_MAX);
+        let reading = common::frame::read_frame(&mut stream.recv, FRAME_BYTES_MAX);
         let Ok(frame) = tokio::time::timeout(Duration::from_millis(200), reading).await else {
             return (bytes, updates);
         };
         let frame = frame.unwrap().expect("the session is open");
-        if let ManagerMessage::Assignments(update) = common::wire::codec::decode(&frame).unwrap() {
+        if let ManagerMessage::Assignments(update) = model::wire::codec::decode(&frame).unwrap() {
             updates.push(update);
         }
         bytes.extend(frame);
@@ -207,10 +209,10 @@ async fn raw(stream: &mut TransportStream) -> (Vec<u8>, Vec<AssignmentUpdate>) {
 
 #[tokio::test(start_paused = true)]
 async fn secret_is_sent_encrypted_and_only_to_nodes_that_use_it() {
-    use common::identity::ValueDecryptionKey;
-    use common::object::container::FileReference;
-    use common::object::payload::{PayloadSpec, PayloadVersion};
-    use common::object::{
+    use model::identity::ValueDecryptionKey;
+    use model::object::container::FileReference;
+    use model::object::payload::{PayloadSpec, PayloadVersion};
+    use model::object::{
         Payload, PayloadId, PayloadKind, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
     };
     let [user, other] = [NodeId(1), NodeId(2)];

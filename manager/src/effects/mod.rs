@@ -13,8 +13,8 @@ mod volumes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::VolumeJobId;
 use common::shutdown::BackgroundTasks;
+use model::object::VolumeJobId;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
 

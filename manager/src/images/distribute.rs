@@ -8,25 +8,26 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::{
+use common::clock::SystemClock;
+use common::frame::{MessageError, expect_message, read_message, write_message};
+use common::permits::PermitPool;
+use common::shutdown::BackgroundTasks;
+use futures_util::future::BoxFuture;
+use model::error_chain::Report;
+use model::limits::{
     ENGINE_PULLS_MAX, ENGINE_STREAM_OPEN_WAIT, IMAGE_MESSAGE_WAIT, IMAGE_SEND_FAILURES_MAX,
     IMAGE_SEND_TIME_MAX, IMAGE_SENDER_PAUSE, IMAGE_SENDS_PER_NODE_MAX, IMAGE_STALL_MAX,
 };
-use common::object::NodeId;
-use common::object::image::ImageDigest;
-use common::permits::PermitPool;
-use common::rate_limit::RateLimiter;
-use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::{StreamKind, TransportStream};
-use common::wire::frame::{MessageError, expect_message, read_message, write_message};
-use common::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
-use futures_util::future::BoxFuture;
+use model::object::NodeId;
+use model::object::image::ImageDigest;
+use model::rate_limit::RateLimiter;
+use model::time::Clock;
+use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
+use transport::{StreamKind, TransportStream};
 
 use super::engines::{self, ContentCache, FoundImage};
 use super::senders::{self, HolderState, ImageHolder, NextSender, next_sender};

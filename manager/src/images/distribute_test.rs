@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::engine_api::image::EngineImage;
-use common::limits::{FRAME_BYTES_MAX, IMAGE_SENDER_PAUSE, IMAGE_SENDS_PER_NODE_MAX};
-use common::object::image::ImageContent;
-use common::object::node::ManagerRecord;
-use common::object::{
+use common::frame::{expect_message, read_message, write_message};
+use common::shutdown::BackgroundTasks;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use model::engine_api::image::EngineImage;
+use model::limits::{FRAME_BYTES_MAX, IMAGE_SENDER_PAUSE, IMAGE_SENDS_PER_NODE_MAX};
+use model::object::image::ImageContent;
+use model::object::node::ManagerRecord;
+use model::object::{
     Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId,
     TaskSlot, TaskState,
 };
-use common::shutdown::BackgroundTasks;
-use common::time::Timestamp;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::frame::{expect_message, read_message, write_message};
-use common::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
-use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use model::time::Timestamp;
+use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, timeout};
+use transport::{StreamKind, TransportStream};
 
 use super::distribute::{ImageDistributor, ImageNodes, RefusedImageRequest};
 use crate::store::Tables;

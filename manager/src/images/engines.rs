@@ -5,21 +5,21 @@
 //! it could make other nodes run any image.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use common::engine_api::image::EngineImage;
-use common::limits::IMAGE_DIGESTS_MAX;
-use common::object::image::{ImageContent, ImageDigest, digest_of, format_digest};
-use common::object::{NodeId, NodeState};
-use common::transport::StreamKind;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use hyper::{Method, StatusCode};
+use model::engine_api::image::EngineImage;
+use model::limits::IMAGE_DIGESTS_MAX;
+use model::object::image::{ImageContent, ImageDigest, digest_of, format_digest};
+use model::object::{NodeId, NodeState};
 use tokio::sync::Mutex;
+use transport::StreamKind;
 
 use super::distribute::ImageNodes;
 use crate::api::image_content;
 use crate::api::node_engine::{self, NodeEngineError};
-use std::time::Duration;
 
 /// Time in which a manager can read an image from a Docker Engine with the containerd image store, to find the digest of
 /// its configuration. The engine reads about 1 GB per second.

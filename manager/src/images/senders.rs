@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use common::limits::IMAGE_SENDS_PER_NODE_MAX;
-use common::object::image::digest_of;
-use common::object::node::image_architecture;
-use common::object::{Node, NodeId, NodeState, Service, TaskSpec, TaskState};
+use model::limits::IMAGE_SENDS_PER_NODE_MAX;
+use model::object::image::digest_of;
+use model::object::node::image_architecture;
+use model::object::{Node, NodeId, NodeState, Service, TaskSpec, TaskState};
 
 use crate::store::Tables;
 
@@ -116,8 +116,8 @@ fn runs_older(own: &str, image: &str) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::{NodeAvailability, NodeRole, ServiceId, ServiceSpec, Task, TaskId, TaskSlot};
-    use common::time::Timestamp;
+    use model::object::{NodeAvailability, NodeRole, ServiceId, ServiceSpec, Task, TaskId, TaskSlot};
+    use model::time::Timestamp;
 
     use super::HolderState::{Busy, Failed, Rejected, Untried};
     use super::NextSender::{NoneLeft, Wait};
@@ -201,8 +201,8 @@ mod tests {
         ];
         for (own, os, architecture, expected) in cases {
             let mut node = Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active);
-            let platform = common::object::node::Platform { architecture: own.into(), os: "linux".into() };
-            node.description = Some(common::object::NodeDescription { platform, ..Default::default() });
+            let platform = model::object::node::Platform { architecture: own.into(), os: "linux".into() };
+            node.description = Some(model::object::NodeDescription { platform, ..Default::default() });
             assert_eq!(can_run(&node, os, architecture), expected, "{own} {os}/{architecture}");
         }
         assert!(can_run(&Node::new(NodeId(1), NodeRole::Worker, NodeAvailability::Active), "linux", "arm64"));

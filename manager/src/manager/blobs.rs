@@ -7,16 +7,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::blob::{fetch_blob, request_blobs};
-use common::object::project_blobs::{BlobDigest, sha256};
-use common::object::{NodeId, NodeRole, Version};
-use common::transport::{PeerIdentity, StreamKind, TransportStream};
-use common::wire::blobs::{BLOB_DIGESTS_MAX, BlobRequest};
-use common::wire::frame::MessageError;
+use common::frame::MessageError;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use model::object::project_blobs::{BlobDigest, sha256};
+use model::object::{NodeId, NodeRole, Version};
+use model::wire::blobs::{BLOB_DIGESTS_MAX, BlobRequest};
 use tracing::warn;
+use transport::blob_client::{fetch_blob, request_blobs};
+use transport::{PeerIdentity, StreamKind, TransportStream};
 
 use super::ManagerHandle;
 use crate::api::{BlobCopies, ClusterControl, needed_blobs};

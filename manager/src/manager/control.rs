@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::engine_api::access::AuditAnswer;
-use common::engine_api::system as api_system;
-use common::error_chain::Report;
-use common::identity::NodeKey;
-use common::identity::token::JoinToken;
-use common::object::cluster::{Authority, ExternalAuthority};
-use common::object::project_blobs::BlobDigest;
-use common::object::sensitive::Sensitive;
-use common::object::{FeatureLevel, Node, NodeId, NodeState, Version};
-use common::random::SystemRandom;
-use common::time::Timestamp;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::frame::write_message;
-use common::wire::logs::LogRequest;
+use common::frame::write_message;
 use futures_util::future::BoxFuture;
 use gossip::GossipNode;
+use model::engine_api::access::AuditAnswer;
+use model::engine_api::system as api_system;
+use model::error_chain::Report;
+use model::identity::NodeKey;
+use model::identity::token::JoinToken;
+use model::object::cluster::{Authority, ExternalAuthority};
+use model::object::project_blobs::BlobDigest;
+use model::object::sensitive::Sensitive;
+use model::object::{FeatureLevel, Node, NodeId, NodeState, Version};
+use model::random::SystemRandom;
+use model::time::Timestamp;
+use model::wire::logs::LogRequest;
+use transport::{StreamKind, TransportStream};
 
 use super::ManagerHandle;
 use crate::api::{BlobCopies, ClusterControl, ControlError, LogsError};
@@ -185,7 +185,7 @@ impl ClusterControl for ManagerHandle {
     fn level_max_of(&self, manager: NodeId) -> BoxFuture<'_, Option<FeatureLevel>> {
         Box::pin(async move {
             if manager == self.forward.me {
-                return Some(common::program::level_max());
+                return Some(model::program::level_max());
             }
             self.forward.level_max_of(self.gossip.member(manager)?.id.peer()).await
         })

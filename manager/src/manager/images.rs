@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use common::engine_api::access::{AuditObject, AuditRecord, AuditWho};
-use common::object::NodeId;
+use common::frame::MessageError;
 use common::shutdown::BackgroundTasks;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::frame::MessageError;
 use futures_util::future::BoxFuture;
+use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
+use model::object::NodeId;
+use transport::{StreamKind, TransportStream};
 
 use super::ManagerHandle;
 use crate::images::{ImageNodes, RefusedImageRequest};

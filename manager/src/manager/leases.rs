@@ -1,10 +1,10 @@
 //! Answers the requests of nodes for leases. `decide::leases` contains the rules.
 
-use common::object::NodeId;
-use common::transport::TransportStream;
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::lease::{LEASE_MESSAGE_BYTES_MAX, LEASE_REQUEST_WAIT, LeaseRequest, LeaseResponse};
+use common::frame::{MessageError, expect_message, write_message};
+use model::object::NodeId;
+use model::wire::lease::{LEASE_MESSAGE_BYTES_MAX, LEASE_REQUEST_WAIT, LeaseRequest, LeaseResponse};
 use tokio::time::timeout;
+use transport::TransportStream;
 
 use super::ManagerHandle;
 

@@ -3,9 +3,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use common::engine_api::system as api_system;
-use common::object::NodeId;
-use common::time::Timestamp;
+use model::engine_api::system as api_system;
+use model::object::NodeId;
+use model::time::Timestamp;
 
 use super::ManagerHandle;
 use crate::raft::{RaftGroupStatus, RaftRole};

@@ -6,7 +6,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::time::{Clock, Monotonic};
+use model::time::{Clock, Monotonic};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
@@ -93,7 +93,7 @@ pub async fn run(raft: &OpenRaft, timing: RaftTiming, leader_contact: &LeaderCon
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::cluster::LivenessPreset;
+    use model::object::cluster::LivenessPreset;
 
     #[test]
     fn election_timer_runs_only_after_the_leader_lease_has_expired() {

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
 
-use common::error_chain::Report;
+use model::error_chain::Report;
 use tokio::sync::watch;
 use tracing::{error, warn};
 

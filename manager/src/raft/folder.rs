@@ -4,12 +4,11 @@
 //! acknowledged entries, so it could cause the loss of a committed write. The manager therefore stores the last Raft ID
 //! that it used in a file next to the folder. It never starts with an empty log under an ID that was used before.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use common::disk::{self, DiskError};
-use common::object::ClusterId;
+use model::object::ClusterId;
 
 use super::log_file::RaftDataOwner;
 use super::reserve::release_disk_space;

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
-use common::identity::DataKeys;
-use common::object::{ClusterId, NodeId, Version};
+use model::identity::DataKeys;
+use model::object::{ClusterId, NodeId, Version};
 use openraft::{EntryPayload, Membership};
 
 use super::folder::{self, FolderError};

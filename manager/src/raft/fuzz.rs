@@ -7,8 +7,8 @@ use std::io::{Read, Seek, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use common::object::NodeId;
-use common::wire::codec;
+use model::object::NodeId;
+use model::wire::codec;
 use openraft::EntryPayload;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use serde::Serialize;
@@ -132,7 +132,7 @@ fn seed<T: Serialize>(kind: u8, value: &T) -> Vec<u8> {
 pub fn snapshot_file(bytes: &[u8]) {
     let file = file_of(bytes);
     if let Ok(mut reader) = ChunkReader::new(Arc::new(file), Path::new("snapshot"), sealer()) {
-        let _ = format::read_tables(&mut reader, common::program::level_max());
+        let _ = format::read_tables(&mut reader, model::program::level_max());
     }
 }
 

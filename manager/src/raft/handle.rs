@@ -4,17 +4,17 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, RwLock};
 
-use common::error_chain::Report;
-use common::identity::DataKeys;
-use common::object::{ClusterId, NodeId};
 use common::shutdown::BackgroundTasks;
-use common::time::Clock;
-use common::transport::{IncomingStream, Transport};
+use model::error_chain::Report;
+use model::identity::DataKeys;
+use model::object::{ClusterId, NodeId};
+use model::time::Clock;
 use openraft::async_runtime::watch::WatchReceiver;
 use redb::StorageBackend;
 use tokio::sync::{Mutex, RwLockReadGuard, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use transport::{IncomingStream, Transport};
 
 use super::beat::LeaderContact;
 use super::compact::{Compaction, SnapshotPolicy};

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
-use common::time::Clock;
-use common::transport::Transport;
+use model::time::Clock;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftMetrics;
 use openraft::{Config, ServerState};
 use tokio::sync::Mutex;
 use tracing::warn;
+use transport::Transport;
 
 use super::acknowledged::Acknowledgements;
 use super::beat::{self, LeaderContact};

@@ -9,8 +9,8 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, Mutex, RwLock};
 
-use common::error_chain::Report;
-use common::limits::LOG_MEMORY_BYTES_MAX;
+use model::error_chain::Report;
+use model::limits::LOG_MEMORY_BYTES_MAX;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use tokio::sync::{mpsc, oneshot};
 

@@ -14,8 +14,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use common::object::ClusterId;
-use common::wire::codec::{self, DecodeError};
+use model::object::ClusterId;
+use model::wire::codec::{self, DecodeError};
 use redb::backends::FileBackend;
 use redb::{Database, ReadableDatabase, ReadableTableMetadata, StorageBackend, TableDefinition};
 use serde::de::DeserializeOwned;

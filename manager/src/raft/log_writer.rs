@@ -9,7 +9,7 @@
 use std::io;
 use std::sync::{Arc, Mutex, RwLock};
 
-use common::error_chain::Report;
+use model::error_chain::Report;
 use openraft::storage::IOFlushed;
 use tokio::sync::{mpsc, oneshot};
 

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::NodeId;
-use common::transport::Peer;
+use model::object::NodeId;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::sync::MutexGuard;
 use tracing::info;
+use transport::Peer;
 
 use super::handle::{RaftHandle, RaftShared};
 use super::types::{RaftMember, TypeConfig};

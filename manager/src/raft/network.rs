@@ -14,14 +14,13 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_TIME_MAX};
-use common::object::NodeId;
-use common::time::{Clock, Monotonic};
-use common::transport::{Peer, StreamKind, Transport, TransportError, TransportStream};
-use common::wire::frame::{MessageError, expect_message, read_message, write_frame, write_message};
+use common::frame::{MessageError, expect_message, read_message, write_frame, write_message};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
+use model::error_chain::Report;
+use model::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_TIME_MAX};
+use model::object::NodeId;
+use model::time::{Clock, Monotonic};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
@@ -31,6 +30,7 @@ use openraft::raft::{
 };
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use transport::{Peer, StreamKind, Transport, TransportError, TransportStream};
 
 use super::acknowledged::{AcknowledgedEntry, Acknowledgements};
 use super::failure::{FailureLatch, StopReason};

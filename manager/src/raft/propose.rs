@@ -3,16 +3,16 @@
 use std::future::Future;
 use std::time::Duration;
 
-use common::limits::{API_REQUEST_TIME_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
-use common::object::Version;
 use common::traces::TRACED;
-use common::transport::Peer;
+use model::limits::{API_REQUEST_TIME_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
+use model::object::Version;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::vote::RaftLeaderId;
 use openraft::{Instant, ReadPolicy};
 use tracing::{Instrument, info_span};
+use transport::Peer;
 
 use super::handle::{RaftHandle, RaftShared};
 use super::instance::is_only_voter;

@@ -7,9 +7,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use common::identity::DataKeys;
-use common::object::{ClusterId, NodeId};
-use common::random::Random;
+use model::identity::DataKeys;
+use model::object::{ClusterId, NodeId};
+use model::random::Random;
 
 use super::folder;
 use super::force::{ForceError, NewRaftGroup, write_new_group};

@@ -11,8 +11,8 @@ use std::fmt;
 use std::sync::{Arc, RwLock};
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use common::identity::DataKeys;
-use common::random::{Random, SystemRandom};
+use model::identity::DataKeys;
+use model::random::{Random, SystemRandom};
 use zeroize::Zeroizing;
 
 /// Length of a data key in bytes.
@@ -177,8 +177,8 @@ impl RecordLocation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::identity::DataKey;
-    use common::random::SeededRandom;
+    use model::identity::DataKey;
+    use model::random::SeededRandom;
     use proptest::prelude::*;
 
     const ENTRY: RecordLocation = RecordLocation::Entry { index: 7 };

@@ -7,26 +7,25 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use common::error_chain::Report;
-use common::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIME_MAX};
-use common::object::NodeId;
-use common::time::Clock;
-use common::transport::{IncomingStream, StreamKind, TransportStream};
-use common::wire::frame::{MessageError, expect_message, read_frame, read_message, write_message};
+use common::frame::{MessageError, expect_message, read_frame, read_message, write_message};
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
+use model::error_chain::Report;
+use model::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIME_MAX};
+use model::object::NodeId;
+use model::time::Clock;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::Semaphore;
 use tracing::debug;
+use transport::{IncomingStream, StreamKind, TransportStream};
 
 use super::beat::LeaderContact;
 use super::failure::{FailureLatch, StopReason};
 use super::log::LogStore;
-use super::message::AppendReply;
 use super::message::{
-    RaftHello, RaftRefusal, RaftRequest, RaftRequestBody, Reply, SnapshotOffer, SnapshotReply,
+    AppendReply, RaftHello, RaftRefusal, RaftRequest, RaftRequestBody, Reply, SnapshotOffer, SnapshotReply,
     StreamAppendReply, TransferLeaderReply, VoteReply,
 };
 use super::snapshot::{SnapshotFile, Snapshots};

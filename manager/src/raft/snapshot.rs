@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use common::disk::sync_dir;
-use common::random::{Random, SystemRandom};
+use model::random::{Random, SystemRandom};
 use tracing::warn;
 
 use super::seal::RecordCipher;
@@ -152,7 +152,7 @@ impl Snapshots {
         }
         let mut reader = self.read(snapshot)?;
         let meta = reader.meta().clone();
-        let tables = format::read_tables(&mut reader, common::program::level_max())
+        let tables = format::read_tables(&mut reader, model::program::level_max())
             .map_err(|source| SnapshotError::Tables { path: snapshot.path.clone(), source })?;
         if let Some(unfinished) = &snapshot.unfinished {
             self.name(unfinished, &meta)?;

@@ -14,9 +14,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common::limits::SNAPSHOT_CHUNK_BYTES;
-use common::random::{Random, SystemRandom};
-use common::wire::codec::{self, DecodeError};
+use model::limits::SNAPSHOT_CHUNK_BYTES;
+use model::random::{Random, SystemRandom};
+use model::wire::codec::{self, DecodeError};
 use zeroize::Zeroizing;
 
 use super::failure::is_disk_full;

@@ -6,8 +6,8 @@
 use std::io;
 use std::sync::Arc;
 
-use common::error_chain::Report;
 use futures_util::{Stream, TryStreamExt};
+use model::error_chain::Report;
 use openraft::EntryPayload;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::OwnedMutexGuard;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::object::NodeId;
-use common::transport::Peer;
+use model::object::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::{RaftMetrics, RaftServerMetrics};
 use openraft::{Instant, ServerState};
+use transport::Peer;
 
 use super::acknowledged::Acknowledgements;
 use super::handle::RaftHandle;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::object::cluster::LivenessPreset;
+use model::object::cluster::LivenessPreset;
 
 /// Heartbeat interval and election timeouts of the Raft group.
 ///

@@ -7,14 +7,14 @@
 use std::fmt;
 use std::sync::Arc;
 
-use common::object::NodeId;
+use model::object::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
 
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
-use crate::store::format::FormatError;
-use crate::store::{ApplyResult, ClusterStore, Proposal, format};
+use crate::store::format::{self, FormatError};
+use crate::store::{ApplyResult, ClusterStore, Proposal};
 
 openraft::declare_raft_types!(
     pub TypeConfig:
@@ -52,7 +52,7 @@ impl EncodedProposal {
 
     /// Applies the proposal as the log entry at `index`. Returns an error if this program is too old for the entry.
     pub fn apply(&self, store: &ClusterStore, index: u64) -> Result<ApplyResult, FormatError> {
-        store.apply_entry(index, &self.0, common::program::level_max())
+        store.apply_entry(index, &self.0, model::program::level_max())
     }
 
     pub fn bytes(&self) -> usize {

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::rollout::RolloutPhase;
-use common::object::{
+use common::clock::SystemClock;
+use model::object::rollout::RolloutPhase;
+use model::object::{
     NodeId, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
 };
-use common::random::SeededRandom;
-use common::time::{Clock, Monotonic, SystemClock, Timestamp};
-use common::wire::load::{LoadReport, LoadSample};
+use model::random::SeededRandom;
+use model::time::{Clock, Monotonic, Timestamp};
+use model::wire::load::{LoadReport, LoadSample};
 
 use crate::decide::{Ctx, Planner, place, schedule};
 use crate::load::LeaderLoad;

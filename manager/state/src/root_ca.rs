@@ -3,14 +3,15 @@
 //!
 //! Error texts match those of Docker, if Docker has the same error.
 
-use common::identity::certificate::certificates_from_pem;
-use common::identity::custom_root::{check_certificate, check_pair};
-use common::identity::{AuthorityError, CustomRootError, JoinToken, RootAuthority};
-use common::object::cluster::{Authority, ExternalAuthority, IntermediateCertificate, RootCaRotation};
-use common::object::sensitive::Sensitive;
-use common::random::Random;
-use common::time::Timestamp;
 use std::time::Duration;
+
+use model::identity::certificate::certificates_from_pem;
+use model::identity::custom_root::{check_certificate, check_pair};
+use model::identity::{AuthorityError, CustomRootError, JoinToken, RootAuthority};
+use model::object::cluster::{Authority, ExternalAuthority, IntermediateCertificate, RootCaRotation};
+use model::object::sensitive::Sensitive;
+use model::random::Random;
+use model::time::Timestamp;
 
 /// How long after a CA rotation managers still present the intermediate certificate that connects the old root to
 /// the new one. Nodes that were offline during the rotation need it.

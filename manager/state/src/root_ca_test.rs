@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::identity::{NodeIdentity, NodeKey};
-use common::object::{ClusterId, NodeId, NodeRole};
-use common::random::SeededRandom;
+use model::identity::{NodeIdentity, NodeKey};
+use model::object::{ClusterId, NodeId, NodeRole};
+use model::random::SeededRandom;
 
 use super::*;
 

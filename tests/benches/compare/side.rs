@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bollard::query_parameters::{KillContainerOptionsBuilder, ListContainersOptionsBuilder};
-use common::time::Monotonic;
 use harness::docker::sdk;
 use harness::engine::TestEngine;
 use harness::netns::{self, NetworkHosts};
@@ -17,6 +16,7 @@ use harness::node::TestDaemon;
 use harness::run;
 use harness::services::TEST_LABEL;
 use hyper::Method;
+use model::time::Monotonic;
 use serde_json::{Value, json};
 
 use crate::api::ApiConnection;

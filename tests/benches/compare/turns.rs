@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::time::Monotonic;
 use futures_util::future::{select_all, try_join_all};
 use harness::figures::LimitKind as Better;
 use harness::services::{TestRuntime, TestSpec, TestTask};
 use hyper::Method;
+use model::time::Monotonic;
 use serde_json::{Value, json};
 
 use super::RoundResults;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use common::time::Monotonic;
 use harness::services::{TestSpec, TestTask, filters, summary};
 use hyper::Method;
+use model::time::Monotonic;
 use serde_json::{Value, json};
 
 use crate::api::{ApiConnection, CONFLICT};

@@ -9,11 +9,11 @@ use bollard::models::{ContainerCreateBody, HostConfig};
 use bollard::query_parameters::{
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
 };
-use common::time::Monotonic;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use harness::docker::sdk;
 use harness::run;
 use harness::services::{IMAGE, TEST_LABEL, TestRuntime};
+use model::time::Monotonic;
 
 use crate::machine::now;
 

@@ -2,11 +2,11 @@
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::time::Monotonic;
 use harness::cluster::SOON;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use harness::services::{TestRuntime, filters};
 use hyper::Method;
+use model::time::Monotonic;
 use serde_json::{Value, json};
 
 use super::scene::{BenchmarkCluster, duration_row};

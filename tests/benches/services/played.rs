@@ -6,11 +6,8 @@
 
 use std::sync::Arc;
 
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::{LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::SystemClock;
-use common::transport::{Peer, TransportStream};
 use futures_util::future::try_join_all;
 use manager::control::term::LeaderTerm;
 use manager::control::{ControlSettings, ControlTopic};
@@ -21,6 +18,9 @@ use manager::dispatch::session::SessionLeadership;
 use manager::forward::Forward;
 use manager::secret_driver::SecretDrivers;
 use manager::store::{ClusterStore, ProposedChange};
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::{LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
+use transport::{Peer, TransportStream};
 
 use crate::group::RaftGroup;
 

@@ -7,17 +7,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::limits::FRAME_BYTES_MAX;
-use common::object::service::{RuntimeKind, ServiceMode};
-use common::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, TaskStatus};
+use common::clock::SystemClock;
+use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::TransportStream;
-use common::wire::assignment::TaskReport;
-use common::wire::frame::{expect_message, write_message};
-use common::wire::session::{ManagerMessage, NodeMessage};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use manager::store::{ObjectWrite, ProposedChange};
+use model::limits::FRAME_BYTES_MAX;
+use model::object::service::{RuntimeKind, ServiceMode};
+use model::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, TaskStatus};
+use model::time::Clock;
+use model::wire::assignment::TaskReport;
+use model::wire::session::{ManagerMessage, NodeMessage};
+use transport::TransportStream;
 
 use super::played::{SimulatedLeader, duplex, node, node_id, write};
 use crate::machine::now;
@@ -78,7 +79,7 @@ async fn measure_reports(managers: u64, agents: u64, time: Duration) -> anyhow::
 
 /// Simulates a node that describes itself and then repeatedly reports a new status for each of its tasks.
 async fn simulate_node(number: u64, mut stream: TransportStream, written: &AtomicU64) -> anyhow::Result<()> {
-    let seal = common::identity::ValueDecryptionKey::generate(&mut common::random::SystemRandom).public();
+    let seal = model::identity::ValueDecryptionKey::generate(&mut model::random::SystemRandom).public();
     let hello = NodeMessage::Describe { description: Box::default(), addr: "127.0.0.1:2377".into(), seal };
     write_message(&mut stream.send, &hello).await?;
     let mut last_number = 0;

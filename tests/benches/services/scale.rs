@@ -10,25 +10,26 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::identity::ValueDecryptionKey;
-use common::limits::FRAME_BYTES_MAX;
-use common::object::lifecycle::UpdateConfig;
-use common::object::service::{RuntimeKind, ServiceMode, UpdateState};
-use common::object::{
-    Node, NodeId, NodeState, Service, ServiceId, ServiceSpec, TaskId, TaskState, TaskStatus,
-};
-use common::random::SystemRandom;
+use common::clock::SystemClock;
+use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::TransportStream;
-use common::wire::assignment::{AssignedTask, TaskReport};
-use common::wire::frame::{expect_message, write_message};
-use common::wire::session::{ManagerMessage, NodeMessage};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::wait::wait_until;
 use manager::dispatch::Sessions;
 use manager::store::{ObjectWrite, ProposedChange};
+use model::identity::ValueDecryptionKey;
+use model::limits::FRAME_BYTES_MAX;
+use model::object::lifecycle::UpdateConfig;
+use model::object::service::{RuntimeKind, ServiceMode, UpdateState};
+use model::object::{
+    Node, NodeId, NodeState, Service, ServiceId, ServiceSpec, TaskId, TaskState, TaskStatus,
+};
+use model::random::SystemRandom;
+use model::time::Clock;
+use model::wire::assignment::{AssignedTask, TaskReport};
+use model::wire::session::{ManagerMessage, NodeMessage};
 use tokio::sync::{mpsc, watch};
+use transport::TransportStream;
 
 use super::objects;
 use super::played::{SimulatedLeader, duplex, node, node_id, write};

@@ -4,19 +4,20 @@
 
 use std::collections::BTreeSet;
 
-use super::*;
-use common::identity::certificate::certificates_from_pem;
-use common::identity::{NodeCertificate, ValueDecryptionKey};
-use common::limits::FRAME_BYTES_MAX;
-use common::object::{NodeDescription, NodeRole, TaskState, TaskStatus};
-use common::random::SystemRandom;
-use common::wire::assignment::{AssignmentUpdate, TaskReport};
-use common::wire::frame::{expect_message, read_message, write_message};
-use common::wire::join::{NodeJoinResponse, RenewRequest};
-use common::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
+use common::frame::{expect_message, read_message, write_message};
+use model::identity::certificate::certificates_from_pem;
+use model::identity::{NodeCertificate, ValueDecryptionKey};
+use model::limits::FRAME_BYTES_MAX;
+use model::object::{NodeDescription, NodeRole, TaskState, TaskStatus};
+use model::random::SystemRandom;
+use model::wire::assignment::{AssignmentUpdate, TaskReport};
+use model::wire::join::{NodeJoinResponse, RenewRequest};
+use model::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
 use rcgen::{CertificateParams, DnType, KeyPair};
 use tokio::io::AsyncWrite;
 use tokio::sync::{Mutex, mpsc};
+
+use super::*;
 
 /// An attacker with the private key of a worker, who sends arbitrary messages to a manager.
 struct SessionAttacker {

@@ -71,7 +71,7 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
             (alice.serial.as_str(), "alice")
         );
         let times: Vec<_> =
-            all.records.iter().map(|one| common::time::Timestamp::from_rfc3339(&one.time)).collect();
+            all.records.iter().map(|one| model::time::Timestamp::from_rfc3339(&one.time)).collect();
         assert!(times.is_sorted() && times.iter().all(Option::is_some));
     }
     let narrow = audit(&cluster, 0, "user=alice&outcome=done").await.records;

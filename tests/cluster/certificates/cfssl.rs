@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::identity::RootAuthority;
-use common::identity::certificate::certificates_from_pem;
-use common::object::NodeRole;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::identity::RootAuthority;
+use model::identity::certificate::certificates_from_pem;
+use model::object::NodeRole;
+use model::time::Clock;
 use rcgen::{CertificateParams, Issuer, KeyPair};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;

@@ -1,9 +1,9 @@
 //! Renewal of certificates that are valid for one hour, while a test moves the clocks of all nodes.
 
-use common::engine_api::swarm::InitRequest;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::faketime::{WallClock, wall_clock};
 use harness::node::NodeOptions;
+use model::engine_api::swarm::InitRequest;
 
 use crate::wall_clock::{HOUR, MINUTE, RENEWED, count_log_lines, identity_of, load, wait_for_writes};
 

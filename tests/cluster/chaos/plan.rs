@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::random::{Random, SeededRandom};
+use model::random::{Random, SeededRandom};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChaosFault {

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use harness::binary;
 use harness::browser::dashboard::DashboardProcess;
 use harness::browser::prepared_api::{PreparedApi, Responses};
 use harness::browser::{Browser, Window};
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 use tokio::process::Command;
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::disk;
 use harness::faketime::wall_clock;
+use model::time::{Clock, Timestamp};
 
 use super::doctor;
 

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::{TestRuntime, TestSpec};
+use model::time::{Clock, Timestamp};
 use serde_json::json;
 use tokio::net::TcpListener;
 

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::engine_api::swarm::{InitRequest, JoinRequest};
-use common::identity::{IdentityFile, UnlockKey, file as identity_file};
-use common::random::{Random, SeededRandom};
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::TestDaemon;
 use harness::sample;
+use model::engine_api::swarm::{InitRequest, JoinRequest};
+use model::identity::UnlockKey;
+use model::random::{Random, SeededRandom};
 use serde_json::Value;
+use transport::identity_file;
+use transport::identity_file::IdentityFile;
 
 use super::{identity, key, state, unlock, wait_for_key_versions, wait_for_state};
 

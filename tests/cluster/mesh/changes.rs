@@ -6,10 +6,10 @@
 
 use std::process::Command;
 
-use common::engine_api::node::NodeSpec;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::TestTask;
+use model::engine_api::node::NodeSpec;
 use serde_json::{Value, json};
 
 use super::load::{MeshLoad, PEER};

@@ -4,9 +4,10 @@
 
 use std::process::Command;
 
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::sample::is_left_out;
+use model::time::Clock;
 use serde_json::json;
 
 use super::load::{MeshLoad, MeshLoadResults, PEER};

@@ -5,13 +5,14 @@
 
 use std::process::{Command, Stdio};
 
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::run;
 use harness::sample::is_left_out;
 use harness::services::TestTask;
 use harness::skip::skipped;
+use model::time::Clock;
 
 use super::load::{MeshLoad, PEER};
 use super::{LATER, get, published_address, published_addresses, web_service};

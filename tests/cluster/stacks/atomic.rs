@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::random::{Random, SystemRandom};
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use harness::client::NodeClient;
 use harness::cluster::{SOON, TestCluster};
 use harness::sample;
 use harness::services::TestRuntime;
+use model::random::{Random, SystemRandom};
+use model::time::Clock;
 use serde_json::{Value, json};
 
 const PATH: &str = "/swarm/x/stacks/shop";

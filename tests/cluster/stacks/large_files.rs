@@ -3,8 +3,6 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::object::project::short_digest;
-use common::random::{Random, SeededRandom};
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::TestEngine;
@@ -12,6 +10,8 @@ use harness::run;
 use harness::sample::is_left_out;
 use harness::services::TestRuntime;
 use harness::wait::wait_until;
+use model::object::project::short_digest;
+use model::random::{Random, SeededRandom};
 
 const FILE_BYTES: usize = 20_000_000;
 /// Number of blobs of one version of the file, and of the data folder.

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use common::random::{Random, SeededRandom};
 use harness::disk::{self, SmallDisk};
 use harness::sample::is_left_out;
 use harness::wait::wait_until;
+use model::random::{Random, SeededRandom};
 use serde_json::{Value, json};
 
 use super::backups::has_ended;

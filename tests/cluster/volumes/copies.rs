@@ -104,7 +104,7 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
     test.cluster.wait_for_node_state(first, "down", LATER).await.unwrap();
 
     let standby = test.wait_for_copy("the standby copy", |copy| copy["Standby"] == true).await;
-    let announced = common::time::Timestamp::from_rfc3339(standby["CopiedAt"].as_str().unwrap()).unwrap();
+    let announced = model::time::Timestamp::from_rfc3339(standby["CopiedAt"].as_str().unwrap()).unwrap();
     let newest: u64 =
         fs::read_to_string(test.folder(second, "data").join("time")).unwrap().trim().parse().unwrap();
     assert!(newest + 1 >= announced.since(Default::default()).as_secs(), "{newest} {standby}");

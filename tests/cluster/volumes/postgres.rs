@@ -9,13 +9,14 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
 use harness::cluster::{TestCluster, options};
 use harness::run;
 use harness::sample::is_left_out;
 use harness::services::{TestRuntime, TestSpec, TestTask};
 use harness::skip::skipped;
 use harness::wait::wait_until;
+use model::time::{Clock, Monotonic};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use common::object::NodeId;
+use model::object::NodeId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupSeat {

@@ -11,20 +11,21 @@ mod writes;
 
 use std::time::Duration;
 
-use common::object::{LivenessPreset, Node, NodeRole, NodeState};
-use common::random::{Random, SeededRandom};
-use common::time::{Monotonic, Timestamp};
-use common::wire::session::GoodbyeReason;
 use gossip::{GossipEvent, GossipUpdate};
 use manager::control::ControlEvent;
 use manager::decide::liveness::{self, LivenessTimeouts};
 use manager::dispatch::SessionEvent;
 use manager::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use model::object::{LivenessPreset, Node, NodeRole, NodeState};
+use model::random::{Random, SeededRandom};
+use model::time::{Monotonic, Timestamp};
+use model::wire::session::GoodbyeReason;
 
 use self::writes::LeadingManager;
 use super::schedule::EventSchedule;
 use super::sessions::{NodeSessionPhase, SimulatedNodeSession};
-use crate::invariants::{silent_is_down_soon, time_goes_forward::TimeGoesForward};
+use crate::invariants::silent_is_down_soon;
+use crate::invariants::time_goes_forward::TimeGoesForward;
 use crate::simulator::world::{GossipWorld, MANAGERS};
 use crate::simulator::{ms, seconds};
 

@@ -9,14 +9,6 @@ mod people;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
-use common::object::cluster::Authority;
-use common::object::node::ManagerRecord;
-use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterId, NodeId, NodeRole};
-use common::random::{Random, SeededRandom};
-use common::time::{Monotonic, Timestamp};
-use common::transport::Peer;
 use gossip::GossipNode;
 use manager::control::{
     ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
@@ -24,11 +16,20 @@ use manager::control::{
 use manager::decide::roles::RoleStep;
 use manager::raft::MemberStatus;
 use manager::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use model::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
+use model::object::cluster::Authority;
+use model::object::node::ManagerRecord;
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterId, NodeId, NodeRole};
+use model::random::{Random, SeededRandom};
+use model::time::{Monotonic, Timestamp};
+use transport::Peer;
 
 use super::group::{GroupSeat, SimulatedGroup, SimulatedMembershipChange};
 use super::schedule::EventSchedule;
+use crate::invariants::group_is_never_lost;
 use crate::invariants::raft_ids_are_given_once::RaftIds;
-use crate::invariants::{group_is_never_lost, time_goes_forward::TimeGoesForward};
+use crate::invariants::time_goes_forward::TimeGoesForward;
 use crate::simulator::control::{gossip_event, gossip_node, next_topic};
 use crate::simulator::ms;
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use common::time::Monotonic;
+use model::time::Monotonic;
 
 #[derive(Debug)]
 pub struct EventSchedule<T> {

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use common::limits::{SESSION_RETRY_MAX, SESSION_RETRY_MIN};
-use common::time::Monotonic;
+use model::limits::{SESSION_RETRY_MAX, SESSION_RETRY_MIN};
+use model::time::Monotonic;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeSessionPhase {

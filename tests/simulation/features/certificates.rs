@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::object::http::{AcmeAccount, DomainChallenge, IssuedCertificate};
-use common::object::sensitive::Sensitive;
-use common::random::{Random, SeededRandom};
-use common::time::Timestamp;
 use harness::sample;
 use manager::control::{ControlEffect, EffectEvent};
 use manager::http;
+use model::object::http::{AcmeAccount, DomainChallenge, IssuedCertificate};
+use model::object::sensitive::Sensitive;
+use model::random::{Random, SeededRandom};
+use model::time::Timestamp;
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use common::object::container::{DriverConfig, Mount, VolumeOptions};
-use common::object::{NodeId, ServiceMode, Task, TaskId, TaskState};
-use common::random::{Random, SeededRandom};
-use common::time::Monotonic;
-use common::wire::lease::{LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest};
 use harness::sample;
 use manager::decide::leases::LeaseTable;
 use manager::store::Tables;
+use model::object::container::{DriverConfig, Mount, VolumeOptions};
+use model::object::{NodeId, ServiceMode, Task, TaskId, TaskState};
+use model::random::{Random, SeededRandom};
+use model::time::Monotonic;
+use model::wire::lease::{LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest};
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;

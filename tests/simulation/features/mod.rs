@@ -7,11 +7,11 @@ mod leases;
 mod scaling;
 mod volume_jobs;
 
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterId, ServiceSpec};
-use common::random::{Random, SeededRandom};
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterId, ServiceSpec};
+use model::random::{Random, SeededRandom};
 
 use crate::services::cluster::ServiceWorld;
 

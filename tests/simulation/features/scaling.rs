@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use common::limits::LOAD_PERIOD;
-use common::object::scaling::replicas;
-use common::random::SeededRandom;
-use common::wire::load::{LoadReport, LoadSample};
 use harness::sample;
 use manager::control::{ControlEffect, ControlEvent, EffectEvent};
 use manager::dispatch::SessionEvent;
+use model::limits::LOAD_PERIOD;
+use model::object::scaling::replicas;
+use model::random::SeededRandom;
+use model::wire::load::{LoadReport, LoadSample};
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;

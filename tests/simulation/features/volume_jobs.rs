@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::object::backup_target::{BackupLocation, BackupTarget};
-use common::object::container::Mount;
-use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, NodeState, TaskState, VolumeJobId};
-use common::random::{Random, SeededRandom};
 use harness::sample;
 use manager::control::{ControlEffect, EffectEvent};
 use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+use model::object::backup_target::{BackupLocation, BackupTarget};
+use model::object::container::Mount;
+use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, NodeId, NodeState, TaskState, VolumeJobId};
+use model::random::{Random, SeededRandom};
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;

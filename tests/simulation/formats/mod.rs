@@ -11,28 +11,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use common::backup::BackupMeta;
-use common::object::container::Mount;
-use common::object::lifecycle::{RestartPolicy, UpdateConfig};
-use common::object::project_archive::ProjectArchive;
-use common::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
-use common::object::trial::{TrialMessage, TrialRecord};
-use common::object::{
-    Attachment, Cluster, ManagedCertificate, Network, Node, Payload, Service, StackRevision, Task,
-    VolumeCopy, VolumeJob,
-};
-use common::wire::attach::{AttachRequest, AttachResponse};
-use common::wire::blobs::{BlobRequest, BlobResponse};
-use common::wire::codec;
-use common::wire::http::HttpTable;
-use common::wire::images::{
-    ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart,
-};
-use common::wire::join::{NodeJoinRequest, NodeJoinResponse, RenewRequest};
-use common::wire::lease::{LeaseRequest, LeaseResponse};
-use common::wire::logs::{LogMessage, LogRequest};
-use common::wire::mesh::{MeshRequest, MeshResponse};
-use common::wire::session::{ManagerMessage, NodeMessage};
-use common::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use manager::forward::{ManagerRequest, ManagerResponse};
 use manager::raft::message::{
     AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
@@ -40,23 +18,43 @@ use manager::raft::message::{
 use manager::raft::{LogEntry, LogMetadata};
 use manager::store::Proposal;
 use manager::store::format::TablesHeader;
+use model::object::container::Mount;
+use model::object::lifecycle::{RestartPolicy, UpdateConfig};
+use model::object::project_archive::ProjectArchive;
+use model::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
+use model::object::trial::{TrialMessage, TrialRecord};
+use model::object::{
+    Attachment, Cluster, ManagedCertificate, Network, Node, Payload, Service, StackRevision, Task,
+    VolumeCopy, VolumeJob,
+};
+use model::wire::attach::{AttachRequest, AttachResponse};
+use model::wire::blobs::{BlobRequest, BlobResponse};
+use model::wire::codec;
+use model::wire::http::HttpTable;
+use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart};
+use model::wire::join::{NodeJoinRequest, NodeJoinResponse, RenewRequest};
+use model::wire::lease::{LeaseRequest, LeaseResponse};
+use model::wire::logs::{LogMessage, LogRequest};
+use model::wire::mesh::{MeshRequest, MeshResponse};
+use model::wire::session::{ManagerMessage, NodeMessage};
+use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use worker::disk::TaskRecord;
+use worker::task::disk::TaskRecord;
 
 use self::generate::ValueGenerator;
 
 /// Source files and folders in which each type that serde can encode needs a sample.
 const SOURCES: [&str; 8] = [
-    "common/src/object",
-    "common/src/wire",
+    "common/model/src/object",
+    "common/model/src/wire",
     "common/src/backup",
     "manager/src/forward.rs",
     "manager/src/raft/message.rs",
     "manager/src/raft/log_file.rs",
     "manager/state/src/store",
-    "worker/src/disk.rs",
+    "worker/src/task/disk.rs",
 ];
 
 /// Number of values that are created of each type. It is sufficient to reach every variant of nested enums.
@@ -110,7 +108,7 @@ fn changed_types_are_detected() {
         ("always written",   version!(soft: u64, hard: u64, new: Option<u64>).0,                    false),
         ("removed field",    version!(soft: u64).0,                                                 false),
         ("renamed field",    version!(soft: u64, #[serde(default)] max: u64).0,                     false),
-        ("other type",       version!(soft: u64, hard: common::time::Timestamp).0,                  false),
+        ("other type",       version!(soft: u64, hard: model::time::Timestamp).0,                  false),
         ("swapped meanings", version!(#[serde(rename = "soft")] hard: u64, #[serde(rename = "hard")] soft: u64).0, false),
     ];
     for (change, check, is_compatible) in cases {

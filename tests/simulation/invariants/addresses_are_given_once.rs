@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use common::object::NetworkId;
 use manager::store::Tables;
+use model::object::NetworkId;
 
 pub fn check(tables: &Tables) -> Result<(), String> {
     let mut holders: BTreeMap<(NetworkId, IpAddr), String> = BTreeMap::new();
@@ -20,7 +20,7 @@ pub fn check(tables: &Tables) -> Result<(), String> {
     });
     for (address, holder) in of_services.chain(of_tasks) {
         let network = tables.networks.get(address.0);
-        let fits = |network: &std::sync::Arc<common::object::Network>| {
+        let fits = |network: &std::sync::Arc<model::object::Network>| {
             let mut subnets = network.subnets.iter();
             subnets.any(|subnet| subnet.subnet.contains(address.1) && subnet.gateway != address.1)
         };

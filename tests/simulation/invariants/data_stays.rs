@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use common::object::volume::local_data_of_slot;
-use common::object::{LocalData, NodeId, Task, TaskSlot, TaskState};
-use common::policy::data::{LostDataPolicy, lost_data_policy};
 use manager::store::Tables;
+use model::object::volume::local_data_of_slot;
+use model::object::{LocalData, NodeId, Task, TaskSlot, TaskState};
+use model::policy::data::{LostDataPolicy, lost_data_policy};
 
 /// Node on which each slot has written to its data, by the name of the service.
 #[derive(Default)]

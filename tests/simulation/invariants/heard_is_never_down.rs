@@ -1,9 +1,10 @@
 //! Invariant: a node is never marked down while the leader receives messages from it, or if it had no fault. Otherwise,
 //! the planner would replace tasks that are still running.
 
-use common::object::{Node, NodeState};
-use common::time::Monotonic;
 use std::time::Duration;
+
+use model::object::{Node, NodeState};
+use model::time::Monotonic;
 
 /// Actual situation of a node, regardless of what other nodes assume.
 #[derive(Clone, Copy, Debug)]

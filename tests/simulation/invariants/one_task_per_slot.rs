@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use common::object::lifecycle::UpdateOrder;
-use common::object::{Service, ServiceId, Task, TaskState};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
+use model::object::lifecycle::UpdateOrder;
+use model::object::{Service, ServiceId, Task, TaskState};
 
 /// Collects the services that can have two tasks per slot. A service remains in the set after its update order has
 /// changed, because an earlier update may still be in progress.

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::{NodeId, PayloadId, Task, TaskId, TaskState};
-use common::wire::assignment::PayloadKey;
 use manager::store::Tables;
+use model::object::{NodeId, PayloadId, Task, TaskId, TaskState};
+use model::wire::assignment::PayloadKey;
 
 /// Payloads and files that a node has.
 #[derive(Clone, Debug)]
@@ -75,7 +75,7 @@ pub fn check_at_rest(tables: &Tables, holding: &NodePayloads) -> Result<(), Stri
 fn payload_keys(tables: &Tables, task: &Task) -> Vec<Option<PayloadKey>> {
     let service = tables.services.get(task.service);
     let Some(spec) = service.and_then(|service| service.spec_at(task.spec)) else { return Vec::new() };
-    let key = |reference: &common::object::container::FileReference| {
+    let key = |reference: &model::object::container::FileReference| {
         let payload = tables.payloads.get(reference.payload()?)?;
         let newest = payload.newest().number;
         Some((payload.id, if reference.refresh.is_some() { newest } else { reference.version }))

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::NodeId;
 use manager::store::Tables;
+use model::object::NodeId;
 
 use crate::decide::group::SimulatedGroup;
 

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use common::object::{Node, NodeState};
-use common::time::Monotonic;
+use model::object::{Node, NodeState};
+use model::time::Monotonic;
 
 /// Maximum detection times with the default settings: for the median and for each single failure.
 pub const MEDIAN: Duration = Duration::from_millis(1_500);

@@ -14,7 +14,7 @@ pub fn check(before: &Tables, after: &Tables, changes: &[ProposedChange]) -> Res
             return Err(format!("task {}: {error}", value.id));
         }
         // No node knows a task before its assignment.
-        if old.desired > new.desired && old.status.state >= common::object::TaskState::Assigned {
+        if old.desired > new.desired && old.status.state >= model::object::TaskState::Assigned {
             return Err(format!(
                 "the desired state of task {} changed from {} back to {}",
                 value.id, old.desired, new.desired

@@ -4,10 +4,10 @@
 
 use std::collections::BTreeSet;
 
-use common::object::ports::PublishMode;
-use common::object::{NetworkId, NodeId, ServiceId, TaskId};
 use manager::store::Tables;
-use worker::mesh::table::MeshTable;
+use model::object::ports::PublishMode;
+use model::object::{NetworkId, NodeId, ServiceId, TaskId};
+use traffic::table::MeshTable;
 
 type MeshEntries = BTreeSet<(ServiceId, Option<TaskId>)>;
 
@@ -49,9 +49,9 @@ pub fn check(tables: &Tables, node: NodeId, known: &MeshTable) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::ports::PortConfig;
-    use common::object::{Service, ServiceSpec};
     use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+    use model::object::ports::PortConfig;
+    use model::object::{Service, ServiceSpec};
 
     #[test]
     fn missing_service_is_detected() {

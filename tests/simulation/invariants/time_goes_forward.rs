@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use common::object::{NodeId, Version};
-use common::time::Timestamp;
 use manager::store::Tables;
+use model::object::{NodeId, Version};
+use model::time::Timestamp;
 
 #[derive(Debug, Default)]
 pub struct TimeGoesForward {

@@ -6,7 +6,7 @@
 mod faults;
 mod runs;
 
-use common::object::{ServiceMode, ServiceSpec};
+use model::object::{ServiceMode, ServiceSpec};
 
 const ONE_TASK: ServiceMode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1 };
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::object::cluster::Authority;
-use common::object::lifecycle::RestartPolicy;
-use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterId, NodeState, ServiceMode, ServiceSpec, TaskState};
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::cluster::Authority;
+use model::object::lifecycle::RestartPolicy;
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterId, NodeState, ServiceMode, ServiceSpec, TaskState};
 
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;

@@ -5,11 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
-use common::policy::rollout::CANARY_LABEL;
-use common::random::{Random, SeededRandom};
-use common::time::{Monotonic, Timestamp};
-use common::wire::assignment::TaskReport;
 use manager::control::{
     ControlEffect, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, EffectEvent,
 };
@@ -17,6 +12,11 @@ use manager::dispatch::SessionEvent;
 use manager::dispatch::session::SessionId;
 use manager::load::LeaderLoad;
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
+use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
+use model::policy::rollout::CANARY_LABEL;
+use model::random::{Random, SeededRandom};
+use model::time::{Monotonic, Timestamp};
+use model::wire::assignment::TaskReport;
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::data_stays::DataNodes;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use common::object::network::{INGRESS_NETWORK, SubnetRequest};
-use common::object::ports::EndpointMode;
-use common::object::service::NetworkAttachment;
-use common::object::{Network, NetworkId, NetworkSpec, ServiceMode, ServiceSpec, Task, TaskState};
-use common::random::{Random, SeededRandom};
 use manager::decide::allocate::subnets;
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::network::{INGRESS_NETWORK, SubnetRequest};
+use model::object::ports::EndpointMode;
+use model::object::service::NetworkAttachment;
+use model::object::{Network, NetworkId, NetworkSpec, ServiceMode, ServiceSpec, Task, TaskState};
+use model::random::{Random, SeededRandom};
 
 use super::cluster::ServiceWorld;
 

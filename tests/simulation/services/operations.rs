@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use common::object::service::JobStatus;
-use common::object::{
+use manager::store::{ObjectWrite, ProposedChange};
+use model::object::service::JobStatus;
+use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task,
     VolumeCopy,
 };
-use manager::store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 use super::worker::SimulatedWorker;

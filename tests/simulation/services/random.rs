@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
-use common::object::container::Mount;
-use common::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
-use common::object::replica_data::exclusive_data;
-use common::object::service::NetworkAttachment;
-use common::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskSlot, TaskState};
-use common::policy::data::WRITERS_LABEL;
-use common::policy::dependency::AFTER_LABEL;
-use common::policy::slot_order::ORDER_LABEL;
-use common::random::{Random, SeededRandom};
-
 use manager::store::{ObjectWrite, ProposedChange, Tables};
+use model::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
+use model::object::container::Mount;
+use model::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
+use model::object::replica_data::exclusive_data;
+use model::object::service::NetworkAttachment;
+use model::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskSlot, TaskState};
+use model::policy::data::WRITERS_LABEL;
+use model::policy::dependency::AFTER_LABEL;
+use model::policy::slot_order::ORDER_LABEL;
+use model::random::{Random, SeededRandom};
 
 use super::cluster::{ServiceWorld, serves};
 use super::networks;
@@ -276,7 +275,7 @@ impl RandomOperations {
                 continue;
             }
             let run = service.job.map(|job| job.iteration);
-            let done = |task: &&&std::sync::Arc<common::object::Task>| {
+            let done = |task: &&&std::sync::Arc<model::object::Task>| {
                 task.status.state == TaskState::Complete && task.job_iteration == run
             };
             let (found, expected) = match service.spec().mode {

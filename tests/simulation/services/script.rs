@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use common::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
-use common::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
-use common::object::ports::{EndpointSpec, PortConfig, PublishMode};
-use common::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
-use common::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
-use common::policy::data::{COPY_LABEL, LOST_LABEL, WRITERS_LABEL};
-use common::policy::dependency::AFTER_LABEL;
-use common::policy::fixed_address::FIXED_ADDRESS_LABEL;
-use common::policy::slot_order::ORDER_LABEL;
+use model::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
+use model::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
+use model::object::ports::{EndpointSpec, PortConfig, PublishMode};
+use model::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
+use model::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
+use model::policy::data::{COPY_LABEL, LOST_LABEL, WRITERS_LABEL};
+use model::policy::dependency::AFTER_LABEL;
+use model::policy::fixed_address::FIXED_ADDRESS_LABEL;
+use model::policy::slot_order::ORDER_LABEL;
 
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;

@@ -1,12 +1,12 @@
 //! Secrets in scenarios: creates and rotates them like the API, and shows which services use which version.
 
 use anyhow::{Context, Result};
-use common::object::container::FileReference;
-use common::object::payload::PayloadSpec;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
 use manager::api::rotation_rules::{self, PayloadRotation};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
+use model::object::container::FileReference;
+use model::object::payload::PayloadSpec;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
 
 use super::cluster::ServiceWorld;
 

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use common::object::volume_job::VolumeJobPhase;
-use common::object::{NodeId, Task, TaskSlot, VolumeCopy};
 use manager::store::Tables;
+use model::object::volume_job::VolumeJobPhase;
+use model::object::{NodeId, Task, TaskSlot, VolumeCopy};
 
 use super::cluster::ServiceWorld;
 
@@ -87,7 +87,7 @@ pub fn volumes(world: &ServiceWorld) -> Vec<String> {
 
 pub fn ports(world: &ServiceWorld, name: &str) -> Vec<String> {
     let service = world.service(name);
-    let line = |port: &common::object::ports::PortConfig| {
+    let line = |port: &model::object::ports::PortConfig| {
         format!("{}:{}/{} {}", port.published, port.target, port.protocol, port.mode)
     };
     service.ports.iter().map(line).collect()
@@ -111,7 +111,7 @@ pub fn node_name(world: &ServiceWorld, node: NodeId) -> String {
 /// Replaces IDs, because they differ between runs of different program versions.
 pub fn without_ids(text: &str) -> String {
     let show = |word: &str| match word.split_at(word.trim_end_matches(':').len()) {
-        (id, colon) if id.len() == common::object::id::ID_LENGTH => format!("<id>{colon}"),
+        (id, colon) if id.len() == model::object::id::ID_LENGTH => format!("<id>{colon}"),
         _ => word.to_owned(),
     };
     text.split(' ').map(show).collect::<Vec<_>>().join(" ")

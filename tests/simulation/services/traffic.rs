@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use common::limits::LOAD_PERIOD;
-use common::object::rollout::TrafficSplit;
-use common::object::{NodeId, Task};
-use common::wire::load::{LoadReport, RequestSample};
+use model::limits::LOAD_PERIOD;
+use model::object::rollout::TrafficSplit;
+use model::object::{NodeId, Task};
+use model::wire::load::{LoadReport, RequestSample};
 
 use super::cluster::{ServiceWorld, serves};
 

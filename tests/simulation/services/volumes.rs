@@ -1,11 +1,11 @@
 //! Moves and copies of volumes in scenarios. The script takes the steps that the leader takes when its nodes respond.
 
 use anyhow::{Context, Result, bail};
-use common::object::data_stamp::DataStamp;
-use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, VolumeCopy, VolumeJobId};
 use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::data_stamp::DataStamp;
+use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, VolumeCopy, VolumeJobId};
 
 use super::cluster::ServiceWorld;
 

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::object::data_stamp::TaskData;
-use common::object::project::ChangedFiles;
-use common::object::{Task, TaskId, TaskState, TaskStatus};
-use common::time::Timestamp;
+use model::object::data_stamp::TaskData;
+use model::object::project::ChangedFiles;
+use model::object::{Task, TaskId, TaskState, TaskStatus};
+use model::time::Timestamp;
 
 /// Behaviour of all tasks with the same image.
 #[derive(Clone, Copy, Debug)]

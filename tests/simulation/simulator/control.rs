@@ -2,13 +2,14 @@
 
 use std::net::SocketAddr;
 
-use common::object::NodeId;
-use common::random::Random;
-use common::time::Monotonic;
-use common::transport::Peer;
-use gossip::{GossipEvent, GossipIdentity, GossipNode, GossipUpdate, MemberState};
+use gossip::{GossipEvent, GossipIdentity, GossipNode, GossipUpdate};
 use manager::control::{ControlDecision, ControlEvent, ControlMachine, ControlTopic, ControlView};
 use manager::store::Tables;
+use model::member_state::MemberState;
+use model::object::NodeId;
+use model::random::Random;
+use model::time::Monotonic;
+use transport::Peer;
 
 /// Maximum number of decisions at the same point in time. More decisions mean that they cause each other endlessly.
 pub const DECISIONS_PER_MOMENT_MAX: usize = 200;

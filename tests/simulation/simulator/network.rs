@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::random::{Random, SeededRandom};
+use model::random::{Random, SeededRandom};
 
 /// Network between all nodes. Tests can change it at any time.
 pub struct SimulatedNetwork {

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::object::cluster::LivenessPreset;
-use common::object::{NodeId, NodeRole};
-use common::random::{Random, SeededRandom};
-use common::time::Monotonic;
-use common::transport::Peer;
 use gossip::{GossipEvent, GossipIdentity, GossipMembership, GossipOptions};
+use model::object::cluster::LivenessPreset;
+use model::object::{NodeId, NodeRole};
+use model::random::{Random, SeededRandom};
+use model::time::Monotonic;
+use transport::Peer;
 
 use super::network::SimulatedNetwork;
 

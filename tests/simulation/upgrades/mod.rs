@@ -9,9 +9,9 @@ mod world;
 
 use std::time::Duration;
 
-use common::object::{FeatureLevel, NodeId};
 use harness::sample;
 use manager::decide::upgrade::{FINISH_DELAY, raise};
+use model::object::{FeatureLevel, NodeId};
 
 use self::world::{MANAGERS, NODES, VersionedCluster};
 use crate::simulator::seeds;
@@ -73,7 +73,7 @@ fn run_upgrade(mut cluster: VersionedCluster) -> Result<(), String> {
     expect_level(&mut cluster, NEXT, "the level never falls")?;
 
     let tables = cluster.tables();
-    let uses_field = |task: &&std::sync::Arc<common::object::Task>| {
+    let uses_field = |task: &&std::sync::Arc<model::object::Task>| {
         tables.services.get(task.service).is_some_and(|service| service.spec().task.trial)
     };
     let nodes: Vec<NodeId> = tables.tasks.iter().filter(uses_field).filter_map(|task| task.node).collect();

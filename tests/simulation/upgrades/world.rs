@@ -3,23 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::limits::FULL_PASS_PERIOD;
-use common::object::cluster::Authority;
-use common::object::node::ManagerRecord;
-use common::object::sensitive::Sensitive;
-use common::object::service::RuntimeKind;
-use common::object::{
-    Cluster, ClusterId, FeatureLevel, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, Service,
-    ServiceId, ServiceMode, ServiceSpec,
-};
-use common::random::{Random, SeededRandom};
-use common::time::{Monotonic, Timestamp};
 use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
 use manager::decide::liveness::SessionActivity;
 use manager::dispatch::SessionEvent;
 use manager::store::format::{FormatError, encode_proposal, read_tables, write_tables};
 use manager::store::levels::check_features;
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use model::limits::FULL_PASS_PERIOD;
+use model::object::cluster::Authority;
+use model::object::node::ManagerRecord;
+use model::object::sensitive::Sensitive;
+use model::object::service::RuntimeKind;
+use model::object::{
+    Cluster, ClusterId, FeatureLevel, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, Service,
+    ServiceId, ServiceMode, ServiceSpec,
+};
+use model::random::{Random, SeededRandom};
+use model::time::{Monotonic, Timestamp};
 
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_event, gossip_node, next_decision, peer};
 

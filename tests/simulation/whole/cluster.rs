@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::limits::{DECISION_TASKS_MAX, RESYNC_PAUSE};
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{
-    Cluster, ClusterId, LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
-    Version,
-};
-use common::random::{Random, SeededRandom};
-use common::time::Timestamp;
 use manager::control::ControlEvent;
 use manager::dispatch::session::SessionId;
 use manager::dispatch::{SessionEvent, affected, mesh};
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
-use worker::mesh::table::MeshTable;
+use model::limits::{DECISION_TASKS_MAX, RESYNC_PAUSE};
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{
+    Cluster, ClusterId, LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
+    Version,
+};
+use model::random::{Random, SeededRandom};
+use model::time::Timestamp;
+use traffic::table::MeshTable;
 
 use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession, SimulatedLink};
 use super::machine::SimulatedMachine;

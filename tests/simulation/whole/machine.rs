@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::identity::DataKey;
-use common::object::service::RuntimeKind;
-use common::object::{NodeId, TaskId};
-use common::random::SeededRandom;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, Monotonic, Timestamp};
+use model::identity::DataKey;
+use model::object::service::RuntimeKind;
+use model::object::{NodeId, TaskId};
+use model::random::SeededRandom;
+use model::time::{Clock, Monotonic, Timestamp};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
@@ -123,7 +123,7 @@ impl SimulatedMachine {
     pub fn crash(&mut self, now: Duration, torn_bytes: u64) {
         self.present().into_iter().for_each(|task| self.end(task, 137));
         self.kill_daemon(now);
-        let path = self.folder.path().join("agent").join(worker::disk::TASK_JOURNAL_FILE);
+        let path = self.folder.path().join("agent").join(worker::task::disk::TASK_JOURNAL_FILE);
         if let Ok(file) = std::fs::OpenOptions::new().write(true).open(path) {
             let length = file.metadata().map_or(0, |metadata| metadata.len());
             let _ = file.set_len(length.saturating_sub(torn_bytes)); // fails if the journal does not exist yet

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use common::object::{Task, TaskId, TaskState};
 use manager::store::{ObjectWrite, ProposedChange, Tables};
+use model::object::{Task, TaskId, TaskState};
 
 /// Modifies the changes that a leader has proposed.
 pub type PlantedBug = fn(&Tables, Vec<ProposedChange>) -> Vec<ProposedChange>;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use common::object::TaskId;
 use manager::store::{ObjectWrite, ProposedChange, Tables};
+use model::object::TaskId;
 
 use crate::invariants::one_task_per_slot::OneTaskPerSlot;
 use crate::invariants::payloads_stay_close::PayloadsStayClose;

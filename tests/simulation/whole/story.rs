@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use common::limits::DECISION_TASKS_MAX;
-use common::object::container::FileReference;
-use common::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
-use common::object::payload::{PayloadSpec, PayloadVersion};
-use common::object::ports::{EndpointSpec, PortConfig};
-use common::object::sensitive::SensitiveBytes;
-use common::object::service::{JobStatus, NetworkAttachment, RuntimeKind, UpdateState, UpdateStatus};
-use common::object::{
+use manager::decide::allocate::subnets;
+use manager::store::{ObjectWrite, ProposedChange};
+use model::limits::DECISION_TASKS_MAX;
+use model::object::container::FileReference;
+use model::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
+use model::object::payload::{PayloadSpec, PayloadVersion};
+use model::object::ports::{EndpointSpec, PortConfig};
+use model::object::sensitive::SensitiveBytes;
+use model::object::service::{JobStatus, NetworkAttachment, RuntimeKind, UpdateState, UpdateStatus};
+use model::object::{
     Network, NetworkId, NetworkSpec, Node, NodeAvailability, NodeId, Payload, PayloadId, PayloadKind,
     Service, ServiceId, ServiceMode, ServiceSpec, TaskState,
 };
-use common::random::{Random, SeededRandom};
-use manager::decide::allocate::subnets;
-use manager::store::{ObjectWrite, ProposedChange};
+use model::random::{Random, SeededRandom};
 
 use super::cluster::{FailureRates, NODES, SimulatedCluster};
 use super::planted::PlantedBug;

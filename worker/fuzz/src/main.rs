@@ -3,8 +3,8 @@
 #![no_main]
 
 use common_fuzz::FuzzTarget;
-use worker::mesh::dns::fuzz;
-use worker::traffic::http::{head, password};
+use traffic::dns::fuzz;
+use traffic::http::{head, password};
 use worker::volume;
 
 const TARGETS: [FuzzTarget; 6] = [

@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use common::object::task_error::TaskError;
+use model::object::task_error::TaskError;
 use tracing::warn;
 
 use super::{AgentState, JournalProgress};
-use crate::disk::TaskJournal;
+use crate::task::disk::TaskJournal;
 use crate::task::next_step::retry_pause;
 
 /// Writes changes to the journal until the agent stops. Changes that occur during a write are batched into the next

@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::limits::LOOK_TIME_MAX;
-use common::object::ports::PublishMode;
-use common::object::{TaskId, TaskState};
-use common::wire::http::HttpTable;
+use model::limits::LOOK_TIME_MAX;
+use model::object::ports::PublishMode;
+use model::object::{TaskId, TaskState};
+use model::wire::http::HttpTable;
+use traffic::names::DnsClient;
+use traffic::orders::LocalTask;
+use traffic::task_port::TaskAddresses;
 
 use super::AgentHandle;
-use crate::mesh::dns::client_config::dns_client;
-use crate::mesh::names::DnsClient;
-use crate::runtime::TaskAddresses;
+use crate::runtime::dns_config::dns_client;
 use crate::task::table::TaskEntry;
-use crate::traffic::orders::LocalTask;
 
 impl AgentHandle {
     /// Returns the tasks that have changed since the last call, or all tasks if `is_whole` is set. A task is `None` if

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use common::object::TaskId;
-use common::object::service::RuntimeKind;
 use common::process_tasks::{
     CommandSession, ProcessTask, ProcessTaskError, ProcessTasks, TaskCommand, TaskProcess, TaskUsage,
 };
-use common::wire::logs::{LogLine, LogRequest};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::BoxStream;
+use model::object::TaskId;
+use model::object::service::RuntimeKind;
+use model::wire::logs::{LogLine, LogRequest};
 
 use super::AgentHandle;
 use crate::payloads::TaskPayloads;
@@ -79,6 +79,6 @@ impl ProcessTasks for AgentHandle {
     }
 
     fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, Result<LogLine, String>> {
-        crate::logs::of_task(self.clone(), task, request)
+        super::logs::of_task(self.clone(), task, request)
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use common::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STEP_RETRY_MAX, STEP_RETRY_MIN};
+use model::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STEP_RETRY_MAX, STEP_RETRY_MIN};
 use tracing::info;
 
 use super::AgentState;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::container::{ReadyCheck, ReadyProbe};
-use common::object::service::RuntimeKind;
-use common::object::{ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
-use common::wire::assignment::{AssignedSpec, AssignedTask, AssignmentUpdate, digest};
+use TaskState::*;
+use model::object::container::{ReadyCheck, ReadyProbe};
+use model::object::service::RuntimeKind;
+use model::object::{ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
+use model::wire::assignment::{AssignedSpec, AssignedTask, AssignmentUpdate, digest};
 use proptest::prelude::*;
 
 use crate::world_test::AgentFixture;
-use TaskState::*;
 
 fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
     let text = prop::sample::select(vec!["", "{{", "{{.Nope}}", "x", "\u{0}", "{{.Service.Name}}"]);

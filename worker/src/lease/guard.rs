@@ -11,11 +11,12 @@ use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
-use common::wire::lease::LEASE_TIME;
+use model::wire::lease::LEASE_TIME;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::runtime::process::{self, procfs};
+use crate::machine::procfs;
+use crate::runtime::process;
 
 /// First argument of the program when it runs as a guard.
 pub const ENTRY: &str = "lease-guard";

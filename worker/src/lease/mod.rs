@@ -10,20 +10,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::object::TaskId;
-use common::transport::{Peer, StreamKind};
-use common::wire::frame::{expect_message, write_message};
-use common::wire::lease::{
+use common::frame::{expect_message, write_message};
+use futures_util::future::join_all;
+use model::error_chain::Report;
+use model::object::TaskId;
+use model::wire::lease::{
     LEASE_MESSAGE_BYTES_MAX, LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest, LeaseResponse,
 };
-use futures_util::future::join_all;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
+use transport::{Peer, StreamKind, StreamOpener};
 
 use self::guard::{LeaseFile, uptime};
-use crate::agent::AgentHandle;
-use crate::session::StreamOpener;
 
 /// Pause between two renewals, and between two requests of a task that waits for its lease.
 pub(crate) const RENEWAL_PAUSE: Duration = Duration::from_secs(2);
@@ -63,18 +61,18 @@ impl Leases {
     }
 
     /// Renews the leases of all tasks that have not ended. Never returns.
-    pub async fn renew_all(self: Arc<Self>, agent: AgentHandle) {
+    pub async fn renew_all(self: Arc<Self>, is_known: impl Fn(TaskId) -> bool) {
         loop {
             let entries = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
             let tasks = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-            let renewals = tasks.map(|task| self.renew_if_running(&agent, task));
+            let renewals = tasks.map(|task| self.renew_if_running(task, is_known(task)));
             join_all(renewals.collect::<Vec<_>>()).await;
             sleep(RENEWAL_PAUSE).await;
         }
     }
 
-    async fn renew_if_running(&self, agent: &AgentHandle, task: TaskId) {
-        if agent.watch(task).is_none() {
+    async fn renew_if_running(&self, task: TaskId, is_known: bool) {
+        if !is_known {
             // The task can still run if the journal was lost, so only its guard decides when the lease ends.
             return self.file(task).remove_if_unguarded();
         }

@@ -17,32 +17,21 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use common::limits::{LOAD_PERIOD, LOAD_REPORT_TASKS_MAX};
-use common::object::TaskId;
-use common::time::{Clock, Monotonic};
-use common::wire::load::LoadReport;
+use model::limits::{LOAD_PERIOD, LOAD_REPORT_TASKS_MAX};
+use model::object::TaskId;
+use model::time::{Clock, Monotonic};
+use model::wire::load::LoadReport;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 use tracing::warn;
+use traffic::http::stats::samples;
+use traffic::load::{MeshTraffic, TaskTraffic};
 
 use self::cgroup::CgroupHierarchies;
 use self::processes::ProcessSnapshot;
 use self::sample::{NetworkUsage, ResourceUsage, load_sample};
-use crate::agent::AgentHandle;
+use crate::agent::{AgentHandle, TaskProcess};
 use crate::mesh::Mesh;
-use crate::mesh::traffic::{MeshTraffic, TaskTraffic};
-use crate::traffic::http::stats::samples;
-
-/// The first process of a running task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TaskProcess {
-    pub task: TaskId,
-    pub pid: i32,
-    /// Text that the name of the task's own control group contains: the ID of the container or of the process task.
-    pub group_name: String,
-    /// The task runs in a container, which always has its own control group.
-    pub is_container: bool,
-}
 
 /// Measures the load at a fixed interval, and publishes each report in `reports`. Never returns.
 pub async fn measure(

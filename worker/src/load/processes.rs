@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 
-use crate::runtime::process::procfs::{self, ProcessStat, ProcessTree};
+use crate::machine::procfs::{self, ProcessStat, ProcessTree};
 
 /// Microseconds per clock tick in `/proc`. Linux uses 100 ticks per second for this interface on all platforms that the
 /// program supports.

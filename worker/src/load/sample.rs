@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use common::wire::load::LoadSample;
-
-use crate::mesh::traffic::TaskTraffic;
+use model::wire::load::LoadSample;
+use traffic::load::TaskTraffic;
 
 /// Resource usage of a task or of the node at one moment: the processor time and network traffic so far, and the memory
 /// in use now. A value is `None` if it could not be read.

@@ -13,40 +13,29 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use common::object::cidr::Cidr;
-use common::object::{NodeId, TaskId};
-use common::wire::assignment::AssignedNetwork;
+use model::object::cidr::Cidr;
+use model::object::{NodeId, TaskId};
+use model::wire::assignment::AssignedNetwork;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::debug;
+use traffic::dns::{self, RESOLV_CONF, TaskDirectory};
+use traffic::orders::{ListenerId, ServedAddress};
+use traffic::table::MeshTable;
 
 use super::MeshState;
-use super::dns::client_config::NODE_DNS_PORT;
-use super::dns::{self, RESOLV_CONF, TaskDirectory};
 use super::redirect::ping::PingTargets;
-use super::redirect::rules::{ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
-use super::redirect::{nft, rules};
-use super::table::MeshTable;
-use crate::traffic::orders::{ListenerId, ServedAddress};
-use std::time::Duration;
+use super::redirect::rules::{self, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
+use crate::machine::{Bridge, nft};
+use crate::runtime::dns_config::NODE_DNS_PORT;
 
 /// Pause before a node tries again to set up DNS or the redirection of connections for its tasks.
 const ATTACH_RETRY: Duration = Duration::from_secs(5);
 /// Interval at which a node checks the network settings of its tasks again. Some changes cause no notification, for
 /// example if the machine gets another DNS server.
 const ATTACH_CHECK_PERIOD: Duration = Duration::from_secs(30);
-
-/// The network bridge of this node, which all its containers on cluster networks use. They can reach the node on this
-/// bridge, but not each other: connections between containers go through the mesh.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bridge {
-    pub interface: String,
-    /// Address of this node on the bridge.
-    pub address: IpAddr,
-    /// Subnet from which the containers on the bridge get their addresses. `None` if the engine does not report it.
-    pub subnet: Option<Cidr>,
-}
 
 /// What the mesh needs to serve the tasks of this node: the addresses of containers and of process tasks, the bridge of
 /// the containers, and the control groups of the processes.
@@ -307,7 +296,7 @@ impl IsolatedTasks<'_> {
             networks: subnets(self.networks),
             port: self.port((bridge.address, None)),
             outside: has_internal.then(outside),
-            mesh_users: crate::traffic::process::possible_users(),
+            mesh_users: traffic::process::possible_users(),
             pings: self.pings.groups(&self.attached.containers.all(), self.networks),
         })
     }

@@ -8,15 +8,15 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use common::object::TaskId;
-use common::wire::http::HttpTable;
-use common::wire::mesh::MeshUpdate;
+use model::object::TaskId;
+use model::wire::http::HttpTable;
+use model::wire::mesh::MeshUpdate;
 use tokio::sync::watch;
+use traffic::orders::{LocalTask, TaskLocation, TrafficOrder};
+use traffic::table::MeshTable;
 
 use super::listeners::ListenerFiles;
-use super::table::MeshTable;
 use super::{KnownNodes, MeshState};
-use crate::traffic::orders::{LocalTask, TaskLocation, TrafficOrder};
 
 /// Maximum number of services, endpoints or tasks in one order.
 const ORDER_ITEMS_MAX: usize = 1_000;
@@ -216,9 +216,9 @@ fn in_parts<T: Clone>(items: &[T], order: impl Fn(Vec<T>) -> TrafficOrder) -> Ve
 mod tests {
     use proptest::prelude::*;
 
-    use super::super::table::MeshChange;
-    use super::super::table::tests::{endpoint, service, table};
     use super::*;
+    use traffic::table::MeshChange;
+    use traffic::testing::{endpoint, service, table};
 
     fn any_table() -> impl Strategy<Value = MeshTable> {
         let services = prop::collection::btree_map(1..4u128, 80..82u16, 0..4);

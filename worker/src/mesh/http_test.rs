@@ -3,9 +3,6 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use common::object::http::DomainChallenge;
-use common::object::sensitive::Sensitive;
-use common::wire::http::{HttpRoute, HttpTable, RequestRate};
 use futures_util::StreamExt;
 use futures_util::stream::{self, FuturesUnordered};
 use http_body_util::{BodyExt, Either, Full, StreamBody};
@@ -13,6 +10,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
 use hyper::{HeaderMap, Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use model::object::http::DomainChallenge;
+use model::object::sensitive::Sensitive;
+use model::wire::http::{HttpRoute, HttpTable, RequestRate};
 
 use super::*;
 

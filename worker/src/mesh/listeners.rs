@@ -12,9 +12,8 @@ use std::sync::Arc;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::sync::watch;
-
-use super::dns;
-use crate::traffic::orders::ListenerId;
+use traffic::dns;
+use traffic::orders::ListenerId;
 
 pub(super) type ListenerFiles = BTreeMap<ListenerId, Arc<Vec<OwnedFd>>>;
 

@@ -9,27 +9,29 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use super::port_owner::tests::TaskServer;
-use super::table::tests::{endpoint, service};
-use super::*;
-use crate::runtime::TaskAddresses;
-use crate::traffic::TrafficSettings;
-use crate::world_test::AgentFixture;
-use common::identity::{NodeIdentity, NodeKey, RootAuthority};
-use common::object::ports::{PortConfig, PortProtocol};
-use common::object::{ClusterId, NodeRole, ServiceId, TaskState};
-use common::policy::Labels;
-use common::policy::connections::PROXY_PROTOCOL_LABEL;
-use common::random::SeededRandom;
-use common::time::{Clock, SystemClock};
-use common::transport::TransportError;
-use common::wire::frame::{expect_message, write_message};
-use common::wire::mesh::{
+use common::clock::SystemClock;
+use common::frame::{expect_message, write_message};
+use model::identity::{NodeIdentity, NodeKey, RootAuthority};
+use model::object::ports::{PortConfig, PortProtocol};
+use model::object::{ClusterId, NodeRole, ServiceId, TaskState};
+use model::policy::Labels;
+use model::policy::connections::PROXY_PROTOCOL_LABEL;
+use model::random::SeededRandom;
+use model::time::Clock;
+use model::wire::mesh::{
     MeshAccess, MeshRequest, MeshResponse, MeshUpdate, RoutedEndpoint, RoutedService, endpoint_digest,
     service_digest,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use traffic::TrafficSettings;
+use traffic::task_port::TaskAddresses;
+use traffic::testing::{endpoint, service};
+use transport::TransportError;
+
+use super::*;
+use crate::machine::port_owner::tests::TaskServer;
+use crate::world_test::AgentFixture;
 
 const HERE: Ipv4Addr = Ipv4Addr::LOCALHOST;
 const SOCKETS_MAX: usize = 32;
@@ -127,7 +129,7 @@ fn launch_in_test(socket: OwnedFd) -> io::Result<Option<Child>> {
         random: Box::new(SeededRandom::new(1, "mesh")),
     };
     let socket = tokio::net::UnixStream::from_std(socket.into())?;
-    BackgroundTasks::new().spawn(crate::traffic::run(settings, socket, BackgroundTasks::new()));
+    BackgroundTasks::new().spawn(traffic::run(settings, socket, BackgroundTasks::new()));
     Ok(None)
 }
 
@@ -144,7 +146,7 @@ impl MeshFixture {
         let answer = move |node: NodeId| answers.get((node.0 as usize).wrapping_sub(1)).copied();
         let (requests, silent) = (asked.clone(), suspected.clone());
         let open: StreamOpener = Arc::new(move |peer: Peer, kind| {
-            assert_eq!(kind, common::transport::StreamKind::Mesh);
+            assert_eq!(kind, transport::StreamKind::Mesh);
             let (near, far) = tokio::io::duplex(1 << 16);
             let playing = answer(peer.node).expect("the mesh only contacts known nodes");
             players.spawn(play(playing, far, requests.clone()));
@@ -385,7 +387,7 @@ async fn only_published_ports_receive_the_proxy_header() {
 
 #[tokio::test]
 async fn traffic_process_cannot_use_the_access_of_a_manager() {
-    use common::transport::mux::{Mux, MuxLane, MuxRole};
+    use transport::mux::{Mux, MuxLane, MuxRole};
     let scene = MeshFixture::new(&[PeerBehaviour::Echoes]);
     let (traffic, daemon, (near, far)) =
         (Mux::new(MuxRole::Client), Mux::new(MuxRole::Server), tokio::io::duplex(1 << 16));
@@ -396,8 +398,8 @@ async fn traffic_process_cannot_use_the_access_of_a_manager() {
             let (service, task, protocol, client) =
                 (ServiceId(1), TaskId(1), PortProtocol::Tcp, (HERE, 1).into());
             let request = MeshRequest { service, task, target: 22, protocol, client, access };
-            let request = crate::traffic::orders::DaemonRequest::Open(NodeId(1), request);
-            let asked = crate::traffic::orders::ask(&traffic, &request, Duration::from_secs(60));
+            let request = traffic::orders::DaemonRequest::Open(NodeId(1), request);
+            let asked = traffic::orders::ask(&traffic, &request, Duration::from_secs(60));
             let answering =
                 async { relay::answer(scene.mesh.0.clone(), daemon.accept().await.unwrap()).await };
             assert_eq!(tokio::join!(asked, answering).0, expected);

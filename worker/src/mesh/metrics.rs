@@ -3,12 +3,12 @@
 //! Pure. A task has its own series from its first connection on this node until the task is removed. There are
 //! therefore at most `MESH_COUNTED_TASKS_MAX` series of each kind.
 
-use common::metrics::{MetricsPage, escape_label_value};
-use common::wire::mesh::EndpointState;
+use model::metrics::{MetricsPage, escape_label_value};
+use model::wire::mesh::EndpointState;
+use traffic::stats::{CONNECT_TIME_BUCKETS_US, ServiceStats, StatsByService, TaskStats};
+use traffic::table::{KnownService, MeshTable};
 
-use super::table::{KnownService, MeshTable};
 use super::view;
-use crate::traffic::stats::{CONNECT_TIME_BUCKETS_US, ServiceStats, StatsByService, TaskStats};
 
 /// A metric that exists for each task: its name, its type, its help text, and the function that reads its value.
 type TaskMetric = (&'static str, &'static str, &'static str, fn(&TaskStats) -> u64);
@@ -122,10 +122,10 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use super::super::table::tests::{endpoint, service, table};
     use super::*;
-    use crate::traffic::stats::ConnectionStats;
-    use common::object::{ServiceId, TaskId};
+    use model::object::{ServiceId, TaskId};
+    use traffic::stats::ConnectionStats;
+    use traffic::testing::{endpoint, service, table};
 
     #[test]
     fn the_page_is_as_prometheus_reads_it() {

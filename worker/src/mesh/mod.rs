@@ -1,42 +1,27 @@
 //! The routing mesh: connects clients on any node to a ready task of a service, and resolves service names. This module
 //! is the daemon's part: it decides, and does everything that requires privileges. `traffic` forwards the connections.
 //!
-//! - `table`: the services and endpoints that this node knows; selects the task for a connection.
-//! - `supervisor`: keeps the traffic process running. `feed`: its orders. `relay`: requests between both processes.
-//! - `listeners`: the open listeners. `ports`: opens published ports.
+//! - `supervisor`: keeps the traffic process running. `feed`: its orders. `relay`: its requests.
+//! - `listeners`: the open listeners. `ports`: opens published ports. `survey`: finds the ports of tasks in advance.
 //! - `attach`: serves tasks of this node: opens their DNS servers and listeners. `redirect`: kernel rules that redirect
 //!   connections of tasks to these listeners.
-//! - `task_port`: connects to a port of a task. `port_owner`: checks that the port belongs to the task. `survey`: finds
-//!   the ports in advance. `holder`: finds the process that has a port open. `socket_table`: lists sockets.
 //! - `firewall`: checks whether a firewall blocks published ports or tasks.
-//! - `view`, `metrics`: present the statistics to users and to Prometheus. `traffic`: the numbers for the load reports.
-//! - `names`: resolves service names. `dns`: the DNS server for tasks.
+//! - `view`, `metrics`: present the statistics to users and to Prometheus.
 //!
 //! The mesh never queries a manager: it uses the last known services and endpoints, and gossip reports which nodes are
 //! dead.
 
 mod attach;
-pub mod dns;
 mod feed;
 mod firewall;
-pub(crate) mod foreign_ports;
-pub mod holder;
 mod listeners;
 mod metrics;
-mod name_parts;
-mod name_scope;
-pub mod names;
-pub mod port_owner;
 mod ports;
 mod problems;
 pub(crate) mod redirect;
 pub(crate) mod relay;
-pub(crate) mod socket_table;
 mod supervisor;
 mod survey;
-pub mod table;
-pub mod task_port;
-pub mod traffic;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,44 +31,29 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use common::engine_api::mesh::MeshView;
-use common::identity::TrafficIdentity;
-use common::metrics::MetricsPage;
-use common::object::{NodeId, ServiceId, TaskId};
 use common::shutdown::BackgroundTasks;
-use common::transport::{Peer, TransportStream};
-use serde::{Deserialize, Serialize};
+use model::engine_api::mesh::MeshView;
+use model::identity::TrafficIdentity;
+use model::metrics::MetricsPage;
+use model::object::{NodeId, ServiceId, TaskId};
 use tokio::process::Child;
 use tokio::sync::{broadcast, watch};
+use traffic::dns::TaskDirectory;
+use traffic::http::stats::{ResponsesByVersion, write_metrics};
+use traffic::load::MeshTraffic;
+use traffic::orders::{MeshSender, NodeAddress, TaskLocation, TrafficRequest};
+use traffic::stats::StatsByService;
+use traffic::table::MeshTable;
+use transport::{Peer, StreamOpener, TransportStream};
 
-pub use self::attach::{Bridge, LocalTasks, remove_process_rules};
-use self::dns::TaskDirectory;
+pub use self::attach::{LocalTasks, remove_process_rules};
 use self::listeners::Listeners;
 use self::problems::{MeshProblems, ProblemTracker};
-pub use self::redirect::program::missing_network_programs;
-use self::table::MeshTable;
-use self::traffic::MeshTraffic;
 use crate::agent::AgentHandle;
-use crate::session::StreamOpener;
-use crate::traffic::http::stats::{ResponsesByVersion, write_metrics};
-use crate::traffic::orders::{NodeAddress, TaskLocation, TrafficRequest};
-use crate::traffic::stats::StatsByService;
+pub use crate::machine::program::missing_network_programs;
 
 /// Maximum number of requests to wake a service that wait for the session. The oldest ones are dropped.
 const WAKES_MAX: usize = 256;
-
-/// Returns the address of another node, and `true` if gossip considers the node alive. Returns `None` for an unknown
-/// node.
-pub type PeerLookup = Arc<dyn Fn(NodeId) -> Option<(Peer, bool)> + Send + Sync>;
-
-/// The node that requests a connection to a task.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct MeshSender {
-    pub node: NodeId,
-    /// `true` if the node is currently a manager. A manager certificate is not sufficient, because a demoted node keeps
-    /// it for a short time.
-    pub is_manager: bool,
-}
 
 /// Starts a traffic process that receives its orders from the given socket. Returns `None` in tests that run it in their
 /// own process.

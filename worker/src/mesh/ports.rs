@@ -10,18 +10,19 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::ports::PortProtocol;
-use common::policy::connections::HOST_IP_LABEL;
 use common::shutdown::BackgroundTasks;
-use common::wire::http::HttpTable;
+use model::object::ports::PortProtocol;
+use model::policy::connections::HOST_IP_LABEL;
+use model::wire::http::HttpTable;
 use tokio::net::TcpSocket;
+use traffic::marks::mark;
+use traffic::orders::ListenerId;
+use traffic::table::{MeshTable, PublishedPort};
 
-use super::foreign_ports::{ForeignPorts, PortUsers};
+use super::MeshState;
 use super::problems::TrafficProblem;
-use super::redirect::socket::mark;
-use super::table::{MeshTable, PublishedPort};
-use super::{MeshState, holder};
-use crate::traffic::orders::ListenerId;
+use crate::machine::foreign_ports::{ForeignPorts, PortUsers};
+use crate::machine::holder;
 
 /// Maximum number of connections to one published port that the kernel queues until they are accepted.
 const MESH_BACKLOG_MAX: u32 = 4096;

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use common::limits::MESH_PROBLEMS_MAX;
-use common::object::node::{NodeProblem, NodeProblemKind};
+use model::limits::MESH_PROBLEMS_MAX;
+use model::object::node::{NodeProblem, NodeProblemKind};
 use tokio::sync::watch;
 use tracing::{info, warn};
-
-use super::table::PublishedPort;
+use traffic::table::PublishedPort;
 
 /// Current problems of the mesh on this node: published ports on which it cannot listen, and functions that are not
 /// available to tasks. Subscribers are notified of each change.
@@ -120,7 +119,7 @@ impl ProblemTracker {
 
 #[cfg(test)]
 mod tests {
-    use common::object::ports::PortProtocol;
+    use model::object::ports::PortProtocol;
 
     use super::*;
 

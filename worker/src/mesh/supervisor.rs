@@ -12,23 +12,24 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::TaskId;
-use common::transport::mux::{Mux, MuxLane, MuxRole};
+use model::object::TaskId;
 use nix::fcntl::OFlag;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, pipe2};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
-use tokio::net::{UnixStream, unix::pipe};
+use tokio::net::UnixStream;
+use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{info, warn};
+use traffic::channel::FileChannel;
+use traffic::orders::{ListenerId, TrafficGreeting, TrafficOrder, TrafficRequest};
+use traffic::process::{self, SOCKET_NAME};
+use transport::mux::{Mux, MuxLane, MuxRole};
 
 use super::feed::{OrderFeed, PreparedOrder};
 use super::listeners::ListenerFiles;
 use super::problems::TrafficProblem;
 use super::{MeshState, relay};
-use crate::traffic::channel::FileChannel;
-use crate::traffic::orders::{ListenerId, TrafficGreeting, TrafficOrder, TrafficRequest};
-use crate::traffic::process::{self, SOCKET_NAME};
 
 /// Maximum time in which a traffic process must greet the daemon, or receive an order.
 const TRAFFIC_WAIT: Duration = Duration::from_secs(10);

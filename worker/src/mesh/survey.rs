@@ -7,13 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::TaskId;
-use common::object::ports::PortProtocol;
+use model::object::TaskId;
+use model::object::ports::PortProtocol;
 use tokio::time::{Instant, sleep, timeout_at};
+use traffic::orders::TaskLocation;
+use traffic::socket_table;
 
-use super::{MeshState, holder, socket_table};
-use crate::runtime::process::procfs;
-use crate::traffic::orders::TaskLocation;
+use super::MeshState;
+use crate::machine::{holder, procfs};
 
 /// Time between two rounds while there are new tasks.
 const ROUND_PAUSE: Duration = Duration::from_millis(250);

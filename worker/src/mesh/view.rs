@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::engine_api::convert::port_to_api;
-use common::engine_api::mesh::{MeshConnections, MeshEndpoint, MeshLatency, MeshNetwork, MeshService};
-use common::object::TaskId;
-use common::wire::mesh::{self as wire, EndpointState, RoutedServiceNetwork};
-
-use super::table::{KnownService, MeshTable};
-use crate::traffic::stats::{StatsByService, TaskStats};
+use model::engine_api::convert::port_to_api;
+use model::engine_api::mesh::{MeshConnections, MeshEndpoint, MeshLatency, MeshNetwork, MeshService};
+use model::object::TaskId;
+use model::wire::mesh as wire;
+use model::wire::mesh::{EndpointState, RoutedServiceNetwork};
+use traffic::stats::{StatsByService, TaskStats};
+use traffic::table::{KnownService, MeshTable};
 
 pub fn services(table: &MeshTable, taken: &StatsByService, served: &StatsByService) -> Vec<MeshService> {
     table.services().map(|known| service(known, taken, served)).collect()
@@ -22,7 +22,7 @@ fn service(known: &KnownService, taken: &StatsByService, served: &StatsByService
         &known.service;
     let (taken, served) = (taken.get(id), served.get(id));
     let of_task = |task: TaskId| {
-        let counts = |of: Option<&crate::traffic::stats::ServiceStats>| of?.tasks.get(&task).map(connections);
+        let counts = |of: Option<&traffic::stats::ServiceStats>| of?.tasks.get(&task).map(connections);
         (counts(taken).unwrap_or_default(), counts(served).unwrap_or_default())
     };
     let mut endpoints: Vec<&wire::RoutedEndpoint> = known.endpoints.iter().collect();
@@ -107,10 +107,10 @@ fn milliseconds(time: Duration) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::table::tests::{endpoint, service, table};
     use super::*;
-    use crate::traffic::stats::ConnectionStats;
-    use common::object::{NetworkId, ServiceId};
+    use model::object::{NetworkId, ServiceId};
+    use traffic::stats::ConnectionStats;
+    use traffic::testing::{endpoint, service, table};
 
     #[test]
     fn what_is_known_is_shown_with_what_was_counted() {

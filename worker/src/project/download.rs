@@ -5,16 +5,16 @@
 
 use std::io::{self, Cursor, Read};
 
-use common::blob::{BlobFolder, fetch_blob};
-use common::error_chain::Report;
-use common::object::project_blobs::{BlobDigest, ProjectBlobs};
-use common::transport::{Peer, StreamKind};
+use common::blob::BlobFolder;
+use model::error_chain::Report;
+use model::object::project_blobs::{BlobDigest, ProjectBlobs};
 use tokio::sync::MutexGuard;
 use tracing::warn;
+use transport::blob_client::fetch_blob;
+use transport::{Peer, StreamKind, StreamOpener};
 
 use super::ProjectFolders;
-use crate::session::StreamOpener;
-use crate::volume::handle::invalid;
+use crate::folder::handle::invalid;
 
 /// The exclusive use of the node's folder for downloaded blobs.
 pub struct BlobDownload<'a> {

@@ -15,7 +15,6 @@
 //!
 //! Not here: the mounts of containers (`runtime::docker::project`). All functions that are not `async` block.
 
-pub(crate) mod compare;
 mod download;
 #[cfg(test)]
 mod tests;
@@ -27,19 +26,19 @@ use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
 use common::disk;
-use common::object::TaskId;
-use common::object::project::{ChangedFiles, ProjectFolderName};
-use common::object::project_archive::ProjectArchive;
-use common::wire::codec;
+use model::object::TaskId;
+use model::object::project::{ChangedFiles, ProjectFolderName};
+use model::object::project_archive::ProjectArchive;
+use model::wire::codec;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use self::compare::VerifiedFiles;
 pub use self::download::BlobDownload;
 use self::unpack::unpack;
 pub use self::unpack::{needs_seed, seed_volume};
-use crate::folder_helper::{changed_files, remove};
-use crate::volume::handle::{invalid, unless_missing};
+use crate::folder::compare::VerifiedFiles;
+use crate::folder::handle::{invalid, unless_missing};
+use crate::folder::helper::{changed_files, remove};
 
 const CLAIMS_KIND: &str = "project-claims";
 const ARCHIVE_KIND: &str = "project-archive";

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use common::blob::BlobFolder;
-use common::object::project_archive::{ProjectContent, ProjectEntry};
+use model::object::project_archive::{ProjectContent, ProjectEntry};
 
 use super::*;
 

@@ -10,10 +10,10 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use common::blob::BlobFolder;
-use common::object::project_archive::{ProjectArchive, ProjectContent};
+use model::object::project_archive::{ProjectArchive, ProjectContent};
 
 use super::download::BlobContentReader;
-use crate::volume::handle::{invalid, remove};
+use crate::folder::handle::{invalid, remove};
 
 /// Files never get the setuid or setgid bit: an operator could otherwise place a program on the node that runs as root.
 const FILE_MODE_MASK: u32 = 0o777;

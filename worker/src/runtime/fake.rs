@@ -13,21 +13,22 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::limits::STOP_GRACE_DEFAULT;
-use common::object::TaskId;
-use common::object::ports::PortConfig;
-use common::object::service::RuntimeKind;
-use common::object::task::ContainerStatus;
-use common::time::{Clock, Monotonic, Timestamp};
-use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use model::limits::STOP_GRACE_DEFAULT;
+use model::object::TaskId;
+use model::object::ports::PortConfig;
+use model::object::service::RuntimeKind;
+use model::object::task::ContainerStatus;
+use model::time::{Clock, Monotonic, Timestamp};
+use model::wire::logs::LogLine;
 use tokio::sync::Notify;
+use traffic::task_port::TaskAddresses;
 
 use self::logs::FakeLogReader;
 use super::{
-    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskAddresses, TaskExit, TaskFile,
-    TaskHealth, TaskRuntime, TaskSetup,
+    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskExit, TaskFile, TaskHealth,
+    TaskRuntime, TaskSetup,
 };
 
 /// Lowest port number that is assigned to tasks with a dynamic host port.

@@ -8,33 +8,36 @@
 //! A runtime performs single steps and keeps no state that it cannot recover: after a restart of the daemon, `look` and
 //! `existing_tasks` return what exists. `task::next_step` decides which step follows.
 
+pub(crate) mod dns_config;
 pub mod docker;
+#[cfg(any(test, feature = "testing"))]
 pub mod fake;
 pub mod files;
+pub(crate) mod first_checks;
 mod port_conflict;
 pub mod process;
 mod steps;
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::data_stamp::{AssignedData, TaskData};
-use common::object::ports::PortConfig;
-use common::object::project::ChangedFiles;
-use common::object::resources::GenericGrant;
-use common::object::sensitive::SensitiveBytes;
-use common::object::service::RuntimeKind;
-use common::object::task::ContainerStatus;
-use common::object::task_error::TaskError;
-use common::object::{Cidr, NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec};
-use common::policy::Labels;
-use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use model::object::data_stamp::{AssignedData, TaskData};
+use model::object::ports::PortConfig;
+use model::object::project::ChangedFiles;
+use model::object::resources::GenericGrant;
+use model::object::sensitive::SensitiveBytes;
+use model::object::service::RuntimeKind;
+use model::object::task::ContainerStatus;
+use model::object::task_error::TaskError;
+use model::object::{Cidr, NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec};
+use model::policy::Labels;
+use model::wire::logs::LogLine;
 use serde::{Deserialize, Serialize};
-
-use crate::mesh::dns::NetworkNotReady;
+use traffic::dns::NetworkNotReady;
+use traffic::task_port::TaskAddresses;
 
 /// A task as a runtime receives it, with expanded templates and its final name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,20 +132,6 @@ pub enum TaskHealth {
     },
 }
 
-/// Where the ports of a task can be reached from its node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TaskAddresses {
-    /// Addresses in the order in which to try them. Empty if the task cannot be reached.
-    pub addresses: Vec<IpAddr>,
-    /// ID of the process from which all processes of the task descend. Only set if the task uses the network of its
-    /// node. Other programs can then listen at the same addresses, and this ID distinguishes the task from them.
-    pub host_process: Option<i32>,
-    /// The ports that a process publishes in host mode. It listens on the published number (`SWARM_PORT_80`), because
-    /// nothing translates this number to the target.
-    #[serde(default)]
-    pub host_ports: Vec<PortConfig>,
-}
-
 /// How a task ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskExit {
@@ -192,8 +181,8 @@ pub struct LogOptions {
     pub stdout: bool,
     pub stderr: bool,
     pub follow: bool,
-    pub since: Option<common::time::Timestamp>,
-    pub until: Option<common::time::Timestamp>,
+    pub since: Option<model::time::Timestamp>,
+    pub until: Option<model::time::Timestamp>,
     /// Maximum number of lines, counted from the end of the log. `None` returns all lines.
     pub tail: Option<u64>,
 }

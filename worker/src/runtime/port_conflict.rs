@@ -1,10 +1,10 @@
 //! Explains why a task with ports in host mode failed: another program of the node may use one of them.
 
-use common::object::ports::PortConfig;
-use common::object::task_error::{TaskCause, TaskError};
+use model::object::ports::PortConfig;
+use model::object::task_error::{TaskCause, TaskError};
 
 use super::blocking;
-use crate::mesh::holder;
+use crate::machine::holder;
 
 /// Returns a message such as `port 80 is in use by nginx (pid 812). Stop it, or publish another port.` if a program
 /// uses one of the ports.

@@ -4,12 +4,12 @@
 //! files, continues nevertheless. The next `look` at the task must wait for this work. Otherwise, `look` could return
 //! that nothing exists, the agent would forget the task, and a container created later would stay on the node forever.
 
-use common::object::TaskId;
+use common::keyed_locks::KeyedLocks;
 use common::shutdown::BackgroundTasks;
+use model::object::TaskId;
 use tokio::sync::oneshot;
 
 use super::RunError;
-use crate::keyed_locks::KeyedLocks;
 
 /// Runs the steps of tasks, such as creating a container, one step per task at a time. A step runs to completion even if
 /// its caller stops waiting. `wait_until_finished` waits for such a step, so that the daemon does not forget a task whose

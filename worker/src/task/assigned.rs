@@ -7,13 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::{PayloadId, ServiceId, TaskId};
-use common::wire::assignment::{
+use model::object::{PayloadId, ServiceId, TaskId};
+use model::wire::assignment::{
     AssignedPayload, AssignedSpec, AssignedTask, AssignmentUpdate, PayloadKey, digest, payload_digest,
     task_digest,
 };
+use traffic::table::{MeshChange, MeshTable as Mesh};
 
-use crate::mesh::table::{MeshChange, MeshTable as Mesh};
 use crate::payloads::{Payloads, TaskPayloads, uses_any};
 
 /// Maximum number of tasks that one node accepts.

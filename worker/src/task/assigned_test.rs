@@ -1,9 +1,10 @@
 //! Tests of `assigned`.
 
+use model::object::{TaskSlot, TaskSpec, TaskState};
+use proptest::prelude::*;
+
 use super::*;
 use crate::payloads::tests::{payload, reference};
-use common::object::{TaskSlot, TaskSpec, TaskState};
-use proptest::prelude::*;
 
 fn spec(number: u64) -> AssignedSpec {
     AssignedSpec {
@@ -65,8 +66,8 @@ fn whole(changed: &[u128], removed: &[u128]) -> AssignmentChanges {
 
 #[test]
 fn mesh_updates_are_applied_and_included_in_digest() {
-    use crate::mesh::table::tests::{endpoint, service};
-    use common::wire::mesh::{MeshUpdate, endpoint_digest, service_digest};
+    use model::wire::mesh::{MeshUpdate, endpoint_digest, service_digest};
+    use traffic::testing::{endpoint, service};
     let mut assigned = NodeAssignments::default();
     let (web, task) = (service(1, 8080), endpoint(1, 1, 1, false));
     let share = service_digest(&web).wrapping_add(endpoint_digest(&task));

@@ -1,15 +1,17 @@
 //! The tasks of this node: their assignments, their state, and the steps that run and stop them.
 //!
 //! - `assigned`: the assignments from the managers. `order`: the desired state of one task.
-//! - `next_step`: decides the next step of a task. `runner`: carries out these steps, one at a time. `slots`: limits
-//!   the number of steps that run in parallel.
+//! - `next_step`: decides the next step of a task. `slots`: limits the number of steps that run in parallel.
 //! - `table`: the current state of all tasks. `outbox`: reports that the managers have not acknowledged.
+//! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
+//!
+//! Not here: carrying out the steps (`agent::runner`).
 
 pub mod assigned;
+pub mod disk;
 pub mod next_step;
 pub mod order;
 pub mod outbox;
-pub mod runner;
 pub mod slots;
 pub mod table;
 pub mod writers;

@@ -8,10 +8,10 @@
 
 use std::time::Duration;
 
-use common::limits::{STEP_RETRY_MAX, STEP_RETRY_MIN};
-use common::object::task::ContainerStatus;
-use common::object::task_error::TaskError;
-use common::object::{TaskState, TaskStatus};
+use model::limits::{STEP_RETRY_MAX, STEP_RETRY_MIN};
+use model::object::task::ContainerStatus;
+use model::object::task_error::TaskError;
+use model::object::{TaskState, TaskStatus};
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::{ObservedTask, RunError, TaskExit, TaskHealth};
@@ -94,7 +94,7 @@ pub struct StatusChange {
     pub ready: bool,
     /// Container of the task. `None` keeps the previously reported container.
     pub container: Option<ContainerStatus>,
-    pub ports: Option<Vec<common::object::ports::PortConfig>>,
+    pub ports: Option<Vec<model::object::ports::PortConfig>>,
 }
 
 /// What to do after a step of a task has failed.
@@ -229,7 +229,7 @@ fn wait_for_payloads(facts: &StepInput<'_>) -> Option<TaskStep> {
 fn running(
     facts: &StepInput<'_>,
     container: &ContainerStatus,
-    ports: &[common::object::ports::PortConfig],
+    ports: &[model::object::ports::PortConfig],
     health: &TaskHealth,
 ) -> TaskStep {
     if let Some(stopping) = facts.stopping {

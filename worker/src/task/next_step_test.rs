@@ -1,9 +1,10 @@
 //! Tests which step follows in each situation, and that the state of a task never goes backwards.
 
-use super::*;
 use TaskState::*;
-use common::object::task_error::TaskError;
+use model::object::task_error::TaskError;
 use proptest::prelude::*;
+
+use super::*;
 
 fn status(state: TaskState) -> TaskStatus {
     TaskStatus { state, ..TaskStatus::default() }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use common::object::TaskState;
-use common::wire::assignment::{AssignedSpec, AssignedTask};
+use model::object::TaskState;
+use model::wire::assignment::{AssignedSpec, AssignedTask};
 use tokio::sync::watch;
 
 use crate::payloads::TaskPayloads;

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use common::limits::{REPORTS_ANSWER_WAIT, REPORTS_PER_MESSAGE_MAX};
-use common::object::{TaskId, TaskStatus};
-use common::time::Monotonic;
-use common::wire::assignment::TaskReport;
+use model::limits::{REPORTS_ANSWER_WAIT, REPORTS_PER_MESSAGE_MAX};
+use model::object::{TaskId, TaskStatus};
+use model::time::Monotonic;
+use model::wire::assignment::TaskReport;
 
 /// Maximum number of messages with task reports that a node can send before the leader acknowledges them.
 const REPORTS_OUTSTANDING_MAX: usize = 4;
@@ -99,7 +99,7 @@ impl ReportOutbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::TaskState::{self, *};
+    use model::object::TaskState::{self, *};
 
     fn status(state: TaskState) -> TaskStatus {
         TaskStatus { state, ..TaskStatus::default() }

@@ -1,8 +1,9 @@
 //! Limits how many steps, such as container starts, run in parallel on one runtime: enough to keep the Docker Engine
 //! busy, but not enough to overload it.
 
-use common::limits::{START_PARALLEL_MAX, STOP_PARALLEL_MAX};
 use std::time::Duration;
+
+use model::limits::{START_PARALLEL_MAX, STOP_PARALLEL_MAX};
 use tokio::sync::Semaphore;
 
 /// Maximum number of tasks of one runtime that are in preparation, including those that wait for an image.

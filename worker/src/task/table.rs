@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::{TaskId, TaskState, TaskStatus};
-use common::wire::assignment::{AssignedSpec, AssignedTask};
+use model::object::{TaskId, TaskState, TaskStatus};
+use model::wire::assignment::{AssignedSpec, AssignedTask};
 use tokio::sync::watch;
+use traffic::task_port::TaskAddresses;
 
 use super::assigned::{AssignedSpecKey, NodeAssignments};
+use super::disk::{RestoredTasks, StoredSpec, StoredTask, TaskRecord};
 use super::next_step::TaskStopReason;
 use super::order::DesiredTask;
 use super::outbox::ReportOutbox;
-use crate::disk::{RestoredTasks, StoredSpec, StoredTask, TaskRecord};
 use crate::payloads::TaskPayloads;
-use crate::runtime::TaskAddresses;
 
 #[derive(Debug, Default)]
 pub struct TaskTable {

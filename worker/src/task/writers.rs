@@ -3,9 +3,9 @@
 //!
 //! Not here: waiting for the other task (`runner::writers`).
 
-use common::object::replica_data::writable_local_data;
-use common::object::volume::local_data;
-use common::object::{TaskId, TaskState, TaskStatus};
+use model::object::replica_data::writable_local_data;
+use model::object::volume::local_data;
+use model::object::{TaskId, TaskState, TaskStatus};
 use tokio::sync::watch;
 
 use super::order::DesiredTask;

@@ -10,21 +10,22 @@ use std::time::Duration;
 
 use common::backup::age_key::PublicBackupKey;
 use common::backup::volume_file;
-use common::object::backup_name::BackupName;
-use common::policy::backup::BackupMode;
-use common::transport::TransportStream;
-use common::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder, TaskCommand};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};
+use model::object::backup_name::BackupName;
+use model::policy::backup::BackupMode;
+use model::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder, TaskCommand};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::timeout;
+use transport::TransportStream;
 
-use super::archive::{self, BoundedFile};
-use super::exchange::{OrderResult, VolumeExchange, blocking, cancelled, folder_of, refused, report};
-use super::folder::VolumeFolder;
+use super::exchange::{OrderResult, VolumeExchange, cancelled, folder_of, refused, report};
 use super::send::SendProgress;
 use super::stage::StageMode;
+use crate::folder::archive::{self, BoundedFile};
+use crate::folder::blocking;
+use crate::folder::volume_folder::VolumeFolder;
 
 /// Maximum time of a backup command or a restore command. After that, the command is killed.
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(24 * 3_600);

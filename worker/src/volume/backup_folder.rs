@@ -5,17 +5,18 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use common::object::backup_name::BackupName;
-use common::transport::TransportStream;
-use common::wire::backups::{BACKUPS_LISTED_MAX, FolderAction};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};
+use model::object::backup_name::BackupName;
+use model::wire::backups::{BACKUPS_LISTED_MAX, FolderAction};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeReport};
 use tokio::time::timeout;
+use transport::TransportStream;
 
-use super::archive::BoundedFile;
 use super::backup::{parse_name, send_file};
-use super::exchange::{OrderResult, VolumeExchange, blocking, refused, report};
-use super::handle::{invalid, unless_missing};
+use super::exchange::{OrderResult, VolumeExchange, refused, report};
 use super::restore::receive_file;
+use crate::folder::archive::BoundedFile;
+use crate::folder::blocking;
+use crate::folder::handle::{invalid, unless_missing};
 
 impl VolumeExchange {
     pub(super) async fn serve_folder(

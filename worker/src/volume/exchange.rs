@@ -7,28 +7,30 @@ use std::io;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::identity::ValueDecryptionKey;
-use common::limits::ENGINE_RETRY_MAX;
-use common::object::NodeId;
-use common::object::project::ProjectFolderName;
-use common::random::SystemRandom;
+use common::frame::{MessageError, expect_message, write_message};
+use common::keyed_locks::KeyedLocks;
 use common::shutdown::BackgroundTasks;
-use common::transport::{TransportError, TransportStream};
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::volumes::{
+use futures_util::future::BoxFuture;
+use model::error_chain::Report;
+use model::identity::ValueDecryptionKey;
+use model::limits::ENGINE_RETRY_MAX;
+use model::object::NodeId;
+use model::object::project::ProjectFolderName;
+use model::random::SystemRandom;
+use model::wire::volumes::{
     VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransferStart,
 };
-use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Semaphore, broadcast, oneshot};
 use tokio::time::timeout;
 use tracing::{debug, info};
+use transport::{TransportError, TransportStream};
 
-use super::folder::VolumeFolder;
-use super::handle::remove;
-use crate::folder_helper::survey;
-use crate::keyed_locks::KeyedLocks;
+use crate::folder::blocking;
+use crate::folder::handle::remove;
+use crate::folder::helper::survey;
+use crate::folder::volume_folder::VolumeFolder;
+use crate::runtime::docker::inspected_data::InspectError;
 use crate::runtime::docker::{EngineCallError, EngineVolume, NamedVolumes};
 
 /// How long the node waits for the first message of a stream, and for the confirmation of a removal.
@@ -80,6 +82,16 @@ impl From<MessageError> for VolumeOrderError {
         match error {
             MessageError::Io(_) | MessageError::Ended => Self::Interrupted,
             MessageError::TooLarge { .. } | MessageError::Decode(_) => refused(Report(&error).to_string()),
+        }
+    }
+}
+
+impl From<InspectError> for VolumeOrderError {
+    fn from(error: InspectError) -> Self {
+        match error {
+            InspectError::Engine(error) => error.into(),
+            InspectError::Disk(error) => error.into(),
+            InspectError::BeingReplaced => refused(error.to_string()),
         }
     }
 }
@@ -290,10 +302,4 @@ pub(super) async fn cancelled(order: &mut (impl AsyncRead + Unpin)) -> VolumeOrd
 
 pub(super) async fn read_order(order: &mut (impl AsyncRead + Unpin)) -> Result<VolumeOrder, MessageError> {
     expect_message(order, VOLUME_MESSAGE_BYTES_MAX).await
-}
-
-pub(super) async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
 }

@@ -3,12 +3,12 @@
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 
-use common::wire::codec;
-use common::wire::volumes::{BaseRecord, FileAttributes, VolumeRecord};
+use model::wire::codec;
+use model::wire::volumes::{BaseRecord, FileAttributes, VolumeRecord};
 
-use super::base::BaseReader;
-use super::handle::remove;
-use super::unpack::FolderUnpacker;
+use crate::folder::base::BaseReader;
+use crate::folder::handle::remove;
+use crate::folder::unpack::FolderUnpacker;
 
 pub fn records(bytes: &[u8]) {
     if let Ok(records) = codec::decode::<Vec<BaseRecord>>(bytes) {

@@ -1,65 +1,18 @@
 //! Finds out which data this node has: for one volume or folder, and for all volumes.
 
-use std::path::PathBuf;
+use model::object::LocalData;
+use model::object::data_stamp::{DataInventory, ExpectedData, FoundData};
+use model::wire::volumes::VolumeReport;
+use transport::TransportStream;
 
-use common::object::LocalData;
-use common::object::data_stamp::{DataInventory, DataStamp, ExpectedData, FoundData};
-use common::random::{Random, SystemRandom};
-use common::transport::TransportStream;
-use common::wire::volumes::VolumeReport;
-
-use super::exchange::{OrderResult, VolumeExchange, blocking, refused, report};
-use super::folder::VolumeFolder;
-use super::stamp;
-use crate::runtime::docker::NamedVolumes;
+use super::exchange::{OrderResult, VolumeExchange, report};
+use crate::folder::{blocking, stamp};
+use crate::runtime::docker::inspected_data::InspectedData;
 
 /// Maximum size of the inventory, which is part of the node's description. Further volumes are left out.
 const INVENTORY_BYTES_MAX: usize = 24 << 10;
 /// Bytes that each volume adds to the inventory in addition to its name, rounded up.
 const INVENTORY_ENTRY_BYTES: usize = 64;
-
-/// The result of inspecting a volume or folder on this node's disk.
-pub struct InspectedData {
-    pub found: FoundData,
-    /// `None` if the daemon cannot access the data.
-    folder: Option<PathBuf>,
-}
-
-impl InspectedData {
-    pub async fn of(engine: &NamedVolumes, data: &LocalData) -> OrderResult<Self> {
-        let without_folder = |found| Ok(Self { found, folder: None });
-        let folder = match data {
-            LocalData::Folder(path) => PathBuf::from(path),
-            LocalData::Volume(name) => match engine.find(name).await? {
-                None => return without_folder(FoundData::Missing),
-                // The engine can see another file system than the daemon.
-                Some(volume) if !volume.is_plain || !volume.folder.exists() => {
-                    return without_folder(FoundData::Unverifiable);
-                }
-                Some(volume) if (VolumeFolder { data: volume.folder.clone() }).is_being_replaced() => {
-                    return Err(refused("its content is being replaced"));
-                }
-                Some(volume) => volume.folder,
-            },
-            LocalData::Project(_) | LocalData::Anonymous(_) => {
-                return without_folder(FoundData::Unverifiable);
-            }
-        };
-        Self::of_folder(folder).await
-    }
-
-    pub async fn of_folder(folder: PathBuf) -> OrderResult<Self> {
-        let path = folder.clone();
-        Ok(Self { found: blocking(move || stamp::find(&path)).await?, folder: Some(folder) })
-    }
-
-    /// Marks accepted data as being in use, and returns its stamp. Returns `None` if the data cannot have a stamp.
-    pub async fn take_into_use(&self, expected: &ExpectedData) -> OrderResult<Option<DataStamp>> {
-        let (Some(folder), expected) = (self.folder.clone(), *expected) else { return Ok(None) };
-        let next = move |found| expected.stamp_for_use(found, SystemRandom.next_u64());
-        Ok(blocking(move || stamp::update(&folder, next)).await?)
-    }
-}
 
 impl VolumeExchange {
     /// Returns the stamps of all volumes, or `None` if the engine does not respond.

@@ -6,27 +6,27 @@ use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
-use common::object::data_stamp::{DataStamp, StampChange};
-use common::policy::Labels;
-use common::policy::access::OperatorAccess;
-use common::transport::TransportStream;
-use common::wire::codec;
-use common::wire::frame::{MessageError, read_frame, write_message};
-use common::wire::volumes::{
+use common::frame::{MessageError, read_frame, write_message};
+use model::object::data_stamp::{DataStamp, StampChange};
+use model::policy::Labels;
+use model::policy::access::OperatorAccess;
+use model::wire::codec;
+use model::wire::volumes::{
     BaseRecord, VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeReport, VolumeTransfer, VolumeTransferStart,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::{info, warn};
+use transport::TransportStream;
 
-use super::base;
 use super::exchange::{
-    IncomingTransfer, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
+    IncomingTransfer, OrderResult, VolumeExchange, cancelled, folder_of, proceed, refused, report,
 };
-use super::folder::VolumeFolder;
-use super::handle::invalid;
-use super::unpack::{FolderUnpacker, UnpackState};
+use crate::folder::handle::invalid;
+use crate::folder::unpack::{FolderUnpacker, UnpackState};
+use crate::folder::volume_folder::VolumeFolder;
+use crate::folder::{base, blocking};
 
 /// Maximum number of records that wait for the disk. The network waits if the queue is full.
 const RECORDS_WAITING_MAX: usize = 32;

@@ -10,11 +10,11 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::folder::VolumeFolder;
-use super::handle::unless_missing;
-use super::pack::PackPass;
-use super::unpack::FolderUnpacker;
-use crate::folder_helper::{HelperPacker, remove};
+use crate::folder::handle::unless_missing;
+use crate::folder::helper::{HelperPacker, remove};
+use crate::folder::pack::PackPass;
+use crate::folder::unpack::FolderUnpacker;
+use crate::folder::volume_folder::VolumeFolder;
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct PlannedVolume {

@@ -8,25 +8,27 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use common::backup::volume_file;
-use common::object::sensitive::SensitiveBytes;
-use common::object::volume_job::RestoreJob;
-use common::time::{Clock, SystemClock};
-use common::transport::TransportStream;
-use common::wire::backups::{BACKUP_CHUNK_BYTES, RestoredVolume, TaskCommand};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use common::clock::SystemClock;
+use model::object::sensitive::SensitiveBytes;
+use model::object::volume_job::RestoreJob;
+use model::time::Clock;
+use model::wire::backups::{BACKUP_CHUNK_BYTES, RestoredVolume, TaskCommand};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::{info, warn};
+use transport::TransportStream;
 
-use super::archive::BoundedFile;
 use super::backup::{BlockingPipe, ThreadProgress, supervise_thread, temporary_file};
-use super::exchange::{OrderResult, VolumeExchange, blocking, folder_of, read_order, refused, report};
-use super::extract::extract;
-use super::folder::VolumeFolder;
-use super::handle::unless_missing;
+use super::exchange::{OrderResult, VolumeExchange, folder_of, read_order, refused, report};
 use super::send::await_proceed;
 use super::stage::StageMode;
-use super::unpack::check_space;
+use crate::folder::archive::BoundedFile;
+use crate::folder::blocking;
+use crate::folder::extract::extract;
+use crate::folder::handle::unless_missing;
+use crate::folder::unpack::check_space;
+use crate::folder::volume_folder::VolumeFolder;
 
 /// A backup in a temporary file.
 struct ReceivedBackup {

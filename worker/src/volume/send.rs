@@ -4,17 +4,18 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::ENGINE_RETRY_MAX;
-use common::object::LocalData;
-use common::time::{Clock, SystemClock};
-use common::transport::TransportStream;
-use common::wire::codec;
-use common::wire::frame::{MessageError, expect_message, write_frame, write_message};
-use common::wire::volumes::{
+use common::clock::SystemClock;
+use common::frame::{MessageError, expect_message, write_frame, write_message};
+use model::error_chain::Report;
+use model::limits::ENGINE_RETRY_MAX;
+use model::object::LocalData;
+use model::time::Clock;
+use model::wire::codec;
+use model::wire::volumes::{
     BaseRecord, VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeRecord, VolumeReport, VolumeTransfer,
     VolumeTransferStart,
 };
@@ -22,17 +23,18 @@ use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tracing::warn;
+use transport::TransportStream;
 
-use super::base;
 use super::exchange::{
-    MESSAGE_WAIT, OrderResult, VolumeExchange, blocking, cancelled, folder_of, proceed, refused, report,
+    MESSAGE_WAIT, OrderResult, VolumeExchange, cancelled, folder_of, proceed, refused, report,
 };
-use super::folder::VolumeFolder;
-use super::handle::{invalid, remove};
-use super::inspect::InspectedData;
-use super::pack::{PackPass, RecordSink};
-use crate::folder_helper::{HelperPacker, survey};
+use crate::folder::handle::{invalid, remove};
+use crate::folder::helper::{HelperPacker, survey};
+use crate::folder::pack::{PackPass, RecordSink};
+use crate::folder::volume_folder::VolumeFolder;
+use crate::folder::{base, blocking};
 use crate::runtime::docker::NamedVolumes;
+use crate::runtime::docker::inspected_data::InspectedData;
 
 /// Maximum number of passes while the volumes are in use. They end earlier if a pass no longer halves the changes.
 const LIVE_PASSES_MAX: usize = 5;

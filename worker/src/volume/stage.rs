@@ -6,19 +6,20 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use common::transport::TransportStream;
-use common::wire::frame::expect_message;
-use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VolumeTransfer};
+use common::frame::expect_message;
+use model::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VolumeTransfer};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::runtime::Handle;
+use transport::TransportStream;
 
 use super::backup::supervise;
-use super::exchange::{OrderResult, VolumeExchange, blocking};
-use super::folder::VolumeFolder;
-use super::pack::PackPass;
+use super::exchange::{OrderResult, VolumeExchange};
 use super::send::{OutgoingTransfer, SendProgress, await_proceed};
-use super::unpack::{FolderUnpacker, UnpackState, check_space};
-use crate::folder_helper::{HelperPacker, survey};
+use crate::folder::blocking;
+use crate::folder::helper::{HelperPacker, survey};
+use crate::folder::pack::PackPass;
+use crate::folder::unpack::{FolderUnpacker, UnpackState, check_space};
+use crate::folder::volume_folder::VolumeFolder;
 
 /// What keeps the containers from writing during the last pass.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::io::Write;
 use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
 
-use common::object::container::ContainerSpec;
-use common::object::resources::{Requirements, ResourceLimits};
-use common::object::{NetworkId, TaskSpec};
+use model::object::container::ContainerSpec;
+use model::object::resources::{Requirements, ResourceLimits};
+use model::object::{NetworkId, TaskSpec};
 use tokio::time::timeout;
 use worker::runtime::{RunError, TaskSetup};
 

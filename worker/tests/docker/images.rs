@@ -4,16 +4,14 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Weak};
 
-use common::object::container::ContainerSpec;
-use common::object::image::{ImageContent, parse_digest};
-use common::transport::{Peer, StreamKind, TransportStream};
-use common::wire::frame::{expect_message, read_message, write_message};
-use common::wire::images::{
-    ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart,
-};
+use common::frame::{expect_message, read_message, write_message};
+use model::object::container::ContainerSpec;
+use model::object::image::{ImageContent, parse_digest};
+use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
+use transport::{Peer, StreamKind, TransportStream};
 use worker::runtime::RunError;
 use worker::runtime::docker::ImageNodes;
 
@@ -66,7 +64,7 @@ fn connect(receiver: &Arc<DockerTestNode>, sender: Sender) -> SendResults {
     }
     let (node, reported) = (Arc::downgrade(receiver), results.clone());
     receiver.images.connect(ImageNodes {
-        managers: Arc::new(move || vec![Peer { node: common::object::NodeId::default(), addr }]),
+        managers: Arc::new(move || vec![Peer { node: model::object::NodeId::default(), addr }]),
         find: Arc::new(|_| None),
         open: Arc::new(move |_, kind| {
             assert_eq!(kind, StreamKind::ImageRequest);

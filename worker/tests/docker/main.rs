@@ -21,22 +21,23 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-use common::object::TaskSpec;
-use common::object::container::{
+use futures_util::StreamExt;
+use model::object::TaskSpec;
+use model::object::container::{
     ContainerExtensions, ContainerSpec, DnsConfig, HealthCheck, Mount, MountKind, TmpfsOptions, Ulimit,
     VolumeOptions,
 };
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::resources::{Requirements, ResourceLimits, ResourceReservations};
-use common::object::service::NetworkAttachment;
-use common::time::Timestamp;
-use common::wire::logs::LogStream;
-use futures_util::StreamExt;
-use support::{DockerTestNode, SOON, everything, shell, texts};
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::resources::{Requirements, ResourceLimits, ResourceReservations};
+use model::object::service::NetworkAttachment;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 use tokio::time::timeout;
-use worker::mesh::port_owner::PortOwners;
-use worker::mesh::task_port::{self, TaskPortError};
-use worker::runtime::{LogOptions, ObservedTask, RunError, TaskAddresses, TaskHealth};
+use traffic::task_port::{self, TaskAddresses, TaskPortError};
+use worker::machine::port_owner::PortOwners;
+use worker::runtime::{LogOptions, ObservedTask, RunError, TaskHealth};
+
+use support::{DockerTestNode, SOON, everything, shell, texts};
 
 #[tokio::test]
 async fn task_runs_from_prepare_to_remove() {
@@ -457,7 +458,7 @@ fn page(to: SocketAddr) -> String {
 async fn logs_are_read_by_line() {
     use LogStream::{Stderr, Stdout};
     let Some(node) = DockerTestNode::of("logs_are_read_by_line") else { return };
-    let begun = Timestamp(common::time::Clock::now(&common::time::SystemClock).0 - 1);
+    let begun = Timestamp(model::time::Clock::now(&common::clock::SystemClock).0 - 1);
     let line = "echo one; echo two >&2; until [ -e /tmp/go ]; do sleep 0.05; done; printf three";
     let task = node.task(shell(line));
     node.run(&task).await;

@@ -4,15 +4,15 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, RwLock};
 
-use common::object::container::{ContainerSpec, DnsConfig};
-use common::object::ports::EndpointMode;
-use common::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
-use common::random::SystemRandom;
-use common::time::SystemClock;
-use common::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
-use worker::mesh::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
-use worker::mesh::names::{DnsClient, Zone};
-use worker::mesh::table::KnownService;
+use common::clock::SystemClock;
+use model::object::container::{ContainerSpec, DnsConfig};
+use model::object::ports::EndpointMode;
+use model::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
+use model::random::SystemRandom;
+use model::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
+use traffic::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
+use traffic::names::{DnsClient, Zone};
+use traffic::table::KnownService;
 use worker::runtime::TaskSetup;
 
 use crate::support::{DockerTestNode, shell};

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use common::object::TaskSpec;
-use common::object::container::ContainerSpec;
-use common::object::sensitive::Sensitive;
+use model::object::TaskSpec;
+use model::object::container::ContainerSpec;
+use model::object::sensitive::Sensitive;
 use worker::runtime::{ObservedTask, RunError};
 
 use crate::support::{DockerTestNode, IMAGE, docker, skipped};

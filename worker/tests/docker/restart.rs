@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use common::object::container::ContainerSpec;
-use common::object::service::NetworkAttachment;
-use common::object::{NetworkId, TaskSpec};
+use model::object::container::ContainerSpec;
+use model::object::service::NetworkAttachment;
+use model::object::{NetworkId, TaskSpec};
 use tokio::time::timeout;
 use worker::runtime::ObservedTask;
 

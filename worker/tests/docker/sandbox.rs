@@ -3,10 +3,10 @@
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 
-use common::object::container::{ContainerExtensions, ContainerSpec, Mount, MountKind};
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::{NetworkId, TaskSpec};
-use worker::runtime::docker::is_container_address;
+use model::object::container::{ContainerExtensions, ContainerSpec, Mount, MountKind};
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::{NetworkId, TaskSpec};
+use traffic::bridges::is_container_address;
 use worker::runtime::{RunError, TaskSetup};
 
 use crate::support::{DockerTestNode, shell};

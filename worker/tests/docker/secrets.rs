@@ -4,9 +4,9 @@
 use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
-use common::object::PayloadKind;
-use common::object::container::ContainerSpec;
-use common::object::sensitive::SensitiveBytes;
+use model::object::PayloadKind;
+use model::object::container::ContainerSpec;
+use model::object::sensitive::SensitiveBytes;
 use tokio::time::timeout;
 use worker::runtime::{ObservedTask, RunError, TaskFile, TaskSetup};
 

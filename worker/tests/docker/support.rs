@@ -6,17 +6,17 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::container::ContainerSpec;
-use common::object::service::NetworkAttachment;
-use common::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot, TaskSpec};
-use common::random::SystemRandom;
 use common::shutdown::BackgroundTasks;
-use common::wire::logs::{LogLine, LogStream};
 use futures_util::StreamExt;
+use model::object::container::ContainerSpec;
+use model::object::service::NetworkAttachment;
+use model::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot, TaskSpec};
+use model::random::SystemRandom;
+use model::wire::logs::{LogLine, LogStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use worker::mesh::Bridge;
-use worker::mesh::dns::TaskDirectory;
+use traffic::dns::TaskDirectory;
+use worker::machine::Bridge;
 use worker::runtime::docker::{DockerRuntime, DockerSettings, ImageExchange};
 use worker::runtime::files::TaskFiles;
 use worker::runtime::{LogOptions, ObservedTask, Predecessor, RunError, TaskHealth, TaskRuntime, TaskSetup};
@@ -338,7 +338,7 @@ impl DockerTestNode {
 struct NoApi;
 
 impl worker::runtime::docker::TaskApiSockets for NoApi {
-    fn open(&self, grant: common::object::task_socket::TaskGrant) -> Result<PathBuf, RunError> {
+    fn open(&self, grant: model::object::task_socket::TaskGrant) -> Result<PathBuf, RunError> {
         panic!("task {} requests a socket", grant.task)
     }
 

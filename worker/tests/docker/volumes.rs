@@ -1,6 +1,6 @@
 //! Anonymous volumes of containers that replace each other.
 
-use common::object::container::{ContainerSpec, Mount};
+use model::object::container::{ContainerSpec, Mount};
 use worker::runtime::docker::{LeftoverScope, remove_leftovers};
 use worker::runtime::{Predecessor, RunError, TaskSetup};
 

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::NetworkId;
-use common::object::container::HealthCheck;
-use common::object::service::NetworkAttachment;
+use model::object::NetworkId;
+use model::object::container::HealthCheck;
+use model::object::service::NetworkAttachment;
 use worker::runtime::{TaskRuntime, TaskSetup};
 
 use crate::world::{ProcessTestNode, eventually, processes, shell};

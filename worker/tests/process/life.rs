@@ -3,9 +3,9 @@
 use std::fs;
 use std::time::Duration;
 
-use common::object::container::HealthCheck;
-use common::object::ports::{PortConfig, PublishMode};
 use futures_util::{FutureExt, StreamExt};
+use model::object::container::HealthCheck;
+use model::object::ports::{PortConfig, PublishMode};
 use worker::runtime::{LogOptions, ObservedTask, RunError, TaskHealth, TaskRuntime};
 
 use crate::world::{ProcessTestNode, eventually, everything, processes, shell, shell_with, task, within};

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use common::object::container::{Privileges, Ulimit};
+use model::object::container::{Privileges, Ulimit};
 use worker::runtime::TaskSetup;
 
 use crate::world::{ProcessTestNode, shell, shell_with};

@@ -1,11 +1,12 @@
 //! Tests the logs of process tasks.
 
-use common::object::container::DriverConfig;
-use common::time::Timestamp;
-use common::wire::logs::LogStream;
-use futures_util::StreamExt;
 use std::io::Write;
 use std::sync::Arc;
+
+use futures_util::StreamExt;
+use model::object::container::DriverConfig;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 use worker::runtime::{LogOptions, RunError, TaskRuntime};
 
 use crate::world::{ProcessTestNode, everything, shell, task, within};
@@ -66,8 +67,8 @@ async fn followed_log_ends_at_until_or_removal() {
     let world = ProcessTestNode::new();
     let silent = shell("echo ready; exec sleep 1000");
     world.start(&silent).await;
-    use common::time::Clock;
-    let soon = common::time::SystemClock.now().plus(std::time::Duration::from_millis(200));
+    use model::time::Clock;
+    let soon = common::clock::SystemClock.now().plus(std::time::Duration::from_millis(200));
     let options = LogOptions { follow: true, until: Some(soon), ..everything() };
     assert_eq!(world.logs(&silent, options).await, ["ready\n"]);
     let options = LogOptions { follow: true, tail: Some(0), ..everything() };

@@ -2,9 +2,9 @@
 
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
-use common::object::ports::{PortConfig, PublishMode};
-use worker::mesh::port_owner::PortOwners;
-use worker::mesh::task_port::{TaskPortError, connect, find_udp};
+use model::object::ports::{PortConfig, PublishMode};
+use traffic::task_port::{TaskPortError, connect, find_udp};
+use worker::machine::port_owner::PortOwners;
 use worker::runtime::{TaskRuntime, TaskSetup};
 
 use crate::world::{ProcessTestNode, shell, within};

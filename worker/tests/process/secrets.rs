@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use common::object::PayloadKind;
-use common::object::sensitive::SensitiveBytes;
+use model::object::PayloadKind;
+use model::object::sensitive::SensitiveBytes;
 use worker::runtime::{RunError, TaskFile, TaskRuntime, TaskSetup};
 
 use crate::world::{DEADLINE, ProcessTestNode, everything, shell, within};

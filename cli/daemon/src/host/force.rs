@@ -1,11 +1,11 @@
 //! `swarm init --force-new-cluster`: builds a cluster with one manager from the state of this manager.
 
 use common::disk::DiskError;
-use common::error_chain::Report;
-use common::object::NodeId;
-use common::wire::session::GoodbyeReason;
 use manager::api::{ApiError, InitOptions};
 use manager::raft;
+use model::error_chain::Report;
+use model::object::NodeId;
+use model::wire::session::GoodbyeReason;
 
 use super::{NodeHost, NodePhase, choose, new_cluster, phase_after_error};
 use crate::state::NodeFile;

@@ -1,12 +1,13 @@
 //! Leaves the cluster: gives up the manager role, stops the tasks and deletes the node's files.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use common::limits::LEAVE_TASKS_WAIT;
-use common::object::{NodeRole, NodeSpec};
-use common::wire::session::GoodbyeReason;
 use manager::api::{ClusterControl, NodeFailure};
 use manager::store::{ObjectWrite, ProposedChange};
+use model::limits::LEAVE_TASKS_WAIT;
+use model::object::{NodeRole, NodeSpec};
+use model::wire::session::GoodbyeReason;
 use tracing::warn;
 use worker::runtime::docker::LeftoverScope;
 
@@ -14,7 +15,6 @@ use super::super::leftovers;
 use super::super::running::{RunningNode, remove_folder};
 use super::super::state::NodeFile;
 use super::{NodeHost, NodePhase};
-use std::time::Duration;
 
 /// How long a manager that leaves the cluster waits until the other managers have removed it from the Raft group.
 const LEAVE_WAIT: Duration = Duration::from_secs(8);
@@ -99,7 +99,7 @@ impl NodeHost {
             file.delete_at_start = true;
             file.save(folder)?;
         }
-        worker::traffic::process::end(folder.path());
+        traffic::process::end(folder.path());
         remove_folder(folder.raft_folder())?;
         folder.blob_folder().remove_all()?;
         remove_folder(folder.tasks_folder())?;

@@ -1,8 +1,8 @@
 //! `swarm init` ends when clients of the API see the new node as ready.
 
-use common::limits::JOIN_WAIT;
-use common::object::{Node, NodeState, Version};
 use manager::api::ApiError;
+use model::limits::JOIN_WAIT;
+use model::object::{Node, NodeState, Version};
 
 use super::NodeHost;
 

@@ -1,10 +1,12 @@
 //! Operations on encrypted data: unlocks this manager, and restores a backup of a cluster.
 
-use common::error_chain::Report;
-use common::identity::{IdentityFile, IdentityFileError, StoredIdentity, UnlockKey, file as identity_file};
-use common::object::NodeId;
 use manager::api::{ApiError, RestoreOptions};
+use model::error_chain::Report;
+use model::identity::UnlockKey;
+use model::object::NodeId;
 use tracing::info;
+use transport::identity_file;
+use transport::identity_file::{IdentityFile, IdentityFileError, StoredIdentity};
 
 use super::{LockedState, NodeHost, NodePhase, choose, port};
 use crate::restore::restore;

@@ -3,8 +3,9 @@
 use std::fs;
 use std::sync::OnceLock;
 
-use common::metrics::MetricsPage;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::metrics::MetricsPage;
+use model::time::{Clock, Timestamp};
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeVal;
 

@@ -8,8 +8,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::metrics::CONTENT_TYPE as PAGE_TYPE;
 use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
@@ -19,6 +17,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use model::error_chain::Report;
+use model::metrics::CONTENT_TYPE as PAGE_TYPE;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tracing::{debug, warn};

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::NodeRole;
-use common::transport::{
-    IncomingStream, PeerIdentity, StreamKind, Transport, TransportError, TransportStream,
-};
 use manager::api::TaskContainerServer;
 use manager::manager::OpenLocalStream;
+use model::object::NodeRole;
+use traffic::orders::MeshSender;
+use transport::{
+    IncomingStream, PeerIdentity, StreamKind, StreamOpener, Transport, TransportError, TransportStream,
+};
 use worker::agent::AgentHandle;
 use worker::lease::Leases;
-use worker::mesh::{Mesh, MeshSender};
+use worker::mesh::Mesh;
 use worker::runtime::docker::ImageExchange;
-use worker::session::StreamOpener;
 use worker::volume::VolumeExchange;
 
 use super::RunningNode;

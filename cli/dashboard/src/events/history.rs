@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use common::engine_api::event::Event;
-use common::limits::{DASHBOARD_EVENTS_MAX, DASHBOARD_LOG_TASKS_MAX};
-use common::time::Timestamp;
+use model::engine_api::event::Event;
+use model::limits::{DASHBOARD_EVENTS_MAX, DASHBOARD_LOG_TASKS_MAX};
+use model::time::Timestamp;
 
 use super::EventKind;
 use super::sentence::{EventMeaning, EventView, Sentence};

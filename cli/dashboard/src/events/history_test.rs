@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::engine_api::event::{Actor, Event};
-use common::limits::DASHBOARD_EVENTS_MAX;
-use common::time::Timestamp;
+use model::engine_api::event::{Actor, Event};
+use model::limits::DASHBOARD_EVENTS_MAX;
+use model::time::Timestamp;
 
 use super::{EventFilter, EventHistory, EventKind, page};
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::event::Event;
+use model::engine_api::event::Event;
 
 use super::EventKind;
 use super::task_group::{TaskChange, TaskGroup};

@@ -1,6 +1,6 @@
 //! Buttons that change the node.
 
-use common::object::AccessRole;
+use model::object::AccessRole;
 
 use super::NodePageData;
 use crate::component::Action;

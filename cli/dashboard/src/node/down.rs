@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use askama::Template;
-use common::object::TaskState;
+use model::object::TaskState;
 
 use super::NodePageData;
 use super::tasks::NodeTask;

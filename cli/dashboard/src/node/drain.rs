@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::convert::node_spec_from_api;
-use common::engine_api::node::Node as ApiNode;
-use common::engine_api::overview::NodeOverview;
-use common::object::node::{EngineDescription, NodeDescription, Platform};
-use common::object::placement::Constraint;
-use common::object::{Node, NodeAvailability, NodeRole};
+use model::engine_api::convert::node_spec_from_api;
+use model::engine_api::node::Node as ApiNode;
+use model::engine_api::overview::NodeOverview;
+use model::object::node::{EngineDescription, NodeDescription, Platform};
+use model::object::placement::Constraint;
+use model::object::{Node, NodeAvailability, NodeRole};
 
 use super::tasks::NodeTask;
 use super::{NodePageData, names};

@@ -13,13 +13,12 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
+use model::engine_api::load::NodeLoad;
+use model::engine_api::node::Node;
+use model::engine_api::overview::{ClusterOverview, NodeOverview};
+use model::engine_api::task::Task;
+
 pub use self::summary::deviation;
-
-use common::engine_api::load::NodeLoad;
-use common::engine_api::node::Node;
-use common::engine_api::overview::{ClusterOverview, NodeOverview};
-use common::engine_api::task::Task;
-
 use self::tasks::NodeTask;
 use crate::page::{Crumb, Page, PageContext, Row};
 use crate::{action, no_leader};

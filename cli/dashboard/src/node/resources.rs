@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use askama::Template;
-use common::engine_api::load::{Load, LoadPoint};
-use common::limits::{LOAD_POINT_TIME, LOAD_POINTS_MAX};
-use common::time::Timestamp;
+use model::engine_api::load::{Load, LoadPoint};
+use model::limits::{LOAD_POINT_TIME, LOAD_POINTS_MAX};
+use model::time::Timestamp;
 
 use super::NodePageData;
 use crate::graph::{Graph, GraphPoint};

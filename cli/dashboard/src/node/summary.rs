@@ -1,9 +1,9 @@
 //! The top of the page: state, properties and problems of the node.
 
 use askama::Template;
-use common::engine_api::node::Node;
-use common::engine_api::problem::Problem;
-use common::time::Timestamp;
+use model::engine_api::node::Node;
+use model::engine_api::problem::Problem;
+use model::time::Timestamp;
 
 use super::NodePageData;
 use super::tasks::NodeTask;

@@ -1,9 +1,9 @@
 //! The table of the tasks that run on the node.
 
 use askama::Template;
-use common::engine_api::task::Task;
-use common::object::TaskState;
-use common::object::stack::STACK_LABEL;
+use model::engine_api::task::Task;
+use model::object::TaskState;
+use model::object::stack::STACK_LABEL;
 
 use super::NodePageData;
 use super::drain::DrainEffect;

@@ -1,12 +1,12 @@
 //! Tests of the page with sample data: the node `worker2` of a small cluster.
 
-use common::engine_api::container::{ContainerSpec, Mount};
-use common::engine_api::load::{Load, LoadPoint, TaskLoad};
-use common::engine_api::node::{ManagerStatus, Node};
-use common::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
-use common::engine_api::task::{Placement, Reservations, Resources, Task, TaskSpec, TaskStatus};
-use common::object::AccessRole;
-use common::time::Timestamp;
+use model::engine_api::container::{ContainerSpec, Mount};
+use model::engine_api::load::{Load, LoadPoint, TaskLoad};
+use model::engine_api::node::{ManagerStatus, Node};
+use model::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
+use model::engine_api::task::{Placement, Reservations, Resources, Task, TaskSpec, TaskStatus};
+use model::object::AccessRole;
+use model::time::Timestamp;
 
 use super::drain::{self, DrainEffect};
 use super::*;
@@ -16,7 +16,7 @@ const GIB: u64 = 1 << 30;
 
 /// Returns the ID of the node with this number, in the format of the API.
 fn id(number: u64) -> String {
-    common::object::NodeId(u128::from(number)).to_string()
+    model::object::NodeId(u128::from(number)).to_string()
 }
 
 fn node(number: u64, hostname: &str, role: &str) -> Node {

@@ -14,7 +14,7 @@ mod sample;
 mod services;
 mod tiles;
 
-use common::engine_api::overview::ClusterOverview;
+use model::engine_api::overview::ClusterOverview;
 
 use crate::events::{self, EventHistory};
 use crate::page::{Page, PageContext, Row};

@@ -3,15 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use askama::Template;
-use common::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
-use common::time::Timestamp;
+use model::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
+use model::time::Timestamp;
 
 use crate::component::{Mark, Shape, Tone};
 use crate::graph::Meter;
 use crate::name::{self, Name};
-use crate::node;
 use crate::part::{ListItems, Part};
-use crate::{link, task, text};
+use crate::{link, node, task, text};
 
 /// Maximum number of tasks in a column. The page of the node shows all tasks.
 const COLUMN_TASKS_MAX: usize = 40;

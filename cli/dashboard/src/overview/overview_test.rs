@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use common::engine_api::event::{Actor, Event};
-use common::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
+use model::engine_api::event::{Actor, Event};
+use model::engine_api::overview::{ClusterOverview, NodeOverview, TaskOverview};
 
 use super::sample::{cluster, node, task};
 use super::{nodes, page};

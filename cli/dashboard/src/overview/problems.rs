@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use common::engine_api::overview::ClusterOverview;
-use common::engine_api::problem::Problem;
-use common::limits::OVERVIEW_PROBLEMS_MAX;
-use common::time::Timestamp;
+use model::engine_api::overview::ClusterOverview;
+use model::engine_api::problem::Problem;
+use model::limits::OVERVIEW_PROBLEMS_MAX;
+use model::time::Timestamp;
 
 use super::{is_new, rollouts};
 use crate::component::{CommandLine, Mark, PastTime};

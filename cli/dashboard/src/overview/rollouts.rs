@@ -1,9 +1,9 @@
 //! Updates and rollbacks in progress, as rows below the problems. A paused update is a problem, and has its own row.
 
-use common::engine_api::overview::{ClusterOverview, ServiceOverview};
-use common::engine_api::problem::ServiceState;
-use common::object::service::UpdateState;
-use common::time::Timestamp;
+use model::engine_api::overview::{ClusterOverview, ServiceOverview};
+use model::engine_api::problem::ServiceState;
+use model::object::service::UpdateState;
+use model::time::Timestamp;
 
 use super::problems::{IssueRow, service_place};
 use crate::component::{CommandLine, PastTime};

@@ -1,10 +1,10 @@
 //! Example data for tests: a cluster with 8 nodes, 2 stacks, 2 problems and an update.
 
-use common::engine_api::load::Load;
-use common::engine_api::overview::{
+use model::engine_api::load::Load;
+use model::engine_api::overview::{
     ClusterOverview, NodeOverview, ServiceOverview, StackOverview, TaskOverview,
 };
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity, ServiceState};
+use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity, ServiceState};
 
 use crate::sample::{NOW, ago};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use common::engine_api::overview::{ClusterOverview, ServiceOverview, StackOverview};
-use common::engine_api::problem::ServiceState;
-use common::limits::LOAD_POINT_TIME;
-use common::object::service::UpdateState;
-use common::time::Timestamp;
+use model::engine_api::overview::{ClusterOverview, ServiceOverview, StackOverview};
+use model::engine_api::problem::ServiceState;
+use model::limits::LOAD_POINT_TIME;
+use model::object::service::UpdateState;
+use model::time::Timestamp;
 
 use crate::component::{CommandLine, Mark, PastTime};
 use crate::graph::Spark;

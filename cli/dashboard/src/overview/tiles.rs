@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use common::engine_api::overview::{ClusterOverview, NodeOverview};
-use common::engine_api::problem::{Problem, ProblemSeverity};
+use model::engine_api::overview::{ClusterOverview, NodeOverview};
+use model::engine_api::problem::{Problem, ProblemSeverity};
 
 use super::nodes::note;
 use crate::component::{Mark, Shape, Tone};

@@ -1,7 +1,7 @@
 //! Why a service does not work, and the next command. `swarm service explain` and `swarm doctor` print the same texts.
 
 use askama::Template;
-use common::engine_api::problem::Problem;
+use model::engine_api::problem::Problem;
 
 use super::ServiceData;
 use crate::component::{CommandLine, Mark, PastTime};

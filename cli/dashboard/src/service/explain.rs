@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use common::object::service::UpdateState;
-use common::time::Timestamp;
+use model::object::service::UpdateState;
+use model::time::Timestamp;
 
 use super::{ServiceData, nanoseconds};
 use crate::component::{CommandLine, Mark, Shape, Tone};

@@ -1,17 +1,17 @@
 //! Top of the page: the state of the service, its settings, and buttons for commands.
 
-use common::engine_api::problem::ServiceState;
-use common::engine_api::service::Port;
-use common::limits::LOAD_POINT_TIME;
-use common::object::AccessRole;
+use model::engine_api::problem::ServiceState;
+use model::engine_api::service::Port;
+use model::limits::LOAD_POINT_TIME;
+use model::object::AccessRole;
 
 use super::{ServiceData, ServiceKind, explain};
 use crate::component::Action;
 use crate::heading::{self, Fact, Heading};
-use crate::name::Name;
+use crate::name::{self, Name};
 use crate::page::PageContext;
 use crate::part::Part;
-use crate::{action, name, text};
+use crate::{action, text};
 
 const COMMAND_CHARS_MAX: usize = 80;
 
@@ -224,7 +224,7 @@ fn pace(data: &ServiceData) -> String {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::service::{Mode, Nothing};
+    use model::engine_api::service::{Mode, Nothing};
 
     use super::super::sample;
     use super::*;

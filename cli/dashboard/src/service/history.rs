@@ -1,7 +1,7 @@
 //! Earlier specs of the service, with the differences between them and the command that returns to each one.
 
 use askama::Template;
-use common::engine_api::service::{SpecDifference, SpecVersion};
+use model::engine_api::service::{SpecDifference, SpecVersion};
 
 use super::{ServiceData, nanoseconds};
 use crate::component::CommandLine;

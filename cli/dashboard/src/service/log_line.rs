@@ -1,7 +1,7 @@
 //! Converts log lines into HTML. Tasks can write anything: HTML, terminal sequences, binary data and endless lines.
 
 use askama::Template;
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use crate::component::{Mark, Shape, Tone};
 use crate::name;

@@ -1,7 +1,7 @@
 //! Frame of the logs. The script of the page appends the lines.
 
 use askama::Template;
-use common::object::service::UpdateState;
+use model::object::service::UpdateState;
 
 use super::ServiceData;
 use crate::component::CommandLine;

@@ -21,12 +21,12 @@ mod tasks;
 use std::collections::BTreeMap;
 
 use askama::Template;
-use common::engine_api::container::ContainerSpec;
-use common::engine_api::load::ServiceLoad;
-use common::engine_api::problem::Problem;
-use common::engine_api::service::{Explanation, Service, SpecVersion, UpdateConfig};
-use common::object::service::UpdateState;
-use common::object::stack::STACK_LABEL;
+use model::engine_api::container::ContainerSpec;
+use model::engine_api::load::ServiceLoad;
+use model::engine_api::problem::Problem;
+use model::engine_api::service::{Explanation, Service, SpecVersion, UpdateConfig};
+use model::object::service::UpdateState;
+use model::object::stack::STACK_LABEL;
 
 use crate::component::Mark;
 use crate::page::{Crumb, Page, PageContext, Row};

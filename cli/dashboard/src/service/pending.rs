@@ -2,7 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use common::engine_api::service::NodeVerdict;
+use model::engine_api::service::NodeVerdict;
 
 use super::ServiceData;
 use crate::component::{Mark, Shape, Tone};

@@ -1,7 +1,7 @@
 //! Table of the HTTP requests that the routes of the service receive, with one row for each version.
 
 use askama::Template;
-use common::engine_api::load::RequestLoad;
+use model::engine_api::load::RequestLoad;
 
 use super::{ServiceData, tasks};
 use crate::part::Part;

@@ -1,7 +1,7 @@
 //! Progress of a rolling update or a rollback, while it is in progress or paused.
 
 use askama::Template;
-use common::engine_api::service::RolloutProgress;
+use model::engine_api::service::RolloutProgress;
 
 use super::{ServiceData, nanoseconds};
 use crate::component::PastTime;
@@ -85,7 +85,7 @@ fn settings(data: &ServiceData, failed: u64) -> Vec<Fact> {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::service::UpdateConfig;
+    use model::engine_api::service::UpdateConfig;
 
     use super::super::sample;
     use super::*;

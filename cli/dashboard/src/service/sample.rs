@@ -1,14 +1,14 @@
 //! Sample data for tests.
 
-use common::engine_api::container::{ContainerSpec, SecretReference};
-use common::engine_api::load::{Load, LoadPoint, ServiceLoad, TaskLoad};
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemSeverity, ServiceState, ServiceVerdict};
-use common::engine_api::service::{
+use model::engine_api::container::{ContainerSpec, SecretReference};
+use model::engine_api::load::{Load, LoadPoint, ServiceLoad, TaskLoad};
+use model::engine_api::problem::{Problem, ProblemCommand, ProblemSeverity, ServiceState, ServiceVerdict};
+use model::engine_api::service::{
     Endpoint, Explanation, Mode, NodeVerdict, Port, Replicated, Service, ServiceSpec, ServiceStatus,
     SlotTask, SpecDifference, SpecVersion, UpdateConfig, UpdateProgress, UpdateStatus, WaitingTask,
 };
-use common::engine_api::task::{NetworkAttachment, Placement, Reservations, Resources, TaskSpec};
-use common::object::stack::STACK_LABEL;
+use model::engine_api::task::{NetworkAttachment, Placement, Reservations, Resources, TaskSpec};
+use model::object::stack::STACK_LABEL;
 
 use super::ServiceData;
 use crate::sample::ago;

@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use common::engine_api::load::{Load, TaskLoad};
-use common::engine_api::service::SlotTask;
-use common::object::AccessRole;
+use model::engine_api::load::{Load, TaskLoad};
+use model::engine_api::service::SlotTask;
+use model::object::AccessRole;
 
 use super::ServiceData;
 use crate::component::{CommandLine, Mark, PastTime, Shape, Tone};
-use crate::name::Name;
+use crate::name::{self, Name};
 use crate::page::PageContext;
 use crate::part::{ListItems, Part};
-use crate::{link, name, task, text};
+use crate::{link, task, text};
 
 #[derive(Template)]
 #[template(path = "service/tasks.html")]
@@ -132,7 +132,7 @@ fn state(task: &SlotTask) -> (Mark, String) {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::task::TaskEvent;
+    use model::engine_api::task::TaskEvent;
 
     use super::super::sample;
     use super::*;

@@ -1,8 +1,8 @@
 //! The revisions of the stack, with the differences between them, and the commands that create new ones.
 
 use askama::Template;
-use common::engine_api::stack::StackRevision;
-use common::object::node::is_safe_in_shell;
+use model::engine_api::stack::StackRevision;
+use model::object::node::is_safe_in_shell;
 
 use super::StackPageData;
 use crate::component::CommandLine;

@@ -5,11 +5,11 @@ mod services;
 #[cfg(test)]
 mod tests;
 
-use common::engine_api::overview::ClusterOverview;
-use common::engine_api::stack::StackRevision;
-use common::object::AccessRole;
-use common::object::node::is_safe_in_shell;
-use common::time::Timestamp;
+use model::engine_api::overview::ClusterOverview;
+use model::engine_api::stack::StackRevision;
+use model::object::AccessRole;
+use model::object::node::is_safe_in_shell;
+use model::time::Timestamp;
 
 use crate::component::Action;
 use crate::heading::Heading;

@@ -1,8 +1,8 @@
 //! The table of the services in the stack.
 
 use askama::Template;
-use common::engine_api::overview::ServiceOverview;
-use common::engine_api::problem::Problem;
+use model::engine_api::overview::ServiceOverview;
+use model::engine_api::problem::Problem;
 
 use super::StackPageData;
 use crate::component::{Mark, Shape, Tone};

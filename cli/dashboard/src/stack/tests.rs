@@ -1,8 +1,8 @@
 //! Tests of the page with sample data.
 
-use common::engine_api::load::Load;
-use common::engine_api::overview::ServiceOverview;
-use common::engine_api::problem::{Problem, ServiceState};
+use model::engine_api::load::Load;
+use model::engine_api::overview::ServiceOverview;
+use model::engine_api::problem::{Problem, ServiceState};
 
 use super::*;
 use crate::sample::{NOW, context};

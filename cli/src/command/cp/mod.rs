@@ -20,8 +20,8 @@ use std::process::ExitCode;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use common::engine_api::ApiErrorKind;
-use common::error_chain::Report;
+use model::engine_api::ApiErrorKind;
+use model::error_chain::Report;
 use serde::Deserialize;
 
 use self::place::path_in_container;

@@ -3,7 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
+use model::time::{Clock, Monotonic};
 
 use crate::parse::size;
 

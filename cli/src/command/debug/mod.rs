@@ -12,9 +12,10 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::engine_api::system::DebugInfo;
-use common::error_chain::Report;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::system::DebugInfo;
+use model::error_chain::Report;
+use model::time::Clock;
 use serde_json::Value;
 
 use crate::client::{ApiClient, ClientError};

@@ -1,7 +1,7 @@
 //! Writes tar archives in the POSIX ustar format. Each file consists of a header block and its content, which is padded
 //! to complete blocks.
 
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 const BLOCK_BYTES: usize = 512;
 /// Maximum length of a file name in the header, in bytes. Longer names are truncated.

@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use common::engine_api::ApiErrorKind;
-use common::engine_api::service::Service;
-use common::engine_api::task::Task;
+use model::engine_api::ApiErrorKind;
+use model::engine_api::service::Service;
+use model::engine_api::task::Task;
 use serde_json::Value;
 
 use crate::client::{ApiClient, ClientError, escape};

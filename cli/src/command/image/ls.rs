@@ -1,6 +1,6 @@
 //! `swarm image ls`: lists the images of all nodes.
 
-use common::engine_api::image::{ClusterImage, ClusterImages};
+use model::engine_api::image::{ClusterImage, ClusterImages};
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write, stderr};
 
-use common::engine_api::image::{ImagePushEvent, ImagePushState};
-use common::limits::IMAGE_PUSH_LINE_BYTES_MAX;
+use model::engine_api::image::{ImagePushEvent, ImagePushState};
+use model::limits::IMAGE_PUSH_LINE_BYTES_MAX;
 
 use crate::client::{ApiClient, escape};
 use crate::exit::{CommandFailure, ExitReason};

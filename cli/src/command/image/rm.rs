@@ -1,6 +1,6 @@
 //! `swarm image rm`: removes images from all nodes.
 
-use common::engine_api::image::ImageRemoval;
+use model::engine_api::image::ImageRemoval;
 
 use crate::client::{ApiClient, escape};
 use crate::exit::{CommandFailure, ExitReason, join_errors};

@@ -1,7 +1,8 @@
 //! `swarm job ls` and `swarm job history`: list the scheduled jobs, and the runs of one job.
 
-use common::engine_api::job::{JobList, JobRunStatus, ScheduledJob};
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::job::{JobList, JobRunStatus, ScheduledJob};
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use super::{PATH, path};

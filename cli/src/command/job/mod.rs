@@ -6,7 +6,7 @@ mod run;
 use std::process::ExitCode;
 
 use clap::Subcommand;
-use common::engine_api::job::{JobList, JobSettingsRequest};
+use model::engine_api::job::{JobList, JobSettingsRequest};
 
 use crate::client::{ApiClient, escape};
 use crate::output::print;

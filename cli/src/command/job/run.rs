@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use common::engine_api::job::{JobRunStatus, JobStarted, ScheduledJob};
-use common::engine_api::service::Service;
-use common::object::job_run::JobRunState;
+use model::engine_api::job::{JobRunStatus, JobStarted, ScheduledJob};
+use model::engine_api::service::Service;
+use model::object::job_run::JobRunState;
 
 use super::{lists, path};
 use crate::client::{ApiClient, ClientError, escape};

@@ -9,8 +9,8 @@ mod screen;
 pub mod stats;
 pub mod top;
 
-use common::engine_api::ApiErrorKind;
-use common::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad};
+use model::engine_api::ApiErrorKind;
+use model::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad};
 
 use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::ExitReason;

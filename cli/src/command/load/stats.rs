@@ -1,7 +1,10 @@
 //! `swarm service stats` and `swarm node stats`: display the load like `docker stats`.
 
-use common::limits::LOAD_VIEW_PERIOD;
-use common::time::{Clock, SystemClock};
+use std::time::Duration;
+
+use common::clock::SystemClock;
+use model::limits::LOAD_VIEW_PERIOD;
+use model::time::Clock;
 use serde_json::Value;
 
 use super::{NO_DATA, request_nodes, request_services, waiting_message};
@@ -12,7 +15,6 @@ use crate::load_view::rows::{LoadRow, LoadTable, fit_columns};
 use crate::output::listing::{ListFlags, ListFormat};
 use crate::output::live::{self, LiveOutput};
 use crate::output::{note, terminal_width};
-use std::time::Duration;
 
 /// How long `swarm service stats --no-stream` and similar commands wait if the leader is new and has no load data yet.
 const LOAD_VIEW_WAIT_MAX: Duration = Duration::from_secs(15);

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::pin::pin;
 use std::time::Duration;
 
-use common::limits::LOAD_VIEW_PERIOD;
+use model::limits::LOAD_VIEW_PERIOD;
 
 use super::screen::FullScreen;
 use super::stats::{self, StatsFlags};

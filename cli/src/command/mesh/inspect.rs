@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use common::engine_api::mesh::{MeshConnections, MeshService};
-use common::object::id::SHORT_ID_LENGTH;
+use model::engine_api::mesh::{MeshConnections, MeshService};
+use model::object::id::SHORT_ID_LENGTH;
 
 use super::{pick, request_view};
 use crate::client::ApiClient;

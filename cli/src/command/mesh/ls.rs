@@ -1,6 +1,6 @@
 //! `swarm mesh ls`: lists the services that are reachable from a node, with their connection counters.
 
-use common::engine_api::mesh::MeshService;
+use model::engine_api::mesh::MeshService;
 use serde_json::{Value, json};
 
 use super::{endpoints, pick, request_view};

@@ -7,7 +7,7 @@ mod pick;
 mod top;
 
 use clap::Subcommand;
-use common::engine_api::mesh::{MeshService, MeshView};
+use model::engine_api::mesh::{MeshService, MeshView};
 
 use crate::client::{ApiClient, ClientError};
 

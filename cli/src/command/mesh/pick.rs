@@ -1,6 +1,6 @@
 //! Selects services from the mesh view of a node, by name or ID, or by filters.
 
-use common::engine_api::mesh::{MeshService, MeshView};
+use model::engine_api::mesh::{MeshService, MeshView};
 
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::natural;
@@ -62,7 +62,7 @@ pub fn matching(
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::mesh::MeshNetwork;
+    use model::engine_api::mesh::MeshNetwork;
 
     use super::*;
 

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use common::engine_api::mesh::{MeshConnections, MeshService, MeshView};
-use common::object::id::SHORT_ID_LENGTH;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::mesh::{MeshConnections, MeshService, MeshView};
+use model::object::id::SHORT_ID_LENGTH;
+use model::time::Clock;
 use serde_json::{Value, json};
 
 use super::{endpoints, pick, request_view};
@@ -133,7 +134,7 @@ fn row(now: &MeshService, before: &MeshService, passed: Duration) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::mesh::MeshLatency;
+    use model::engine_api::mesh::MeshLatency;
 
     use super::*;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use common::engine_api::network::{CreateRequest, Ipam, IpamConfig, NetworkCreated};
-use common::object::Cidr;
-use common::object::network::NETWORK_DRIVER;
+use model::engine_api::network::{CreateRequest, Ipam, IpamConfig, NetworkCreated};
+use model::object::Cidr;
+use model::object::network::NETWORK_DRIVER;
 
 use crate::client::ApiClient;
 use crate::exit::CommandFailure;

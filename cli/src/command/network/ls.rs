@@ -1,6 +1,6 @@
 //! `swarm network ls`: lists the networks of the cluster and of the node's Docker Engine.
 
-use common::engine_api::network::Network;
+use model::engine_api::network::Network;
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;

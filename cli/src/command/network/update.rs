@@ -1,6 +1,6 @@
 //! `swarm network update`: changes the labels of a network.
 
-use common::engine_api::network::UpdateRequest;
+use model::engine_api::network::UpdateRequest;
 
 use crate::client::{ApiClient, escape};
 use crate::exit::CommandFailure;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use common::engine_api::task::Task;
-use common::limits::{
+use common::clock::SystemClock;
+use model::engine_api::task::Task;
+use model::limits::{
     CONVERGE_BLOCKED_MAX, CONVERGE_POLL_MAX, CONVERGE_POLL_MIN, CONVERGE_STALLED_MAX,
     CONVERGE_UNREACHABLE_MAX,
 };
-use common::time::{Clock, SystemClock};
+use model::time::Clock;
 
 use crate::client::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};

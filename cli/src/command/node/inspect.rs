@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use common::engine_api::node::{ManagerStatus, Node};
+use model::engine_api::node::{ManagerStatus, Node};
 use serde_json::{Value, json};
 
 use super::resolve;

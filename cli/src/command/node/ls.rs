@@ -2,9 +2,9 @@
 
 use std::cmp::Ordering;
 
-use common::engine_api::node::Node;
-use common::engine_api::swarm::TlsInfo;
-use common::engine_api::system::SwarmInfo;
+use model::engine_api::node::Node;
+use model::engine_api::swarm::TlsInfo;
+use model::engine_api::system::SwarmInfo;
 use serde::Deserialize;
 use serde_json::{Value, json};
 

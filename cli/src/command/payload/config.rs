@@ -1,7 +1,7 @@
 //! `swarm config`: subcommands and their help.
 
 use clap::Subcommand;
-use common::object::PayloadKind;
+use model::object::PayloadKind;
 
 use super::{create, history, inspect, ls, rm, rotate};
 use crate::client::ApiClient;

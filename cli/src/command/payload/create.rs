@@ -1,8 +1,8 @@
 //! `swarm secret create` and `swarm config create`: create a secret or config.
 
-use common::engine_api::container::Driver;
-use common::engine_api::payload::{PayloadCreated, PayloadSpec};
-use common::object::PayloadKind;
+use model::engine_api::container::Driver;
+use model::engine_api::payload::{PayloadCreated, PayloadSpec};
+use model::object::PayloadKind;
 
 use super::data::{self, DataArgs};
 use super::path;

@@ -9,8 +9,8 @@ use std::str::FromStr;
 use anyhow::Context;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::random::{Random, SystemRandom};
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::random::{Random, SystemRandom};
 
 use crate::exit::CommandFailure;
 
@@ -120,7 +120,7 @@ impl Alphabet {
 
 #[cfg(test)]
 mod tests {
-    use common::random::SeededRandom;
+    use model::random::SeededRandom;
 
     use super::*;
 

@@ -1,9 +1,10 @@
 //! `swarm secret history` and `swarm config history`: list the stored versions of a secret or config, newest first,
 //! with the services that use them.
 
-use common::engine_api::payload::PayloadVersion;
-use common::object::PayloadKind;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::payload::PayloadVersion;
+use model::object::PayloadKind;
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use super::path;

@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::engine_api::payload::Payload;
-use common::object::PayloadKind;
+use model::engine_api::payload::Payload;
+use model::object::PayloadKind;
 use serde_json::{Value, json};
 
 use super::path;

@@ -1,8 +1,9 @@
 //! `swarm secret ls` and `swarm config ls`: list secrets or configs.
 
-use common::engine_api::payload::Payload;
-use common::object::PayloadKind;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::payload::Payload;
+use model::object::PayloadKind;
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use super::path;

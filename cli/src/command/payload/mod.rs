@@ -13,7 +13,7 @@ mod rm;
 mod rotate;
 pub mod secret;
 
-use common::object::PayloadKind;
+use model::object::PayloadKind;
 
 /// Returns the first segment of the API's paths for secrets or configs.
 fn path(kind: PayloadKind) -> &'static str {

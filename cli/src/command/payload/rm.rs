@@ -1,6 +1,6 @@
 //! `swarm secret rm` and `swarm config rm`: remove secrets or configs.
 
-use common::object::PayloadKind;
+use model::object::PayloadKind;
 
 use super::path;
 use crate::client::{ApiClient, escape};

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::engine_api::payload::{PayloadVersion, RotateRequest, Rotated};
-use common::object::PayloadKind;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::payload::{PayloadVersion, RotateRequest, Rotated};
+use model::object::PayloadKind;
+use model::time::Clock;
 
 use super::data::{self, DataArgs};
 use super::path;

@@ -10,8 +10,9 @@ mod start;
 
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
+use std::time::Duration;
 
-use common::engine_api::service::ServiceCreated;
+use model::engine_api::service::ServiceCreated;
 
 use super::exec::terminal::TerminationSignals;
 use super::service::flags::container::ContainerFlags;
@@ -23,7 +24,6 @@ use crate::client::{ApiClient, escape};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::{is_closed_pipe, note, print_line};
 use crate::service_spec;
-use std::time::Duration;
 
 /// How long `swarm run -it` waits for the end of the task after its output has ended. If the task is still running
 /// after this time, the user has detached the terminal.

@@ -15,8 +15,9 @@ use std::task::{Context as PollContext, Poll, ready};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::engine_api::task::Task;
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::task::Task;
+use model::time::{Clock, Monotonic};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::timeout;
 

@@ -2,8 +2,8 @@
 
 use std::ffi::{OsStr, OsString};
 
-use common::engine_api::service::{Service, ServiceSpec};
-use common::random::{Random, SystemRandom};
+use model::engine_api::service::{Service, ServiceSpec};
+use model::random::{Random, SystemRandom};
 
 use super::Args;
 use crate::client::{ApiClient, escape};
@@ -203,7 +203,7 @@ fn generated_name(source: &str, random: &mut dyn Random) -> String {
 #[cfg(test)]
 mod tests {
     use clap::FromArgMatches;
-    use common::random::SeededRandom;
+    use model::random::SeededRandom;
 
     use super::*;
     use crate::arguments::{self, Arguments, Command};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::engine_api::task::Task;
-use common::object::TaskState;
+use model::engine_api::task::Task;
+use model::object::TaskState;
 
 use super::OneOffService;
 use crate::client::{ApiClient, ClientError};

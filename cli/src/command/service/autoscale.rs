@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::policy::scaling::{self, ReplicaRange, SCALE_LABEL};
+use model::policy::scaling::{self, ReplicaRange, SCALE_LABEL};
 
 /// Value of `--auto`. `None` turns automatic scaling off.
 #[derive(Clone, Copy, Debug)]

@@ -5,9 +5,9 @@
 
 use std::time::Duration;
 
-use common::engine_api::problem::ServiceState;
-use common::engine_api::service::{Explanation, Service};
-use common::limits::CONVERGE_POLL_MIN;
+use model::engine_api::problem::ServiceState;
+use model::engine_api::service::{Explanation, Service};
+use model::limits::CONVERGE_POLL_MIN;
 
 use super::convergence_check::{ConvergenceCheck, ServiceObservation};
 use super::explain;

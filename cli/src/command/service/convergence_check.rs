@@ -6,11 +6,12 @@
 use std::fmt;
 use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ServiceState};
-use common::engine_api::service::{Explanation, Service};
-use common::limits::CONVERGE_STALLED_MAX;
-use common::object::service::UpdateState;
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::problem::{Problem, ServiceState};
+use model::engine_api::service::{Explanation, Service};
+use model::limits::CONVERGE_STALLED_MAX;
+use model::object::service::UpdateState;
+use model::time::{Clock, Monotonic};
 
 use crate::client::{ApiClient, escape};
 use crate::exit::{CommandFailure, ExitReason};

@@ -1,13 +1,15 @@
 //! `swarm service create`: creates a service and waits until it converges.
 
 use clap::builder::ArgPredicate;
-use common::engine_api::service::{ServiceCreated, ServiceSpec};
+use model::engine_api::service::{ServiceCreated, ServiceSpec};
 
 use super::flags::container::CredentialSpecArg;
+use super::flags::extra::RuntimeArg;
 use super::flags::lists::{EnvFiles, RepeatableFlags};
 use super::flags::removals::RemoveFlags;
+use super::flags::scale::ServiceModeArg;
 use super::flags::wait::WaitFlags;
-use super::flags::{SpecFlags, extra::RuntimeArg, merge, scale::ServiceModeArg};
+use super::flags::{SpecFlags, merge};
 use super::image_flags::ImageFlags;
 use super::{convergence, lookups, registry_auth};
 use crate::client::ApiClient;

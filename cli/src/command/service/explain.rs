@@ -1,9 +1,10 @@
 //! `swarm service explain`: displays whether a service works, why its tasks fail or are pending, and what to do.
 
-use common::engine_api::problem::Problem;
-use common::engine_api::service::Explanation;
-use common::object::id::SHORT_ID_LENGTH;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::problem::Problem;
+use model::engine_api::service::Explanation;
+use model::object::id::SHORT_ID_LENGTH;
+use model::time::{Clock, Timestamp};
 use serde_json::Value;
 
 use crate::client::{ApiClient, ClientError, escape};
@@ -146,8 +147,8 @@ fn short(id: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::problem::{ProblemCommand, ServiceState, ServiceVerdict};
-    use common::engine_api::service::{NodeVerdict, ServiceStatus, UpdateStatus, WaitingTask};
+    use model::engine_api::problem::{ProblemCommand, ServiceState, ServiceVerdict};
+    use model::engine_api::service::{NodeVerdict, ServiceStatus, UpdateStatus, WaitingTask};
 
     use super::*;
 

@@ -1,7 +1,8 @@
 //! `swarm service history`: lists the stored specs of a service.
 
-use common::engine_api::service::SpecVersion;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::service::SpecVersion;
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, escape};

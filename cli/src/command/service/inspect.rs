@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::service::Service;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::service::Service;
+use model::time::Clock;
 use serde_json::{Value, json};
 
 use super::pretty::pretty;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use common::engine_api::service::Service;
-use common::engine_api::task::Task;
-use common::object::TaskState;
+use model::engine_api::service::Service;
+use model::engine_api::task::Task;
+use model::object::TaskState;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
@@ -288,7 +288,7 @@ impl<'a> ServiceLogReader<'a> {
 
 /// Converts the timestamp of a log line to the format of the API's `since` parameter.
 fn since_parameter(timestamp: &str) -> Option<String> {
-    common::time::Timestamp::from_rfc3339(timestamp).map(moment::seconds)
+    model::time::Timestamp::from_rfc3339(timestamp).map(moment::seconds)
 }
 
 /// Why a log stream ended early.

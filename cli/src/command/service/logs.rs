@@ -3,11 +3,12 @@
 
 use std::io;
 
-use common::engine_api::service::Service;
-use common::engine_api::task::Task;
-use common::limits::LOG_LINES_WAITING_MAX;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use futures_util::future::join_all;
+use model::engine_api::service::Service;
+use model::engine_api::task::Task;
+use model::limits::LOG_LINES_WAITING_MAX;
+use model::time::Clock;
 use tokio::sync::mpsc;
 
 use super::log_reader::{LogTarget, PrintableLine, ServiceLogReader};

@@ -2,10 +2,11 @@
 //! and the digest of the image.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use common::engine_api::node::Platform;
-use common::engine_api::service::ServiceSpec;
-use common::object::similar_name;
+use model::engine_api::node::Platform;
+use model::engine_api::service::ServiceSpec;
+use model::object::similar_name;
 use serde_json::{Value, json};
 
 use super::flags::lists::RepeatableFlags;
@@ -19,7 +20,6 @@ use crate::parse::image;
 use crate::parse::members::member_or_null;
 use crate::parse::secret_reference::PayloadReference;
 use crate::service_spec::{self, setting_error};
-use std::time::Duration;
 
 /// How long the CLI waits for a registry to resolve the digest of an image.
 const IMAGE_LOOK_UP_TIME_MAX: Duration = Duration::from_secs(10);

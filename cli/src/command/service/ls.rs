@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use common::engine_api::service::{Mode, Service};
-use common::policy::Labels;
+use model::engine_api::service::{Mode, Service};
+use model::policy::Labels;
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, ClientError};

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use common::limits::{CONVERGE_POLL_MAX, CONVERGE_POLL_MIN, CONVERGE_UNREACHABLE_MAX};
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
+use model::limits::{CONVERGE_POLL_MAX, CONVERGE_POLL_MIN, CONVERGE_UNREACHABLE_MAX};
+use model::time::{Clock, Monotonic};
 
 use crate::client::ClientError;
 use crate::exit::{CommandFailure, ExitReason};

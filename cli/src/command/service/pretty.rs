@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
-use common::engine_api::container::ContainerSpec;
-use common::engine_api::service::{Service, UpdateConfig};
-use common::engine_api::task::TaskSpec;
-use common::time::Timestamp;
+use model::engine_api::container::ContainerSpec;
+use model::engine_api::service::{Service, UpdateConfig};
+use model::engine_api::task::TaskSpec;
+use model::time::Timestamp;
 
 use crate::output::human;
 use crate::parse::duration::Nanoseconds;

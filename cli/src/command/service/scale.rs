@@ -1,6 +1,6 @@
 //! `swarm service scale`: changes the number of tasks of services.
 
-use common::policy::scaling::{ReplicaRange, SCALE_LABEL};
+use model::policy::scaling::{ReplicaRange, SCALE_LABEL};
 use serde_json::Value;
 
 use super::autoscale::{AutoRange, AutoscaleFlags};
@@ -135,7 +135,7 @@ async fn set_range(
 
 /// Adds the name of the service to an error, because the command can have several services.
 fn with_service_name(service: &str, error: &anyhow::Error) -> anyhow::Error {
-    let text = common::error_chain::Report(error.as_ref()).to_string();
+    let text = model::error_chain::Report(error.as_ref()).to_string();
     CommandFailure::new(ExitReason::for_error(error), format!("{service}: {text}")).into()
 }
 

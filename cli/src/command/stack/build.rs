@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
-use common::engine_api::image::EngineImage;
-use common::engine_api::stack::StackService;
-use common::random::{Random, SystemRandom};
+use model::engine_api::image::EngineImage;
+use model::engine_api::stack::StackService;
+use model::random::{Random, SystemRandom};
 use serde_json::{Value, json};
 
 use super::images;

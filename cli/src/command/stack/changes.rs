@@ -2,7 +2,7 @@
 
 use std::io;
 
-use common::engine_api::stack::{StackChange, StackResult};
+use model::engine_api::stack::{StackChange, StackResult};
 
 use crate::output::{note, print, print_text};
 

@@ -2,8 +2,9 @@
 
 use std::fmt::Display;
 
-use common::object::AccessRole;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::object::AccessRole;
+use model::time::Clock;
 
 use super::files::FileFlags;
 use super::{grant, project};

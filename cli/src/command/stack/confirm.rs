@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use common::engine_api::stack::StackResult;
+use model::engine_api::stack::StackResult;
 
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::note;

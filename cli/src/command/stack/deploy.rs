@@ -1,14 +1,14 @@
 //! `swarm stack deploy`: deploys the services, networks, secrets and configs of Compose files with one request.
 
-use common::engine_api::node::Node;
-use common::engine_api::stack::StackResult;
-use common::engine_api::volume::VolumeCopySummary;
-use common::object::AccessRole;
+use model::engine_api::node::Node;
+use model::engine_api::stack::StackResult;
+use model::engine_api::volume::VolumeCopySummary;
+use model::object::AccessRole;
 
-use super::build::BuildMode;
+use super::build::{self, BuildMode};
 use super::files::FileFlags;
-use super::images::StackImageFlags;
-use super::{build, changes, confirm, grant, images, path, project, wait};
+use super::images::{self, StackImageFlags};
+use super::{changes, confirm, grant, path, project, wait};
 use crate::client::{ApiClient, escape};
 use crate::command::service::flags::wait::WaitFlags;
 use crate::exit::ExitReason;

@@ -1,10 +1,10 @@
 //! Replaces the socket of the Docker Engine in the services of a stack with a socket of the cluster.
 
-use common::engine_api::stack::StackService;
-use common::object::AccessRole;
-use common::object::task_socket::socket_source;
-use common::policy::Labels;
-use common::policy::stack::DockerSocket;
+use model::engine_api::stack::StackService;
+use model::object::AccessRole;
+use model::object::task_socket::socket_source;
+use model::policy::Labels;
+use model::policy::stack::DockerSocket;
 
 use crate::exit::{CommandFailure, ExitReason};
 

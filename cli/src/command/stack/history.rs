@@ -1,7 +1,8 @@
 //! `swarm stack history`: lists the revisions of a stack.
 
-use common::engine_api::stack::StackRevision;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::stack::StackRevision;
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use super::files::stack_name;

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::engine_api::service::{Service, ServiceSpec};
-use common::engine_api::stack::StackService;
-use common::limits::IMAGE_LOOK_UPS_MAX;
-use common::object::sensitive::Sensitive;
-use common::object::stack::STACK_IMAGE_LABEL;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use model::engine_api::service::{Service, ServiceSpec};
+use model::engine_api::stack::StackService;
+use model::limits::IMAGE_LOOK_UPS_MAX;
+use model::object::sensitive::Sensitive;
+use model::object::stack::STACK_IMAGE_LABEL;
 
 use super::member_filter;
 use crate::client::{ApiClient, escape};

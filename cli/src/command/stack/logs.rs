@@ -1,6 +1,6 @@
 //! `swarm stack logs`: prints the logs of all services of a stack.
 
-use common::engine_api::service::Service;
+use model::engine_api::service::Service;
 
 use super::files::stack_name;
 use super::{member_filter, not_found};

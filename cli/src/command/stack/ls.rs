@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::service::Service;
-use common::object::stack::STACK_LABEL;
+use model::engine_api::service::Service;
+use model::object::stack::STACK_LABEL;
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;

@@ -26,12 +26,11 @@ mod services;
 mod wait;
 
 use clap::Subcommand;
-use common::object::stack::STACK_LABEL;
+use model::object::stack::STACK_LABEL;
 
 use crate::client::{ApiClient, escape};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::parse::filter::FilterOption;
-
 pub use config::run as run_config;
 
 #[derive(Clone, Debug, Subcommand)]

@@ -9,11 +9,11 @@ use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use common::object::project_archive::{
+use model::object::project_archive::{
     ARCHIVE_BYTES_MAX, ARCHIVE_ENTRIES_MAX, ProjectArchive, ProjectContent, ProjectEntry, child_path,
 };
-use common::object::project_blobs::CONTENT_BYTES_MAX;
-use common::wire::codec;
+use model::object::project_blobs::CONTENT_BYTES_MAX;
+use model::wire::codec;
 
 use crate::stack::LocalContent;
 

@@ -7,15 +7,15 @@ use std::io::Cursor;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use common::engine_api::service::Service;
-use common::engine_api::stack::{BlobList, StackDeployRequest, StackService};
-use common::engine_api::volume::VolumeCopySummary;
-use common::object::image::format_digest;
-use common::object::project::files_digest;
-use common::object::project_archive::ProjectArchive;
-use common::object::project_blobs::sha256;
-use common::object::sensitive::Sensitive;
-use common::policy::stack::MountChoice;
+use model::engine_api::service::Service;
+use model::engine_api::stack::{BlobList, StackDeployRequest, StackService};
+use model::engine_api::volume::VolumeCopySummary;
+use model::object::image::format_digest;
+use model::object::project::files_digest;
+use model::object::project_archive::ProjectArchive;
+use model::object::project_blobs::sha256;
+use model::object::sensitive::Sensitive;
+use model::policy::stack::MountChoice;
 use serde_json::Value;
 
 use super::member_filter;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use common::engine_api::service::Service;
-use common::engine_api::stack::StackResult;
+use model::engine_api::service::Service;
+use model::engine_api::stack::StackResult;
 
 use super::files::stack_name;
 use super::{changes, member_filter, path};

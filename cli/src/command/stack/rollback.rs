@@ -1,6 +1,6 @@
 //! `swarm stack rollback`: restores an earlier revision of a stack.
 
-use common::engine_api::stack::StackRollbackRequest;
+use model::engine_api::stack::StackRollbackRequest;
 
 use super::files::stack_name;
 use super::{changes, confirm, path, wait};

@@ -5,10 +5,10 @@
 use std::io::Stderr;
 use std::time::Duration;
 
-use common::engine_api::problem::ServiceState;
-use common::engine_api::service::Service;
-use common::engine_api::stack::StackResult;
-use common::object::service::UpdateState;
+use model::engine_api::problem::ServiceState;
+use model::engine_api::service::Service;
+use model::engine_api::stack::StackResult;
+use model::object::service::UpdateState;
 
 use crate::client::ApiClient;
 use crate::command::service::convergence_check::{ConvergenceCheck, ConvergenceFailure, ServiceObservation};

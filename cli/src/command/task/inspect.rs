@@ -1,7 +1,7 @@
 //! `swarm task inspect`: displays tasks as JSON, with a template, or as text with a timeline.
 
-use common::engine_api::task::Task;
-use common::time::Timestamp;
+use model::engine_api::task::Task;
+use model::time::Timestamp;
 
 use crate::client::{ApiClient, escape};
 use crate::command::inspected::InspectedObjects;

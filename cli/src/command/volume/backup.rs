@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use anyhow::Context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::engine_api::volume::{StoredBackup, VolumeRequest};
-use common::object::backup_name::BackupName;
-use common::object::sensitive::Sensitive;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::volume::{StoredBackup, VolumeRequest};
+use model::object::backup_name::BackupName;
+use model::object::sensitive::Sensitive;
+use model::time::Clock;
 use serde_json::{Value, json};
 
 use super::backup_content::{self, ContentAction};

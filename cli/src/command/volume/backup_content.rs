@@ -12,8 +12,8 @@ use common::backup::age_key::{AGE_HEADER_BYTES_MAX, PrivateBackupKey};
 use common::backup::tar_reader::TarReader;
 use common::backup::tar_writer::{TarEntryKind, write_zeros};
 use common::backup::volume_file;
-use common::object::backup_name::BackupName;
-use common::wire::backups::BACKUP_CHUNK_BYTES;
+use model::object::backup_name::BackupName;
+use model::wire::backups::BACKUP_CHUNK_BYTES;
 use tokio::sync::mpsc;
 
 use super::PATH;

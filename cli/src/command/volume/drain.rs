@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use common::engine_api::node::Node;
-use common::engine_api::volume::{VolumeCopySummary, VolumeRequest};
+use model::engine_api::node::Node;
+use model::engine_api::volume::{VolumeCopySummary, VolumeRequest};
 
 use super::{PATH, job};
 use crate::client::{ApiClient, ClientError, escape};

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use common::engine_api::volume::{VolumeJobStatus, VolumeRequest};
-use common::limits::{
+use common::clock::SystemClock;
+use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use model::limits::{
     CONVERGE_BLOCKED_MAX, CONVERGE_POLL_MAX, CONVERGE_STALLED_MAX, CONVERGE_UNREACHABLE_MAX,
 };
-use common::time::{Clock, SystemClock};
+use model::time::Clock;
 
 use super::PATH;
 use crate::client::ApiClient;

@@ -11,8 +11,9 @@ mod target;
 use std::collections::BTreeSet;
 
 use clap::Subcommand;
-use common::engine_api::volume::{VolumeCopySummary, VolumeRequest};
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::engine_api::volume::{VolumeCopySummary, VolumeRequest};
+use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;

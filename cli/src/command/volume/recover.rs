@@ -1,7 +1,8 @@
 //! `swarm volume release`, `recover` and `accept`: select the data with which a service continues.
 
-use common::engine_api::volume::{VolumeCopySummary, VolumeRequest};
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::volume::{VolumeCopySummary, VolumeRequest};
+use model::time::Clock;
 
 use super::PATH;
 use crate::client::ApiClient;

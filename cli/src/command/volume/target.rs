@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use clap::{ArgGroup, Subcommand};
 use common::backup::age_key::{PrivateBackupKey, PublicBackupKey};
-use common::engine_api::volume::BackupTargetSpec;
+use model::engine_api::volume::BackupTargetSpec;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::fmt::Write;
 use std::rc::Rc;
 
-use common::limits::TEMPLATE_OUTPUT_BYTES_MAX;
+use model::limits::TEMPLATE_OUTPUT_BYTES_MAX;
 use serde_json::Value as Json;
 
 use super::printf;

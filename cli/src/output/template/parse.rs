@@ -1,10 +1,9 @@
 //! Parser for templates: converts tokens to a tree, and reports all errors that do not depend on the data.
 
-use common::limits::TEMPLATE_DEPTH_MAX;
+use model::limits::TEMPLATE_DEPTH_MAX;
 
-use super::functions;
 use super::lex::{OutputTemplateToken, TokenKind};
-use super::{OutputTemplateError, parse_error};
+use super::{OutputTemplateError, functions, parse_error};
 
 #[derive(Debug)]
 pub enum OutputTemplateNode {

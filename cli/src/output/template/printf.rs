@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use common::limits::TEMPLATE_OUTPUT_BYTES_MAX;
+use model::limits::TEMPLATE_OUTPUT_BYTES_MAX;
 
 use super::run::{BoundedOutput, too_large};
 use super::value::{TemplateValue, exponential, float};

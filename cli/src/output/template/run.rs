@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
 
-use common::limits::TEMPLATE_OUTPUT_BYTES_MAX;
+use model::limits::TEMPLATE_OUTPUT_BYTES_MAX;
 use serde_json::Value as Json;
 
 use super::functions::{self, FunctionMode};

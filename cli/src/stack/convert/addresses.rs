@@ -4,13 +4,13 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use common::engine_api::service::Mode;
-use common::object::cidr::from_number;
-use common::object::network::Subnet;
-use common::object::ports::{EndpointMode, EndpointSpec};
-use common::object::{Cidr, ServiceMode, ServiceSpec};
-use common::policy::conflicts::check_spec;
-use common::policy::fixed_address::{FIXED_ADDRESS_LABEL, check_fixed_address};
+use model::engine_api::service::Mode;
+use model::object::cidr::from_number;
+use model::object::network::Subnet;
+use model::object::ports::{EndpointMode, EndpointSpec};
+use model::object::{Cidr, ServiceMode, ServiceSpec};
+use model::policy::conflicts::check_spec;
+use model::policy::fixed_address::{FIXED_ADDRESS_LABEL, check_fixed_address};
 
 use super::StackContext;
 use super::value::StackValue;

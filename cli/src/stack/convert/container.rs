@@ -1,6 +1,6 @@
 //! Converts the settings of a service's containers.
 
-use common::engine_api::container::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
+use model::engine_api::container::{ContainerSpec, Device, DnsConfig, HealthCheck, Ulimit};
 
 use super::value::StackValue;
 use super::{StackContext, mounts, payloads, resources, security};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::policy::dependency::{AFTER_LABEL, DependencyCondition};
+use model::policy::dependency::{AFTER_LABEL, DependencyCondition};
 
 use super::value::StackValue;
 use super::{StackContext, service_key};

@@ -4,7 +4,7 @@
 //! next to them, with the option `--resolve-image never`. The IDs of secrets and configs are omitted, because the
 //! manager sets them.
 
-use common::engine_api::stack::StackDeployRequest;
+use model::engine_api::stack::StackDeployRequest;
 use serde_json::Value;
 
 use super::convert_test::TestFiles;

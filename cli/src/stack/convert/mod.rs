@@ -34,8 +34,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use common::engine_api::stack::StackDeployRequest;
-use common::object::stack::STACK_LABEL;
+use model::engine_api::stack::StackDeployRequest;
+use model::object::stack::STACK_LABEL;
 
 use super::node::{YamlNode, YamlValue};
 use super::{ExternalObjects, LoadedStack, Project, StackFileError, Variables};

@@ -1,6 +1,6 @@
 //! Converts the mounts of a service: `volumes` and `tmpfs`.
 
-use common::engine_api::container::{BindOptions, Driver, ImageOptions, Mount, TmpfsOptions, VolumeOptions};
+use model::engine_api::container::{BindOptions, Driver, ImageOptions, Mount, TmpfsOptions, VolumeOptions};
 
 use super::StackContext;
 use super::value::StackValue;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::engine_api::network::{CreateRequest, Ipam, IpamConfig};
-use common::engine_api::task::NetworkAttachment;
+use model::engine_api::network::{CreateRequest, Ipam, IpamConfig};
+use model::engine_api::task::NetworkAttachment;
 
 use super::StackContext;
 use super::value::StackValue;

@@ -2,9 +2,9 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use common::engine_api::container::{ConfigReference, Driver, FileTarget, RuntimeTarget, SecretReference};
-use common::engine_api::payload::PayloadSpec;
-use common::object::sensitive::{Sensitive, SensitiveBytes};
+use model::engine_api::container::{ConfigReference, Driver, FileTarget, RuntimeTarget, SecretReference};
+use model::engine_api::payload::PayloadSpec;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
 
 use super::StackContext;
 use super::value::StackValue;

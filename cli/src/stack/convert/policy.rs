@@ -1,8 +1,8 @@
 //! Converts the policies of a service: when a task is restarted, and how updates replace tasks.
 
-use common::engine_api::service::UpdateConfig;
-use common::engine_api::task::RestartPolicy;
-use common::object::lifecycle::{FailureAction, RestartCondition, UpdateOrder};
+use model::engine_api::service::UpdateConfig;
+use model::engine_api::task::RestartPolicy;
+use model::object::lifecycle::{FailureAction, RestartCondition, UpdateOrder};
 
 use super::value::StackValue;
 use crate::parse::number;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use common::engine_api::service::{EndpointSpec, Port};
-use common::object::ports::{EndpointMode, PortProtocol, PublishMode};
+use model::engine_api::service::{EndpointSpec, Port};
+use model::object::ports::{EndpointMode, PortProtocol, PublishMode};
 
 use super::value::StackValue;
 use crate::parse::publish::host_ip_label;

@@ -1,12 +1,12 @@
 //! Converts the steps in `pre_start` to jobs, which run one after the other before their service starts or is updated.
 
-use common::engine_api::container::{ContainerSpec, HealthCheck};
-use common::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
-use common::engine_api::task::RestartPolicy;
-use common::object::stack::{STACK_IMAGE_LABEL, STACK_LABEL};
-use common::policy::data::WRITERS_LABEL;
-use common::policy::dependency::AFTER_LABEL;
-use common::policy::stack::DOCKER_SOCKET_LABEL;
+use model::engine_api::container::{ContainerSpec, HealthCheck};
+use model::engine_api::service::{Mode, ReplicatedJob, ServiceSpec};
+use model::engine_api::task::RestartPolicy;
+use model::object::stack::{STACK_IMAGE_LABEL, STACK_LABEL};
+use model::policy::data::WRITERS_LABEL;
+use model::policy::dependency::AFTER_LABEL;
+use model::policy::stack::DOCKER_SOCKET_LABEL;
 
 use super::value::StackValue;
 use super::{StackContext, container, service_key};

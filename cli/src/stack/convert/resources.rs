@@ -2,7 +2,7 @@
 //!
 //! The keys in `deploy.resources` take precedence over the older keys of the service, such as `mem_limit`.
 
-use common::engine_api::task::{DiscreteResource, GenericResource, Limits, Reservations, Resources};
+use model::engine_api::task::{DiscreteResource, GenericResource, Limits, Reservations, Resources};
 
 use super::value::StackValue;
 use crate::parse::{cpus, device, service_value};

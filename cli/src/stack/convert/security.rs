@@ -1,6 +1,6 @@
 //! Converts the security settings of a service's containers.
 
-use common::engine_api::container::{CredentialSpec, Privileges};
+use model::engine_api::container::{CredentialSpec, Privileges};
 
 use super::StackContext;
 use super::value::StackValue;

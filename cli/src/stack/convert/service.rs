@@ -1,13 +1,13 @@
 //! Converts services of a Compose file to specs of the API.
 
-use common::engine_api::container::Driver;
-use common::engine_api::node::Platform;
-use common::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
-use common::engine_api::stack::StackService;
-use common::engine_api::task::{Placement, Preference, Spread, TaskSpec};
-use common::object::stack::STACK_IMAGE_LABEL;
-use common::policy::http::HTTP_PREFIX;
-use common::policy::job::SCHEDULE_LABEL;
+use model::engine_api::container::Driver;
+use model::engine_api::node::Platform;
+use model::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
+use model::engine_api::stack::StackService;
+use model::engine_api::task::{Placement, Preference, Spread, TaskSpec};
+use model::object::stack::STACK_IMAGE_LABEL;
+use model::policy::http::HTTP_PREFIX;
+use model::policy::job::SCHEDULE_LABEL;
 
 use super::value::StackValue;
 use super::{

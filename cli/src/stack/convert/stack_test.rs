@@ -1,6 +1,6 @@
 //! Tests of everything that concerns several objects of a stack, and of the errors.
 
-use common::engine_api::node::{Node, Plugin};
+use model::engine_api::node::{Node, Plugin};
 use serde_json::json;
 
 use super::convert_test::{TestFiles, web};

@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use foca::{Header, Member as Update, Message, State};
+use model::time::Monotonic;
 use rand::RngExt;
 use rand::seq::IteratorRandom;
 
+use super::GossipMembership;
 use crate::digest::MemberDigest;
 use crate::facts::{Fact, ListedMember};
 use crate::identity::GossipIdentity;
 use crate::packet;
-use common::time::Monotonic;
-
-use super::GossipMembership;
 
 /// Maximum number of members to which this node directly sends a suspicion, a failure or a leave message. Only leave
 /// messages are also sent to workers.

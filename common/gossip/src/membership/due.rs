@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use foca::{Incarnation, Message, State, Timer};
+use model::object::NodeId;
+use model::time::Monotonic;
 
+use super::{FactPush, GossipMembership, MembershipPhase};
 use crate::contacts::fraction;
 use crate::facts::{Fact, LeaderHint};
 use crate::identity::GossipIdentity;
 use crate::presets::transmissions;
 use crate::timers::TimerRank;
-use common::object::NodeId;
-use common::time::Monotonic;
-
-use super::{FactPush, GossipMembership, MembershipPhase};
 
 /// Interval at which the leader repeats to other managers that it is the leader.
 const HINT_PERIOD: Duration = Duration::from_secs(5);

@@ -60,7 +60,7 @@ fn datagrams_with_a_false_sender_are_dropped() {
 fn datagrams_of_removed_nodes_are_dropped() {
     let mut membership = membership();
     hear(&mut membership, 2, &packet(2, Message::Announce, &[], &[]));
-    membership.deny(at(2), RemovedNode { node: NodeId(2), until: common::time::Timestamp(9) });
+    membership.deny(at(2), RemovedNode { node: NodeId(2), until: model::time::Timestamp(9) });
     assert_eq!(membership.members().count(), 0);
     hear(&mut membership, 2, &packet(2, Message::Announce, &[], &[]));
     let alive = Update::new(GossipIdentity { generation: 9, ..id(2) }, 0, State::Alive);
@@ -96,7 +96,7 @@ fn the_list_of_members_is_bounded() {
 fn a_worker_cannot_name_the_leader_or_remove_a_node() {
     let mut membership = membership();
     let hint = LeaderHint { term: u64::MAX - 1, node: NodeId(2), addr: id(2).addr };
-    let removal = RemovedNode { node: NodeId(3), until: common::time::Timestamp(9) };
+    let removal = RemovedNode { node: NodeId(3), until: model::time::Timestamp(9) };
     let facts = [Fact::Leader { hint, sequence: 1 }, Fact::Denied(removal)];
     let datagram = packet(2, Message::Gossip, &[], &facts);
     hear(&mut membership, 2, &packet(2, Message::Announce, &[], &[]));

@@ -25,14 +25,14 @@ use std::num::NonZeroU8;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::limits::GOSSIP_MEMBERS_MAX;
-use common::object::cluster::LivenessPreset;
-use common::object::{NodeId, NodeRole};
-use common::time::Monotonic;
-use common::transport::Peer;
 use foca::{Foca, Incarnation, Message};
+use model::limits::GOSSIP_MEMBERS_MAX;
+use model::object::cluster::LivenessPreset;
+use model::object::{NodeId, NodeRole};
+use model::time::Monotonic;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
+use transport::Peer;
 
 use super::contacts::Contacts;
 use super::facts::{Fact, FactSource, LeaderHint, RemovedNode, SharedFactBook};
@@ -43,7 +43,6 @@ use super::packet::{self, PacketCodec};
 use super::presets::{GossipPreset, transmissions};
 use super::roster::{GossipEvent, GossipNode, Roster};
 use super::timers::TimerQueue;
-
 use direct_packets::DIRECT_TARGETS_MAX;
 use due::{COMPARE_PERIOD_MIN, GOODBYE_ROUNDS, JOIN_PERIOD_MIN, MembershipTimer, PeriodicTask};
 

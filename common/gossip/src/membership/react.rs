@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use foca::{Member as Update, OwnedNotification, State, Timer};
+use model::object::NodeId;
+use model::time::Monotonic;
 
+use super::due::{COMPARE_PERIOD_MIN, JOIN_PERIOD_MIN, MembershipTimer, PeriodicTask};
+use super::{GossipMembership, MembershipPhase};
 use crate::contacts::fraction;
 use crate::facts::{Fact, FactSource, ListedMember};
 use crate::identity::GossipIdentity;
 use crate::roster::GossipEvent;
-use common::object::NodeId;
-use common::time::Monotonic;
-
-use super::due::{COMPARE_PERIOD_MIN, JOIN_PERIOD_MIN, MembershipTimer, PeriodicTask};
-use super::{GossipMembership, MembershipPhase};
 
 /// Number of gossip periods in which this node sends additional packets to spread a new leave message. Afterwards, the
 /// message is only added to packets that are sent for another reason.

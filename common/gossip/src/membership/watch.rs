@@ -6,13 +6,12 @@
 //! that have failed together.
 
 use foca::{Incarnation, Member as Update, Message, State};
-
-use crate::identity::GossipIdentity;
-use common::object::NodeId;
-use common::time::Monotonic;
+use model::object::NodeId;
+use model::time::Monotonic;
 
 use super::GossipMembership;
 use super::due::{MembershipTimer, PeriodicTask};
+use crate::identity::GossipIdentity;
 
 /// Number of probes without a response after which a watched node is suspected.
 const WATCH_PROBES_MAX: u32 = 3;

@@ -23,8 +23,8 @@ pub fn record_author(author: &str, tables: &Tables, changes: &mut [ProposedChang
 
 #[cfg(test)]
 mod tests {
-    use common::object::{Service, ServiceId, ServiceSpec};
-    use common::time::Timestamp;
+    use model::object::{Service, ServiceId, ServiceSpec};
+    use model::time::Timestamp;
 
     use super::*;
 

@@ -4,14 +4,14 @@
 use std::net::SocketAddr;
 
 use cluster_state::store::Tables;
-use common::engine_api::access::AuditWho;
-use common::identity::{ClientCertificate, NodeCertificate};
-use common::object::client::ClientState;
-use common::object::task_socket::TaskGrant;
-use common::object::{AccessRole, ClientSerial, NodeId, TaskId};
-use common::policy::access::ACCESS_LABEL;
-use common::time::Timestamp;
 use hyper::StatusCode;
+use model::engine_api::access::AuditWho;
+use model::identity::{ClientCertificate, NodeCertificate};
+use model::object::client::ClientState;
+use model::object::task_socket::TaskGrant;
+use model::object::{AccessRole, ClientSerial, NodeId, TaskId};
+use model::policy::access::ACCESS_LABEL;
+use model::time::Timestamp;
 
 use super::proposal::Proposer;
 use crate::audit::user_name;
@@ -296,9 +296,9 @@ pub(crate) fn require_role(caller: &ApiCaller, least: AccessRole, what: &str) ->
 mod tests {
     use super::*;
     use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
-    use common::object::cluster::Authority;
-    use common::object::sensitive::Sensitive;
-    use common::object::{ClientRecord, Cluster, ClusterId};
+    use model::object::cluster::Authority;
+    use model::object::sensitive::Sensitive;
+    use model::object::{ClientRecord, Cluster, ClusterId};
     use std::time::Duration;
 
     const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);

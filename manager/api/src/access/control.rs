@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::{AccessRole, Service, StackRevision};
+use model::object::{AccessRole, Service, StackRevision};
 
 use super::privileges::{forbidden, is_limited};
 use super::services::runs_the_same;

@@ -1,7 +1,7 @@
 //! Tests which services are marked as controlled by operators.
 
-use common::object::{ServiceId, ServiceMode, ServiceSpec};
-use common::time::Timestamp;
+use model::object::{ServiceId, ServiceMode, ServiceSpec};
+use model::time::Timestamp;
 
 use super::*;
 

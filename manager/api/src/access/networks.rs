@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use cluster_state::decide::allocate::risk_of_subnet;
 use cluster_state::store::{ObjectWrite, Tables};
-use common::object::{AccessRole, Network};
-use common::policy::access::OperatorAccess;
-use common::policy::check::change_above_role;
+use model::object::{AccessRole, Network};
+use model::policy::access::OperatorAccess;
+use model::policy::check::change_above_role;
 
 use super::privileges::forbidden;
 use crate::http::error::ApiError;

@@ -10,7 +10,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::{AccessRole, Payload, Service};
+use model::object::{AccessRole, Payload, Service};
 
 use super::control::written_services;
 use super::privileges::{PrivilegedSetting, forbidden, is_limited, privileged_setting};

@@ -10,13 +10,13 @@ use std::net::IpAddr;
 
 use cluster_state::store::Tables;
 use cluster_state::store::network_sharing::network_of_admins;
-use common::object::container::{
+use model::object::container::{
     ContainerExtensions, ContainerSpec, DnsConfig, DriverConfig, Mount, MountKind, Privileges, Seccomp,
 };
-use common::object::project::ProjectFolderName;
-use common::object::sandbox::{DROPPED_CAPABILITIES, adds_capability, capability_name};
-use common::object::service::RuntimeKind;
-use common::object::{AccessRole, Task, TaskSpec};
+use model::object::project::ProjectFolderName;
+use model::object::sandbox::{DROPPED_CAPABILITIES, adds_capability, capability_name};
+use model::object::service::RuntimeKind;
+use model::object::{AccessRole, Task, TaskSpec};
 
 use crate::http::error::ApiError;
 

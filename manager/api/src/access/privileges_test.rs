@@ -2,18 +2,18 @@
 //! them.
 
 use cluster_state::store::{ClusterStore, Proposal};
-use common::engine_api::convert::service_spec_from_api;
-use common::object::cluster::Authority;
-use common::object::container::FileReference;
-use common::object::payload::PayloadSpec;
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::object::{
+use hyper::StatusCode;
+use model::engine_api::convert::service_spec_from_api;
+use model::object::cluster::Authority;
+use model::object::container::FileReference;
+use model::object::payload::PayloadSpec;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::{
     Cluster, ClusterId, Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind, Service, ServiceId,
     ServiceMode, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
 };
-use common::policy::access::OPERATORS_LABEL;
-use common::time::Timestamp;
-use hyper::StatusCode;
+use model::policy::access::OPERATORS_LABEL;
+use model::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::*;
@@ -244,7 +244,7 @@ fn operators_cannot_replace_the_config_of_a_privileged_service() {
         let mut next = Payload::clone(tables.payloads.get(PayloadId(1)).expect("made above"));
         if is_rotated {
             let version = next.newest().clone();
-            next.versions.push(common::object::payload::PayloadVersion { number: 2, ..version });
+            next.versions.push(model::object::payload::PayloadVersion { number: 2, ..version });
         }
         let checked = authorize(role, &tables, &mut [ProposedChange::Payload(ObjectWrite::update(next))]);
         expect(checked, start, &format!("{role} {is_rotated}"));

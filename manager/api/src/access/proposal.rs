@@ -11,9 +11,9 @@
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::registry::registry_of;
-use common::object::{AccessRole, Cluster, Node, NodeSpec};
-use common::policy::check::change_above_role;
+use model::object::registry::registry_of;
+use model::object::{AccessRole, Cluster, Node, NodeSpec};
+use model::policy::check::change_above_role;
 
 use super::author::record_author;
 use super::control::{check_sides, record_control, record_revision};

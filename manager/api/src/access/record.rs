@@ -3,10 +3,11 @@
 //! Reads the clock, and passes the record to the writer of the audit log.
 
 use cluster_state::store::Tables;
-use common::engine_api::access::{AuditObject, AuditRecord};
-use common::object::PayloadKind;
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
 use hyper::StatusCode;
+use model::engine_api::access::{AuditObject, AuditRecord};
+use model::object::PayloadKind;
+use model::time::{Clock, Monotonic};
 
 use crate::access::caller::ApiCaller;
 use crate::audit::{Audit, redact};

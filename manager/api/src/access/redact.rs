@@ -3,10 +3,10 @@
 //! Services often pass passwords in environment variables, and a viewer must not learn any secret. Every response that
 //! contains a service spec goes through this module. Commands, labels and driver options stay visible.
 
-use common::engine_api::problem::Problem;
-use common::engine_api::service::Service;
-use common::engine_api::task::TaskSpec;
-use common::object::AccessRole;
+use model::engine_api::problem::Problem;
+use model::engine_api::service::Service;
+use model::engine_api::task::TaskSpec;
+use model::object::AccessRole;
 
 use crate::http::error::ApiError;
 

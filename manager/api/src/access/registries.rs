@@ -4,8 +4,8 @@
 //! operator's own registry could therefore send it to programs that only the node may use, or to any container.
 
 use cluster_state::store::Tables;
-use common::object::AccessRole;
-use common::object::registry::{DOCKER_HUB, registry_of};
+use model::object::AccessRole;
+use model::object::registry::{DOCKER_HUB, registry_of};
 
 use super::privileges::{forbidden, is_limited};
 use crate::http::error::ApiError;

@@ -4,11 +4,11 @@
 //! Other changes could replace the privileged program, or change its input or its behaviour.
 
 use cluster_state::store::Tables;
-use common::object::ports::PortConfig;
-use common::object::registry::registry_of;
-use common::object::{AccessRole, Service, ServiceMode, ServiceSpec, TaskSpec};
-use common::policy::Labels;
-use common::policy::check::change_above_role;
+use model::object::ports::PortConfig;
+use model::object::registry::registry_of;
+use model::object::{AccessRole, Service, ServiceMode, ServiceSpec, TaskSpec};
+use model::policy::Labels;
+use model::policy::check::change_above_role;
 
 use super::privileges::{
     PrivilegedSetting, forbidden, is_limited, is_privileged, new_admin_setting, privileged_setting,

@@ -9,15 +9,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::container::MountKind;
-use common::object::project::ProjectFolderName;
-use common::object::volume::{REPLACED_INFIX, is_volume_name};
-use common::object::volume_job::VolumeJobKind;
-use common::object::volume_owner::{VolumeOwner, VolumeOwners, VolumePattern};
-use common::object::{
+use model::object::container::MountKind;
+use model::object::project::ProjectFolderName;
+use model::object::volume::{REPLACED_INFIX, is_volume_name};
+use model::object::volume_job::VolumeJobKind;
+use model::object::volume_owner::{VolumeOwner, VolumeOwners, VolumePattern};
+use model::object::{
     AccessRole, Cluster, LocalData, Service, ServiceSpec, VolumeCopy, VolumeCopyId, VolumeJob,
 };
-use common::policy::access::{OPERATORS_LABEL, OperatorAccess};
+use model::policy::access::{OPERATORS_LABEL, OperatorAccess};
 
 use super::privileges::{forbidden, is_limited};
 use crate::http::error::ApiError;

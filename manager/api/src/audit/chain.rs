@@ -5,8 +5,8 @@
 //! file and recomputes all following checksums.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use common::engine_api::access::AuditRecord;
-use common::identity::token::to_hex;
+use model::engine_api::access::AuditRecord;
+use model::identity::token::to_hex;
 
 /// Length of a checksum in hexadecimal digits.
 const CHECK_DIGITS: usize = 32;

@@ -7,8 +7,8 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use common::engine_api::access::{AuditAnswer, AuditRecord};
-use common::error_chain::Report;
+use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::error_chain::Report;
 
 use super::AuditError;
 use super::chain::{self, LineChecksum, LineFault};

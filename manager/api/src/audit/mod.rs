@@ -15,19 +15,18 @@ pub mod select;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use common::engine_api::access::{AuditAnswer, AuditRecord};
-use common::error_chain::Report;
 use common::shutdown::BackgroundTasks;
+use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::error_chain::Report;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tracing::error;
 
-pub use self::file::user_name;
-
 use self::file::AuditFiles;
+pub use self::file::user_name;
 use self::select::AuditFilter;
-use std::time::Duration;
 
 /// Maximum number of audit records that can wait for the writer. When the queue is full, the responses to the
 /// recorded requests are delayed.

@@ -1,8 +1,8 @@
 //! Filters audit records for a query. Pure.
 
-use common::engine_api::access::{AuditAnswer, AuditRecord};
-use common::limits::{AUDIT_RECORDS_DEFAULT, AUDIT_RECORDS_MAX};
-use common::time::Timestamp;
+use model::engine_api::access::{AuditAnswer, AuditRecord};
+use model::limits::{AUDIT_RECORDS_DEFAULT, AUDIT_RECORDS_MAX};
+use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// Filter for audit records. Empty strings and `None` match every record.
@@ -79,7 +79,7 @@ pub fn merged(answers: Vec<AuditAnswer>, limit: usize) -> AuditAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::engine_api::access::{AuditObject, AuditWho};
+    use model::engine_api::access::{AuditObject, AuditWho};
 
     fn record(time: u64) -> AuditRecord {
         AuditRecord {

@@ -1,7 +1,7 @@
 //! Decides whether a blob has enough copies. Pure.
 
-use common::object::NodeId;
-use common::object::project_blobs::BlobDigest;
+use model::object::NodeId;
+use model::object::project_blobs::BlobDigest;
 
 use crate::host::BlobCopies;
 

@@ -7,23 +7,24 @@
 
 use std::io::{self, Read, Write};
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use cluster_state::store::format::{FormatError, read_leading_tables, write_tables};
-use cluster_state::store::{Tables, format};
+use cluster_state::store::Tables;
+use cluster_state::store::format::{self, FormatError, read_leading_tables, write_tables};
 use common::backup::{
     BackupCounts, BackupError, BackupHeader, BackupKey, BackupMeta, BackupWriter, EncryptedBackup, KeySource,
 };
 use common::blob::BlobFolder;
-use common::engine_api::swarm::InitRequest;
-use common::error_chain::Report;
-use common::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
-use common::object::{NodeId, PayloadKind};
-use common::random::SystemRandom;
 use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
+use model::engine_api::swarm::InitRequest;
+use model::error_chain::Report;
+use model::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
+use model::object::{NodeId, PayloadKind};
+use model::random::SystemRandom;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tracing::{info, warn};
 
@@ -34,7 +35,6 @@ use crate::host::{LocalState, RestoreOptions};
 use crate::http::body::{BoxError, HttpBody};
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult, BodyChunk};
-use std::time::Duration;
 
 /// Maximum time between two parts of a backup that a client uploads for a restore.
 const BACKUP_PIECE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -165,7 +165,7 @@ fn describe(
     tables: &Tables,
     term: u64,
     node: Option<NodeId>,
-    taken_at: common::time::Timestamp,
+    taken_at: model::time::Timestamp,
 ) -> BackupMeta {
     let payloads =
         |kind: PayloadKind| tables.payloads.iter().filter(|payload| payload.kind == kind).count() as u64;
@@ -282,7 +282,7 @@ pub(crate) fn open(
 ) -> Result<(BackupMeta, Tables), RestoreError> {
     let mut reader = EncryptedBackup::read(input)?.open(key)?;
     let tables =
-        read_leading_tables(&mut reader, common::program::level_max()).map_err(|error| match error {
+        read_leading_tables(&mut reader, model::program::level_max()).map_err(|error| match error {
             FormatError::Io(error) => match error.downcast::<BackupError>() {
                 Ok(error) => RestoreError::Backup(error),
                 Err(error) => RestoreError::Tables(FormatError::Io(error)),
@@ -317,8 +317,9 @@ impl Read for BackupBodyReader {
     }
 }
 
+#[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzzing {
-    use common::random::SeededRandom;
+    use model::random::SeededRandom;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_state::store::Tables;
 use common::blob::BlobFolder;
-use common::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config, sha256};
+use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config, sha256};
 
 use crate::blobs::needed_blobs;
 use crate::host::ClusterControl;

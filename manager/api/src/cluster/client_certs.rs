@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
-use common::error_chain::Report;
-use common::identity::client::request_from_pem;
-use common::object::client::{add_client_record, check_client_name, find_clients};
-use common::object::{AccessRole, ClientRecord, ClientSerial, Cluster};
-use common::random::SystemRandom;
-use common::time::Timestamp;
+use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
+use model::error_chain::Report;
+use model::identity::client::request_from_pem;
+use model::object::client::{add_client_record, check_client_name, find_clients};
+use model::object::{AccessRole, ClientRecord, ClientSerial, Cluster};
+use model::random::SystemRandom;
+use model::time::Timestamp;
 
 use crate::audit::select::{AuditFilter, OUTCOMES, merged};
 use crate::certificates::{issue_client, trusted_roots};
@@ -33,7 +33,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let role: AccessRole = request
         .role
         .parse()
-        .map_err(|error: common::object::UnknownWord| ApiError::invalid(error.to_string()))?;
+        .map_err(|error: model::object::UnknownWord| ApiError::invalid(error.to_string()))?;
     let valid_for = valid_for(request.valid_for)?;
     check_client_name(&request.name).map_err(|error| ApiError::invalid(error.to_string()))?;
     let csr = request_from_pem(&request.csr).map_err(|error| ApiError::invalid(error.to_string()))?;

@@ -4,14 +4,14 @@
 
 use cluster_state::http;
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::engine_api::http::{AcmeRequest, HttpSettingsRequest};
-use common::identity::NodeKey;
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::http::{AcmeAccount, ChallengeKind, HttpState};
-use common::object::{Cluster, ManagedCertificate};
-use common::policy::http_syntax::parse_ranges;
-use common::transport::tls::TlsClient;
 use hyper::Uri;
+use model::engine_api::http::{AcmeRequest, HttpSettingsRequest};
+use model::identity::NodeKey;
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::http::{AcmeAccount, ChallengeKind, HttpState};
+use model::object::{Cluster, ManagedCertificate};
+use model::policy::http_syntax::parse_ranges;
+use transport::tls::TlsClient;
 
 use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -2,7 +2,7 @@
 //! response.
 
 use cluster_state::load::LoadQuery;
-use common::object::TaskId;
+use model::object::TaskId;
 
 use crate::context::{ApiCall, ApiContext, ClusterView};
 use crate::http::error::ApiError;

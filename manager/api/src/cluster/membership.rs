@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use cluster_state::root_ca::{self, RootCaPlan, RootCaRequest, RotateError};
 use cluster_state::store::Tables;
-use common::engine_api::convert::{cluster_spec_from_api, cluster_to_api};
-use common::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey as UnlockKeyBody};
-use common::error_chain::Report;
-use common::identity::UnlockKey;
-use common::limits::API_REQUEST_TIME_MAX;
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{AccessRole, Cluster, ClusterSpec, NodeRole};
-use common::random::SystemRandom;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::engine_api::convert::{cluster_spec_from_api, cluster_to_api};
+use model::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey as UnlockKeyBody};
+use model::error_chain::Report;
+use model::identity::UnlockKey;
+use model::limits::API_REQUEST_TIME_MAX;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{AccessRole, Cluster, ClusterSpec, NodeRole};
+use model::random::SystemRandom;
+use model::time::Clock;
 
 use crate::cluster::nodes::reachable;
 use crate::cluster::{requests, rules};

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use cluster_state::store::Tables;
-use common::engine_api::convert::{node_spec_from_api, node_to_api};
-use common::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
-use common::object::{AccessRole, Node, NodeId, NodeRole};
-use common::policy::check::check_changed_labels;
-use common::policy::table::LabelledObject;
+use model::engine_api::convert::{node_spec_from_api, node_to_api};
+use model::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
+use model::object::{AccessRole, Node, NodeId, NodeRole};
+use model::policy::check::check_changed_labels;
+use model::policy::table::LabelledObject;
 
 use crate::cluster::rules;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -4,18 +4,20 @@
 //!
 //! Not here: sending the credentials to the nodes that pull images (`dispatch::payloads`).
 
+use std::time::Duration;
+
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::engine_api::ErrorBody;
-use common::engine_api::registry::{RegistryLoginRequest, RegistryLoginResult, RegistrySummary};
-use common::error_chain::Report;
-use common::limits::REGISTRY_AUTH_BYTES_MAX;
-use common::object::Cluster;
-use common::object::registry::{DOCKER_HUB, RegistryLogin, parse_registry};
-use common::object::sensitive::Sensitive;
-use common::time::Timestamp;
 use hyper::StatusCode;
+use model::engine_api::ErrorBody;
+use model::engine_api::registry::{RegistryLoginRequest, RegistryLoginResult, RegistrySummary};
+use model::error_chain::Report;
+use model::limits::REGISTRY_AUTH_BYTES_MAX;
+use model::object::Cluster;
+use model::object::registry::{DOCKER_HUB, RegistryLogin, parse_registry};
+use model::object::sensitive::Sensitive;
+use model::time::Timestamp;
 use serde_json::json;
 use zeroize::Zeroizing;
 
@@ -25,7 +27,6 @@ use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 use crate::http::response::{self, ApiResult};
-use std::time::Duration;
 
 /// Maximum number of image registries for which the cluster stores credentials. Further logins are rejected.
 const REGISTRY_LOGINS_MAX: usize = 100;

@@ -1,11 +1,11 @@
 //! Validates the requests `POST /swarm/init` and `POST /swarm/join`, and replaces empty values by defaults. Pure.
 
 use cluster_state::decide::allocate::check_not_reserved;
-use common::engine_api::convert::{availability_from_api, cluster_spec_from_api};
-use common::engine_api::swarm::{InitRequest, JoinRequest};
-use common::object::cidr::{Cidr, InvalidCidr};
-use common::object::sensitive::Sensitive;
-use common::object::{ClusterSpec, NodeAvailability};
+use model::engine_api::convert::{availability_from_api, cluster_spec_from_api};
+use model::engine_api::swarm::{InitRequest, JoinRequest};
+use model::object::cidr::{Cidr, InvalidCidr};
+use model::object::sensitive::Sensitive;
+use model::object::{ClusterSpec, NodeAvailability};
 
 use crate::host::{InitOptions, JoinOptions};
 use crate::http::error::ApiError;
@@ -19,7 +19,7 @@ const DATA_PATH_PORT: u32 = 4789;
 pub fn validate_init(request: InitRequest) -> Result<InitOptions, ApiError> {
     let ca = &request.spec.ca_config;
     if !ca.signing_ca_cert.is_empty() || !ca.signing_ca_key.is_empty() {
-        return Err(common::engine_api::convert::ConvertError::Unsupported {
+        return Err(model::engine_api::convert::ConvertError::Unsupported {
             what: "initialization with a custom CA (rotate the CA afterwards)",
         }
         .into());

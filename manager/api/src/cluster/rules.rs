@@ -6,15 +6,15 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::cluster::{Authority, EncryptionAtRest};
-use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterSpec, Node, NodeId, NodeRole, NodeSpec, NodeState, Version};
-use common::time::Timestamp;
+use model::object::cluster::{Authority, EncryptionAtRest};
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterSpec, Node, NodeId, NodeRole, NodeSpec, NodeState, Version};
+use model::time::Timestamp;
 
 use crate::http::error::ApiError;
-use std::time::Duration;
 
 /// How long the cluster continues to reject a removed node after all certificates of the node must have expired.
 const DENIED_AFTER_EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -204,8 +204,8 @@ const LOST_QUORUM_HINT: &str = "The only way to restore a swarm that has lost co
 mod tests {
     use super::*;
     use cluster_state::store::{ClusterStore, Proposal};
-    use common::object::ClusterId;
-    use common::object::node::{ManagerRecord, NodeStatus};
+    use model::object::ClusterId;
+    use model::object::node::{ManagerRecord, NodeStatus};
 
     const NOW: Timestamp = Timestamp(1_000);
 

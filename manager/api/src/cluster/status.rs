@@ -1,8 +1,8 @@
 //! Endpoints below `/swarm/x/` that show the state of this node, and that inject faults in a lab. Docker has no such
 //! endpoints.
 
-use common::metrics;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use model::metrics;
 
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext};

@@ -8,14 +8,17 @@ use std::env::consts::ARCH;
 use std::fs;
 
 use cluster_state::store::Tables;
-use common::engine_api::convert::cluster_to_api;
-use common::engine_api::system::{Component, Info, PlatformName, RemoteManager, SwarmInfo, VersionInfo};
-use common::engine_api::{API_VERSION_MIN, swarm::Swarm};
-use common::error_chain::Report;
-use common::object::NodeId;
-use common::object::node::{Platform, image_architecture};
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use common::platform;
 use hyper::header::{CACHE_CONTROL, HeaderValue, PRAGMA};
+use model::engine_api::API_VERSION_MIN;
+use model::engine_api::convert::cluster_to_api;
+use model::engine_api::swarm::Swarm;
+use model::engine_api::system::{Component, Info, PlatformName, RemoteManager, SwarmInfo, VersionInfo};
+use model::error_chain::Report;
+use model::object::NodeId;
+use model::object::node::image_architecture;
+use model::time::Clock;
 use serde_json::{Map, Value};
 
 use crate::context::{ApiCall, ApiContext};
@@ -175,7 +178,7 @@ fn add_cluster(info: &mut SwarmInfo, tables: &Tables, leader: Option<NodeId>) {
 /// Describes this machine for a node without a Docker Engine, or whose engine does not respond. Fills the members that
 /// the Docker CLI prints.
 fn machine(status: &HostStatus, swarm: SwarmInfo) -> Info {
-    let platform = Platform::of_this_machine();
+    let platform = platform::of_this_machine();
     Info {
         id: status.node.map(|node| node.to_string()).unwrap_or_else(|| status.hostname.clone()),
         name: status.hostname.clone(),

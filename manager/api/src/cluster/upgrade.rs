@@ -6,10 +6,10 @@ use aws_lc_rs::digest::{Context, SHA256};
 use cluster_state::decide::upgrade::{raise, upgrade_status};
 use cluster_state::store::Tables;
 use cluster_state::store::format::write_tables;
-use common::engine_api::upgrade::StateDigest;
-use common::identity::token::to_hex;
-use common::object::FeatureLevel;
 use futures_util::future::join_all;
+use model::engine_api::upgrade::StateDigest;
+use model::identity::token::to_hex;
+use model::object::FeatureLevel;
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::host::ClusterControl;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use cluster_state::store::Tables;
-use common::limits::{CLUSTER_VIEW_DOCUMENT_BYTES_MAX, ENGINE_DOCUMENT_BYTES_MAX};
-use common::object::{Node, NodeId};
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Response, StatusCode};
+use model::limits::{CLUSTER_VIEW_DOCUMENT_BYTES_MAX, ENGINE_DOCUMENT_BYTES_MAX};
+use model::object::{Node, NodeId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
 

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::node_engines::NodeDocument;
-use common::object::NodeId;
+use model::object::NodeId;
 use serde_json::{Map, Value, json};
+
+use crate::node_engines::NodeDocument;
 
 /// Labels that `cluster.sock` adds to containers and volumes.
 pub(super) const NODE_ID_LABEL: &str = "swarm.node.id";

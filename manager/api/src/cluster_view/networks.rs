@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use cluster_state::store::Tables;
-use common::object::{Network, NodeId, TaskId};
+use model::object::{Network, NodeId, TaskId};
 use serde_json::{Map, Value, json};
 
 use crate::cluster_view::merge::list_mut;
@@ -119,11 +119,11 @@ fn endpoint(one: &ContainerNetwork<'_>, has_address: bool) -> Value {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::network::{NetworkSpec, Subnet};
-    use common::object::service::NetworkAttachment;
-    use common::object::task::ContainerStatus;
-    use common::object::{NetworkId, Service, ServiceId, ServiceSpec, Task, TaskSlot, TaskState};
-    use common::time::Timestamp;
+    use model::object::network::{NetworkSpec, Subnet};
+    use model::object::service::NetworkAttachment;
+    use model::object::task::ContainerStatus;
+    use model::object::{NetworkId, Service, ServiceId, ServiceSpec, Task, TaskSlot, TaskState};
+    use model::time::Timestamp;
 
     use super::*;
 

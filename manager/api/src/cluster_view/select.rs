@@ -1,7 +1,7 @@
 //! Finds containers in the responses of nodes. Pure.
 
-use common::object::NodeId;
 use hyper::StatusCode;
+use model::object::NodeId;
 use serde_json::Value;
 
 use crate::container_id::{ID_LENGTH, is_container_id};

@@ -5,7 +5,7 @@
 //! node.
 
 use cluster_state::store::Tables;
-use common::object::NodeId;
+use model::object::NodeId;
 
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};

@@ -4,14 +4,14 @@
 //! Docker's commands therefore work for every task on every manager: `docker exec -it web.1 sh`. A task that runs as a
 //! process has no container. Its node answers the requests itself (`process`).
 
-use common::engine_api::ErrorBody;
-use common::error_chain::Report;
-use common::limits::{ENGINE_DOCUMENT_BYTES_MAX, ENGINE_STREAM_OPEN_WAIT};
-use common::object::{NodeRole, NodeState};
-use common::policy::access::ACCESS_LABEL;
 use http_body_util::BodyExt;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Response, StatusCode};
+use model::engine_api::ErrorBody;
+use model::error_chain::Report;
+use model::limits::{ENGINE_DOCUMENT_BYTES_MAX, ENGINE_STREAM_OPEN_WAIT};
+use model::object::{NodeRole, NodeState};
+use model::policy::access::ACCESS_LABEL;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::time::timeout;

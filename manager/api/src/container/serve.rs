@@ -13,19 +13,19 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use common::error_chain::Report;
-use common::limits::API_HEAD_TIME_MAX;
 use common::shutdown::BackgroundTasks;
-use common::transport::TransportStream;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use model::error_chain::Report;
+use model::limits::API_HEAD_TIME_MAX;
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 use tracing::debug;
+use transport::TransportStream;
 
 use crate::engine::fetch::{self, FETCH_PATH, ImageFetcher};
 use crate::engine::proxy::{EngineError, EngineProxy, EngineSettings};

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::store::{ProposedChange, Rejection, Tables};
-use common::object::project_blobs::{BlobDigest, blobs_of_config};
+use model::object::project_blobs::{BlobDigest, blobs_of_config};
 
 use crate::access::caller::ApiCaller;
 use crate::access::proposal::admit;

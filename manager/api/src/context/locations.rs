@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use common::object::NodeId;
+use model::object::NodeId;
 
 use crate::container_id::is_container_id;
 

@@ -6,11 +6,11 @@ mod view;
 
 use std::sync::Arc;
 
-use common::limits::API_LARGE_BODIES_MAX;
-use common::object::AccessRole;
 use common::shutdown::BackgroundTasks;
 use hyper::header::HeaderMap;
 use hyper::{Method, Request};
+use model::limits::API_LARGE_BODIES_MAX;
+use model::object::AccessRole;
 use tokio::sync::Semaphore;
 
 use crate::access::caller::ApiCaller;
@@ -22,7 +22,6 @@ use crate::http::connection::ApiClientConnection;
 use crate::http::error::ApiError;
 use crate::http::json::RequestBody;
 use crate::http::request::{Query, RequestTarget};
-
 pub(crate) use change::change;
 use locations::ContainerLocations;
 pub(crate) use view::ClusterView;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use cluster_state::store::Tables;
 use hyper::Response;
 use hyper::header::HeaderValue;
+use model::object::NodeRole;
 
 use crate::host::{ApiHost, ClusterControl, HostStatus, LocalState, NodeFailure};
 use crate::http::body::HttpBody;
 use crate::http::error::ApiError;
 use crate::http::request::{Query, shortened};
-use common::object::NodeRole;
 
 /// The cluster state for one read request.
 pub(crate) struct ClusterView {

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::ENGINE_SILENCE_MAX;
-use common::object::node::EngineDescription;
 use common::shutdown::BackgroundTasks;
+use model::error_chain::Report;
+use model::limits::ENGINE_SILENCE_MAX;
+use model::object::node::EngineDescription;
 use serde::Deserialize;
 
 use crate::engine::proxy::{EngineProxy, EngineSettings};
-use std::time::Duration;
 
 /// Maximum time that the Docker Engine can take to describe itself. `docker info` is slow while many containers
 /// start or stop.

@@ -6,8 +6,6 @@
 
 use std::io;
 
-use common::error_chain::Report;
-use common::limits::PROCESS_CLIENT_CHECK_PERIOD;
 use common::shutdown::BackgroundTasks;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -15,6 +13,8 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use model::error_chain::Report;
+use model::limits::PROCESS_CLIENT_CHECK_PERIOD;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::debug;
 

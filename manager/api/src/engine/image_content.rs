@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use common::chunk_reader::ChunkReader;
-use common::engine_api::image::EngineImage;
-use common::limits::IMAGE_METADATA_BYTES_MAX;
-use common::object::image::{ImageContent, ImageDigest, parse_digest, parse_hex};
 use common::tar::{self, ArchiveError, TarEntryKind, padding};
 use http_body_util::BodyDataStream;
 use hyper::Response;
 use hyper::body::Incoming;
+use model::engine_api::image::EngineImage;
+use model::limits::IMAGE_METADATA_BYTES_MAX;
+use model::object::image::{ImageContent, ImageDigest, parse_digest, parse_hex};
 use serde::Deserialize;
 use tokio::io::{AsyncRead, AsyncReadExt, copy, sink};
 use tokio::time::timeout;
@@ -74,9 +74,9 @@ async fn read_config_digest(mut archive: impl AsyncRead + Unpin) -> Result<Image
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::image::{EngineImageManifest, EngineImageSize, ImageDescriptor};
-    use common::object::image::format_digest;
     use common::tar::{BLOCK_BYTES, TAR_END, TarEntry, header};
+    use model::engine_api::image::{EngineImageManifest, EngineImageSize, ImageDescriptor};
+    use model::object::image::format_digest;
 
     use super::*;
 

@@ -1,21 +1,22 @@
 //! Sends requests to the Docker Engine of any node, over a stream from `ClusterControl::open_engine`. `serve` handles
 //! them on the node.
 
-use common::engine_api::ErrorBody;
-use common::error_chain::Report;
-use common::limits::ENGINE_STREAM_OPEN_WAIT;
+use std::time::Duration;
+
 use common::shutdown::BackgroundTasks;
-use common::transport::TransportStream;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
+use model::engine_api::ErrorBody;
+use model::error_chain::Report;
+use model::limits::ENGINE_STREAM_OPEN_WAIT;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
+use transport::TransportStream;
 
 use crate::engine::exchange::{mark, start_http};
 use crate::http::body::empty_body;
-use std::time::Duration;
 
 /// Maximum time for a request to the Docker Engine of a node about its images. Removing a large image takes seconds.
 const IMAGE_CALL_TIME_MAX: Duration = Duration::from_secs(15);

@@ -2,13 +2,15 @@
 //! later are included.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use common::error_chain::Report;
-use common::object::NodeId;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::StatusCode;
+use model::error_chain::Report;
+use model::object::NodeId;
+use model::time::{Clock, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::mpsc;
 use tracing::debug;
@@ -19,7 +21,6 @@ use crate::http::error::ApiError;
 use crate::http::request::RequestTarget;
 use crate::http::response::BodyChunk;
 use crate::node_engines::NodeEngines;
-use std::time::Duration;
 
 /// Pause before the events of a node are requested again for a client of `cluster.sock`. Also the interval at which new
 /// nodes are added.

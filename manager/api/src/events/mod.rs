@@ -9,13 +9,13 @@ mod all_nodes;
 mod rules;
 
 use bytes::Bytes;
-use common::engine_api::event::Event;
-use common::error_chain::Report;
-use common::object::{AccessRole, Version};
-use common::time::Timestamp;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Response, StatusCode};
+use model::engine_api::event::Event;
+use model::error_chain::Report;
+use model::object::{AccessRole, Version};
+use model::time::Timestamp;
 use tokio::sync::mpsc;
 use tracing::debug;
 

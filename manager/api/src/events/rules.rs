@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use cluster_state::store::{AppliedChange, Tables};
-use common::engine_api::event::{Actor, Event};
-use common::object::service::{UpdateCause, UpdateStatus};
-use common::object::{Network, Node, Payload, Service, ServiceMode, Task, VolumeCopy};
-use common::time::Timestamp;
+use model::engine_api::event::{Actor, Event};
+use model::object::service::{UpdateCause, UpdateStatus};
+use model::object::{Network, Node, Payload, Service, ServiceMode, Task, VolumeCopy};
+use model::time::Timestamp;
 
 use crate::lookup::full_task_name;
 

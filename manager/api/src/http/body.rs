@@ -1,17 +1,18 @@
 //! Request and response bodies. Request bodies are read with a limit on their size and time.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use common::limits::{API_BODY_BYTES_MAX, API_DISCARD_TIME_MAX};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Empty, Full};
 use hyper::StatusCode;
 use hyper::body::Body as _;
+use model::limits::{API_BODY_BYTES_MAX, API_DISCARD_TIME_MAX};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use crate::http::error::ApiError;
 use crate::http::json::{self, RequestBody};
-use std::time::Duration;
 
 /// Maximum time that a client can take to send the body of an API request about cluster objects.
 const API_BODY_TIME_MAX: Duration = Duration::from_secs(10);

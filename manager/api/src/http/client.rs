@@ -5,14 +5,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::error_chain::Report;
-use common::transport::tls::{TlsClient, TlsIo};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::TokioIo;
+use model::error_chain::Report;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use transport::tls::{TlsClient, TlsIo};
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// Files with the CA certificates of the machine, on common Linux distributions.

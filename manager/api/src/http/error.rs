@@ -2,12 +2,12 @@
 //!
 //! Not here: the constructors of errors with Docker's messages (`known_errors`).
 
-use common::engine_api::ErrorBody;
-use common::engine_api::convert::ConvertError;
 use hyper::StatusCode;
+pub use model::engine_api::ApiErrorKind;
+use model::engine_api::ErrorBody;
+use model::engine_api::convert::ConvertError;
 
 pub use super::known_errors::NO_LEADER;
-pub use common::engine_api::ApiErrorKind;
 
 /// An error response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -8,19 +8,19 @@
 
 use std::fmt::{self, Display};
 
-use common::engine_api::access::ClientCertRequest;
-use common::engine_api::exec::{ExecCreateRequest, ExecStartRequest};
-use common::engine_api::http::HttpSettingsRequest;
-use common::engine_api::job::JobSettingsRequest;
-use common::engine_api::network::{CreateRequest, UpdateRequest};
-use common::engine_api::node::NodeSpec;
-use common::engine_api::payload::{PayloadSpec, RotateRequest};
-use common::engine_api::registry::RegistryLoginRequest;
-use common::engine_api::secret_provider::SecretAnswer;
-use common::engine_api::service::ServiceSpec;
-use common::engine_api::stack::{BlobList, StackDeployRequest, StackRollbackRequest};
-use common::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey};
-use common::engine_api::volume::{BackupTargetSpec, VolumeRequest};
+use model::engine_api::access::ClientCertRequest;
+use model::engine_api::exec::{ExecCreateRequest, ExecStartRequest};
+use model::engine_api::http::HttpSettingsRequest;
+use model::engine_api::job::JobSettingsRequest;
+use model::engine_api::network::{CreateRequest, UpdateRequest};
+use model::engine_api::node::NodeSpec;
+use model::engine_api::payload::{PayloadSpec, RotateRequest};
+use model::engine_api::registry::RegistryLoginRequest;
+use model::engine_api::secret_provider::SecretAnswer;
+use model::engine_api::service::ServiceSpec;
+use model::engine_api::stack::{BlobList, StackDeployRequest, StackRollbackRequest};
+use model::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey};
+use model::engine_api::volume::{BackupTargetSpec, VolumeRequest};
 use serde::Deserializer;
 use serde::de::value::SeqDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, MapAccess, Visitor};

@@ -8,9 +8,9 @@ use std::borrow::Cow;
 use std::fmt;
 use std::str::FromStr;
 
-use common::engine_api::{API_VERSION_ACCEPTED_MAX, API_VERSION_MIN};
-use common::object::Version;
 use hyper::Uri;
+use model::engine_api::{API_VERSION_ACCEPTED_MAX, API_VERSION_MIN};
+use model::object::Version;
 use percent_encoding::percent_decode_str;
 
 use crate::http::error::ApiError;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::limits::API_CHUNKS_WAITING_MAX;
 use futures_util::stream::{self, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use hyper::header::{CONNECTION, CONTENT_TYPE, HeaderValue, UPGRADE};
 use hyper::{Response, StatusCode};
+use model::limits::API_CHUNKS_WAITING_MAX;
 use serde::Serialize;
 use tokio::sync::mpsc;
 

@@ -1,6 +1,7 @@
 //! Parses the times in the query parameters `since` and `until`, in the formats of Docker's clients.
 
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
+use model::time::{Clock, Timestamp};
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

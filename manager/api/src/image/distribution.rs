@@ -7,12 +7,12 @@
 
 use std::time::Duration;
 
-use common::engine_api::image::{EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform};
-use common::limits::ENGINE_DOCUMENT_TIME_MAX;
-use common::object::image::ImageContent;
-use common::object::registry::registry_of;
-use common::object::service::RuntimeKind;
-use common::object::{AccessRole, TaskSpec};
+use model::engine_api::image::{EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform};
+use model::limits::ENGINE_DOCUMENT_TIME_MAX;
+use model::object::image::ImageContent;
+use model::object::registry::registry_of;
+use model::object::service::RuntimeKind;
+use model::object::{AccessRole, TaskSpec};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::engine_api::image::{ClusterImage, ClusterImages, EngineImage, UnavailableNode};
-use common::limits::IMAGE_CALLS_MAX;
-use common::object::{NodeId, NodeState};
 use common::shutdown::BackgroundTasks;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::{Method, StatusCode};
+use model::engine_api::image::{ClusterImage, ClusterImages, EngineImage, UnavailableNode};
+use model::limits::IMAGE_CALLS_MAX;
+use model::object::{NodeId, NodeState};
 
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::remote;

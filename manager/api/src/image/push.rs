@@ -6,16 +6,16 @@
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::engine_api::image::{EngineImage, ImagePushEvent, ImagePushState};
-use common::error_chain::Report;
-use common::limits::IMAGE_PUSH_LINE_BYTES_MAX;
-use common::object::service::RuntimeKind;
-use common::object::{NodeId, NodeState};
 use common::shutdown::BackgroundTasks;
 use futures_util::{FutureExt, StreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::{Method, StatusCode};
+use model::engine_api::image::{EngineImage, ImagePushEvent, ImagePushState};
+use model::error_chain::Report;
+use model::limits::IMAGE_PUSH_LINE_BYTES_MAX;
+use model::object::service::RuntimeKind;
+use model::object::{NodeId, NodeState};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::sync::mpsc;
 

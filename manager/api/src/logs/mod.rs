@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::store::{AppliedChange, Tables};
-use common::object::{NodeId, ServiceId, Task, TaskId, TaskState, Version};
 use common::shutdown::BackgroundTasks;
-use common::wire::logs::LogRequest;
+use model::object::{NodeId, ServiceId, Task, TaskId, TaskState, Version};
+use model::wire::logs::LogRequest;
 use tokio::sync::mpsc;
 
 use crate::context::{ApiCall, ApiContext, ClusterView};
@@ -261,8 +261,8 @@ fn remove_replaced(tasks: &mut Vec<Arc<Task>>) -> Vec<Arc<Task>> {
 
 #[cfg(test)]
 mod tests {
-    use common::object::TaskSlot;
-    use common::time::Timestamp;
+    use model::object::TaskSlot;
+    use model::time::Timestamp;
 
     use super::*;
 

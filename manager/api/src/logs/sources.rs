@@ -8,19 +8,19 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::{LOG_LINES_WAITING_MAX, LOG_MESSAGE_BYTES_MAX};
-use common::object::{NodeId, TaskId};
+use common::frame::read_message;
 use common::shutdown::BackgroundTasks;
-use common::wire::frame::read_message;
-use common::wire::logs::{LogLine, LogMessage, LogRequest};
+use model::error_chain::Report;
+use model::limits::{LOG_LINES_WAITING_MAX, LOG_MESSAGE_BYTES_MAX};
+use model::object::{NodeId, TaskId};
+use model::wire::logs::{LogLine, LogMessage, LogRequest};
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 use tracing::debug;
 
 use crate::host::ClusterControl;
-use std::time::Duration;
 
 /// How long a log line is held back while logs are followed, because other nodes may still send earlier lines.
 const LOG_MERGE_WAIT: Duration = Duration::from_millis(200);

@@ -1,8 +1,8 @@
 //! Tests of merging log streams: lines are ordered by time, and slow or broken streams do not block the others.
 
-use common::time::Timestamp;
-use common::wire::frame::write_message;
-use common::wire::logs::LogStream;
+use common::frame::write_message;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 use proptest::prelude::*;
 
 use super::*;

@@ -5,7 +5,7 @@
 //! Docker network of the node, and uses the node as its DNS server. Labels identify the container, so that the node can
 //! assign its connections and DNS queries to the right cluster networks.
 
-use common::wire::attach::{AttachNetwork, AttachRequest};
+use model::wire::attach::{AttachNetwork, AttachRequest};
 use serde_json::{Map, Value, json};
 
 use crate::host::ContainerAttachment;
@@ -109,7 +109,7 @@ fn object<'a>(members: &'a mut Map<String, Value>, name: &str) -> &'a mut Map<St
 
 #[cfg(test)]
 mod tests {
-    use common::object::TaskId;
+    use model::object::TaskId;
 
     use super::*;
 

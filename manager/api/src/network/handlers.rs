@@ -9,18 +9,18 @@ use std::sync::Arc;
 
 use cluster_state::decide::allocate::AddressSpace;
 use cluster_state::store::Tables;
-use common::engine_api::convert::{network_container_to_api, network_spec_from_api, network_to_api};
-use common::engine_api::network::{
+use hyper::{Method, StatusCode};
+use model::engine_api::convert::{network_container_to_api, network_spec_from_api, network_to_api};
+use model::engine_api::network::{
     CreateRequest, Network as ApiNetwork, NetworkAddresses, NetworkContainer, NetworkCreated, NetworkService,
     NetworkTask, UpdateRequest,
 };
-use common::error_chain::Report;
-use common::object::network::NETWORK_DRIVER;
-use common::object::{
+use model::error_chain::Report;
+use model::object::network::NETWORK_DRIVER;
+use model::object::{
     AccessRole, Attachment, Network, NetworkId, NodeId, Service, Task, TaskId, TaskState, TaskStatus,
 };
-use common::random::SystemRandom;
-use hyper::{Method, StatusCode};
+use model::random::SystemRandom;
 use serde_json::Value;
 use tracing::debug;
 
@@ -306,7 +306,7 @@ fn containers(tables: &Tables, network: &Network, node: NodeId) -> BTreeMap<Stri
 /// Describes a service that uses `network`, with its virtual IP and the addresses of its tasks.
 fn service_details(tables: &Tables, service: &Service, network: NetworkId) -> NetworkService {
     let vip = service.virtual_ips.iter().find(|(id, _)| *id == network);
-    let port = |port: &common::object::ports::PortConfig| {
+    let port = |port: &model::object::ports::PortConfig| {
         format!("Target: {}, Publish: {}", port.target, port.published)
     };
     let task = |task: &Arc<Task>| {

@@ -5,12 +5,12 @@
 
 use cluster_state::decide::allocate::{SubnetError, subnets};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::network::UpdateRequest;
-use common::object::{Network, NetworkId, NetworkSpec, Service};
-use common::policy::check;
-use common::policy::table::LabelledObject;
-use common::wire::codec::encoded_bytes;
 use hyper::StatusCode;
+use model::engine_api::network::UpdateRequest;
+use model::object::{Network, NetworkId, NetworkSpec, Service};
+use model::policy::check;
+use model::policy::table::LabelledObject;
+use model::wire::codec::encoded_bytes;
 
 use crate::http::error::{ApiError, ApiErrorKind};
 use crate::http::request::shortened;

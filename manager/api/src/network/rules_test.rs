@@ -3,14 +3,14 @@
 use std::net::IpAddr;
 
 use cluster_state::store::{ClusterStore, Proposal};
-use common::object::attachment::AttachedNetwork;
-use common::object::ports::{EndpointSpec, PortConfig};
-use common::object::service::NetworkAttachment;
-use common::object::{
+use model::object::attachment::AttachedNetwork;
+use model::object::ports::{EndpointSpec, PortConfig};
+use model::object::service::NetworkAttachment;
+use model::object::{
     Attachment, Node, NodeAvailability, NodeId, NodeRole, ServiceId, ServiceSpec, Task, TaskId, TaskSlot,
     TaskState,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use super::*;
 

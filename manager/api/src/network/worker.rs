@@ -1,10 +1,10 @@
 //! Requests for networks on a node without an active manager: they concern networks of the Docker Engine, and, if the
 //! users of the node have access, networks of the cluster.
 
-use common::engine_api::network::CreateRequest;
-use common::error_chain::Report;
-use common::object::network::NETWORK_DRIVER;
 use hyper::Method;
+use model::engine_api::network::CreateRequest;
+use model::error_chain::Report;
+use model::object::network::NETWORK_DRIVER;
 use serde_json::Value;
 use tracing::debug;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use cluster_state::decide::place::ReservationSums;
 use cluster_state::store::Tables;
-use common::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState};
+use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState};
 
 use super::tasks::is_shown;
 use crate::service::count::TaskCounter;

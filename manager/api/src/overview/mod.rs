@@ -15,15 +15,17 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use cluster_state::decide::upgrade::upgrade_status;
 use cluster_state::load::{LoadQuery, OverviewLoad};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
-use common::engine_api::overview::ClusterOverview;
-use common::engine_api::problem::Problem;
-use common::limits::{OVERVIEW_PROBLEMS_MAX, OVERVIEW_SERVICES_MAX};
-use common::object::NodeId;
-use common::time::Timestamp;
+use model::engine_api::overview::ClusterOverview;
+use model::engine_api::problem::Problem;
+use model::limits::{OVERVIEW_PROBLEMS_MAX, OVERVIEW_SERVICES_MAX};
+use model::object::NodeId;
+use model::time::Timestamp;
 
 use self::counts::ClusterCounts;
 use self::services::ServiceQuery;
@@ -31,7 +33,6 @@ use crate::access::redact;
 use crate::context::{ApiCall, ApiContext};
 use crate::host::ClusterControl;
 use crate::http::response::{self, ApiResult};
-use std::time::Duration;
 
 /// How long `/swarm/x/overview` waits for the leader, which knows the load. After this time, the response contains no
 /// load.

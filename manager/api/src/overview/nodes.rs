@@ -1,8 +1,8 @@
 //! Nodes of the overview, with their resources and tasks. Pure.
 
-use common::engine_api::overview::NodeOverview;
-use common::limits::OVERVIEW_TASKS_MAX;
-use common::object::{Node, NodeState};
+use model::engine_api::overview::NodeOverview;
+use model::limits::OVERVIEW_TASKS_MAX;
+use model::object::{Node, NodeState};
 
 use super::counts::ClusterCounts;
 use super::{OverviewView, tasks};

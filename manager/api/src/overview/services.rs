@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::engine_api::overview::{ServiceOverview, StackOverview};
-use common::engine_api::problem::{Problem, ServiceState};
-use common::engine_api::service::ServiceStatus;
-use common::object::stack::STACK_LABEL;
-use common::object::{Service, ServiceId, ServiceMode, StackRevision};
+use model::engine_api::overview::{ServiceOverview, StackOverview};
+use model::engine_api::problem::{Problem, ServiceState};
+use model::engine_api::service::ServiceStatus;
+use model::object::stack::STACK_LABEL;
+use model::object::{Service, ServiceId, ServiceMode, StackRevision};
 
 use super::counts::ClusterCounts;
 use crate::service::count::{TaskCounter, has_two_specs, updated_tasks};

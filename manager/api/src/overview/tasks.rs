@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::engine_api::overview::TaskOverview;
-use common::object::stack::STACK_LABEL;
-use common::object::{NodeId, Service, Task, TaskSlot, TaskState};
+use model::engine_api::overview::TaskOverview;
+use model::object::stack::STACK_LABEL;
+use model::object::{NodeId, Service, Task, TaskSlot, TaskState};
 
 use crate::service::count::{has_two_specs, matches_spec};
 

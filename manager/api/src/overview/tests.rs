@@ -4,17 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::problems::{self, ProblemView};
-use common::engine_api::overview::TaskOverview;
-use common::engine_api::problem::ProblemObject;
-use common::engine_api::system::RaftStatus;
-use common::object::node::{NodeDescription, NodeResources};
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::stack::STACK_LABEL;
-use common::object::{
+use common::clock::SystemClock;
+use model::engine_api::overview::TaskOverview;
+use model::engine_api::problem::ProblemObject;
+use model::engine_api::system::RaftStatus;
+use model::object::node::{NodeDescription, NodeResources};
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::stack::STACK_LABEL;
+use model::object::{
     Node, NodeAvailability, NodeRole, NodeState, Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskId,
     TaskSlot, TaskState,
 };
-use common::time::{Clock, SystemClock};
+use model::time::Clock;
 
 use super::*;
 
@@ -217,7 +218,7 @@ fn completed_jobs_are_not_incomplete() {
     cluster.service(1, "job", |service| {
         Arc::make_mut(&mut service.current.spec).mode =
             ServiceMode::ReplicatedJob { concurrent_max: 2, completions: 3 };
-        service.job = Some(common::object::service::JobStatus { iteration: 0, last_execution: NOW });
+        service.job = Some(model::object::service::JobStatus { iteration: 0, last_execution: NOW });
     });
     for (slot, desired_tasks) in [(0, 2), (1, 1), (2, 0)] {
         cluster.task(1, slot, 1, TaskState::Complete, TaskState::Complete);

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use common::engine_api::convert::{payload_data_from_api, payload_spec_from_api, payload_to_api};
-use common::engine_api::payload::{
+use model::engine_api::convert::{payload_data_from_api, payload_spec_from_api, payload_to_api};
+use model::engine_api::payload::{
     PayloadCreated, PayloadSpec as ApiPayloadSpec, RotateRequest, Rotated, RotatedService,
 };
-use common::object::{Payload, PayloadId, PayloadKind};
-use common::random::SystemRandom;
+use model::object::{Payload, PayloadId, PayloadKind};
+use model::random::SystemRandom;
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::{ApiError, ApiErrorKind};

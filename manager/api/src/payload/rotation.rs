@@ -10,15 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::payload::PayloadVersion as Row;
-use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
-use common::object::payload::PayloadVersion;
-use common::object::sensitive::SensitiveBytes;
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{Payload, PayloadId, Service, ServiceId, ServiceSpec};
-use common::policy::stack::project_path_of_config;
-use common::time::Timestamp;
-use common::wire::codec::encoded_bytes;
+use model::engine_api::payload::PayloadVersion as Row;
+use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
+use model::object::payload::PayloadVersion;
+use model::object::sensitive::SensitiveBytes;
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::{Payload, PayloadId, Service, ServiceId, ServiceSpec};
+use model::policy::stack::project_path_of_config;
+use model::time::Timestamp;
+use model::wire::codec::encoded_bytes;
 
 use crate::http::error::ApiError;
 use crate::lookup::needed_specs;

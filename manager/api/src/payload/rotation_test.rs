@@ -2,10 +2,10 @@
 //! occur.
 
 use cluster_state::store::{ClusterStore, Proposal};
-use common::object::container::{DriverConfig, FileReference};
-use common::object::payload::PayloadSpec;
-use common::object::service::JobStatus;
-use common::object::{PayloadKind, ServiceMode, Task, TaskId, TaskSlot, TaskState};
+use model::object::container::{DriverConfig, FileReference};
+use model::object::payload::PayloadSpec;
+use model::object::service::JobStatus;
+use model::object::{PayloadKind, ServiceMode, Task, TaskId, TaskSlot, TaskState};
 
 use super::*;
 

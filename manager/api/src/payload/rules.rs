@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::container::DriverConfig;
-use common::object::payload::PayloadSpec;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{Payload, PayloadId, PayloadKind, Service, Version};
-use common::time::Timestamp;
+use model::object::container::DriverConfig;
+use model::object::payload::PayloadSpec;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{Payload, PayloadId, PayloadKind, Service, Version};
+use model::time::Timestamp;
 
 use crate::http::error::{ApiError, ApiErrorKind};
 use crate::http::request::shortened;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::object::{NodeState, Task, TaskState};
+use model::object::{NodeState, Task, TaskState};
 
 /// Maximum number of tasks that are tried for one connection of `swarm port-forward`. Together with `MESH_ANSWER_WAIT`,
 /// it limits the time until the client gets an error.
@@ -32,7 +32,7 @@ pub fn select<'t>(tables: &Tables, tasks: impl Iterator<Item = &'t Arc<Task>>, d
 
 #[cfg(test)]
 mod tests {
-    use common::object::{Node, NodeAvailability, NodeId, NodeRole, ServiceId, TaskId, TaskSlot};
+    use model::object::{Node, NodeAvailability, NodeId, NodeRole, ServiceId, TaskId, TaskSlot};
 
     use super::*;
 

@@ -12,14 +12,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::error_chain::Report;
-use common::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT};
-use common::object::Task;
-use common::object::ports::PortProtocol;
-use common::random::{Random, SystemRandom};
-use common::transport::TransportStream;
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
+use common::frame::{MessageError, expect_message, write_message};
+use model::error_chain::Report;
+use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT};
+use model::object::Task;
+use model::object::ports::PortProtocol;
+use model::random::{Random, SystemRandom};
+use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
+use transport::TransportStream;
 
 use crate::access::privileges;
 use crate::context::{ApiCall, ApiContext};

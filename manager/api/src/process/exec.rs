@@ -5,17 +5,18 @@
 
 use std::pin::pin;
 
-use common::engine_api::exec::{
-    ExecCreateRequest, ExecCreated, ExecInspect, ExecProcessConfig, ExecStartRequest,
-};
-use common::limits::API_DISCARD_TIME_MAX;
-use common::object::TaskState;
+use common::clock::SystemClock;
 use common::process_tasks::{CommandSession, ProcessTaskError, TaskCommand, TerminalSize};
-use common::time::{Clock, SystemClock};
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use model::engine_api::exec::{
+    ExecCreateRequest, ExecCreated, ExecInspect, ExecProcessConfig, ExecStartRequest,
+};
+use model::limits::API_DISCARD_TIME_MAX;
+use model::object::TaskState;
+use model::time::Clock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinHandle;
 use tracing::debug;

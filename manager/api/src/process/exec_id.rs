@@ -3,7 +3,7 @@
 //! An ID contains the ID of the task, so that every manager can find the node of the command. It has the format of
 //! Docker's IDs, because some clients check it.
 
-use common::object::TaskId;
+use model::object::TaskId;
 
 /// Creates the ID of a command from 128 random bits and the ID of its task.
 pub(crate) fn new(random: u128, task: TaskId) -> String {

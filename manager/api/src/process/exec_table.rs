@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
 
-use common::engine_api::exec::ExecCreateRequest;
-use common::object::TaskId;
 use common::process_tasks::ResizeTerminal;
-use common::random::{Random, SystemRandom};
-use common::time::Monotonic;
+use model::engine_api::exec::ExecCreateRequest;
+use model::object::TaskId;
+use model::random::{Random, SystemRandom};
+use model::time::Monotonic;
 
 use super::exec_id;
 use crate::http::error::ApiError;
-use std::time::Duration;
 
 // Limits for requests about tasks that run as processes, such as `docker exec`.
 

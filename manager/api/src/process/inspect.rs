@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::engine_api::live_container::{
+use common::clock::SystemClock;
+use common::process_tasks::{ProcessTask, TaskProcess};
+use model::engine_api::live_container::{
     ContainerConfig, ContainerHostConfig, ContainerInspect, ContainerNetworkSettings, ContainerState,
     ContainerTop, PortBinding,
 };
-use common::object::{TaskState, TaskStatus};
-use common::process_tasks::{ProcessTask, TaskProcess};
-use common::time::{Clock, SystemClock, Timestamp};
+use model::object::{TaskState, TaskStatus};
+use model::time::{Clock, Timestamp};
 
 use super::{ProcessCall, ProcessTaskServer, api_error};
 use crate::http::error::ApiError;

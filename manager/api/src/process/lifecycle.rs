@@ -1,8 +1,8 @@
 //! Handlers for `docker kill` and `docker wait` of process tasks.
 
-use common::engine_api::live_container::ContainerWait;
-use common::object::TaskStatus;
 use hyper::Response;
+use model::engine_api::live_container::ContainerWait;
+use model::object::TaskStatus;
 use tokio::sync::watch;
 
 use super::{ProcessCall, ProcessTaskServer, api_error};
@@ -52,9 +52,9 @@ async fn exit_code(mut status: watch::Receiver<TaskStatus>, until_removed: bool)
 
 #[cfg(test)]
 mod tests {
-    use common::object::TaskState;
-    use common::object::task::ContainerStatus;
     use futures_util::FutureExt;
+    use model::object::TaskState;
+    use model::object::task::ContainerStatus;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Handler for `docker logs` of process tasks. This node reads the log itself, so the request needs no leader.
 
-use common::limits::LOG_LINES_WAITING_MAX;
 use futures_util::stream::StreamExt;
+use model::limits::LOG_LINES_WAITING_MAX;
 
 use super::{ProcessCall, ProcessTaskServer};
 use crate::http::response::{self, ApiResult};

@@ -25,11 +25,11 @@ mod streams;
 
 use std::sync::Arc;
 
-use common::limits::API_LARGE_BODIES_MAX;
-use common::object::TaskId;
 use common::process_tasks::{ProcessTask, ProcessTaskError, ProcessTasks};
 use common::shutdown::BackgroundTasks;
 use hyper::{Request, StatusCode};
+use model::limits::API_LARGE_BODIES_MAX;
+use model::object::TaskId;
 use tokio::sync::Semaphore;
 
 use self::exec_table::ExecTable;

@@ -1,7 +1,7 @@
 //! Paths and types of files for `docker cp`. Pure.
 
-use common::engine_api::live_container::PathStat;
-use common::time::Timestamp;
+use model::engine_api::live_container::PathStat;
+use model::time::Timestamp;
 
 /// Shell script that prints the size, the mode and the modification time of the file `$1`. If the file is a symbolic
 /// link, the script also prints its target on a second line.

@@ -1,14 +1,14 @@
 //! Runs commands in a process task for `docker cp`, with the permissions of the task, and collects their messages.
 
 use std::io;
+use std::time::Duration;
 
-use common::limits::PROCESS_COMMAND_OUTPUT_BYTES_MAX;
 use common::process_tasks::{CommandSession, ProcessTask, TaskCommand};
+use model::limits::PROCESS_COMMAND_OUTPUT_BYTES_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{ProcessTaskServer, api_error};
 use crate::http::error::ApiError;
-use std::time::Duration;
 
 /// How long a short command that reads information about a task, such as `stat`, can take.
 const PROCESS_QUERY_TIME_MAX: Duration = Duration::from_secs(10);

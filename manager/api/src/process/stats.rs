@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use common::engine_api::live_container::{ContainerStats, CpuStats, CpuUsage, MemoryStats, PidsStats};
+use common::clock::SystemClock;
 use common::process_tasks::{ProcessTask, TaskUsage};
-use common::time::{Clock, SystemClock, Timestamp};
+use model::engine_api::live_container::{ContainerStats, CpuStats, CpuUsage, MemoryStats, PidsStats};
+use model::time::{Clock, Timestamp};
 
 use super::{ProcessCall, ProcessTaskServer, api_error};
 use crate::http::response::{self, ApiResult};

@@ -11,7 +11,7 @@ pub(crate) mod mark;
 pub(crate) mod task_container;
 
 use cluster_state::store::Tables;
-use common::object::{TaskId, TaskState};
+use model::object::{TaskId, TaskState};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::container_id::{is_container_id, split_exec_id};
@@ -171,8 +171,8 @@ fn can_be_on_other_node(name: &str) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::NodeId;
     use hyper::Request;
+    use model::object::NodeId;
 
     use super::*;
     use crate::access::caller::{ApiCaller, CallerIdentity};

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::object::service::RuntimeKind;
-use common::object::{Node, Task, TaskId};
 use hyper::Method;
+use model::object::service::RuntimeKind;
+use model::object::{Node, Task, TaskId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::container_id::{is_container_id, split_exec_id};
@@ -178,11 +178,11 @@ fn container_of(tables: &Tables, task: &Task) -> Option<TaskContainer> {
 
 #[cfg(test)]
 mod tests {
-    use common::object::task::ContainerStatus;
-    use common::object::{
+    use model::object::task::ContainerStatus;
+    use model::object::{
         NodeAvailability, NodeId, NodeRole, Service, ServiceId, ServiceSpec, TaskSlot, TaskState,
     };
-    use common::time::Timestamp;
+    use model::time::Timestamp;
 
     use super::*;
 

@@ -7,13 +7,13 @@
 use std::sync::{Arc, Weak};
 
 use cluster_state::store::AppliedChange;
-use common::limits::NODE_API_REQUESTS_MAX;
 use common::permits::PermitPool;
 use common::shutdown::BackgroundTasks;
-use common::transport::IncomingStream;
+use model::limits::NODE_API_REQUESTS_MAX;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
+use transport::IncomingStream;
 
 use crate::access::caller::{ApiCaller, CallerIdentity, ReportedUser, access_of_node};
 use crate::http::connection::ApiClientConnection;

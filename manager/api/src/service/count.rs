@@ -2,8 +2,8 @@
 
 use cluster_state::decide::is_up_to_date;
 use cluster_state::store::Tables;
-use common::engine_api::service::ServiceStatus;
-use common::object::{NodeState, Service, ServiceMode, Task, TaskState};
+use model::engine_api::service::ServiceStatus;
+use model::object::{NodeState, Service, ServiceMode, Task, TaskState};
 
 /// Counts tasks of one service. For a job, only tasks of the current run count.
 ///

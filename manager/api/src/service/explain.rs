@@ -9,15 +9,15 @@ use cluster_state::decide::place::{self, FilterFailure, NodeFilter, NodeSuitabil
 use cluster_state::decide::{TaskHold, has_same_tasks};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
-use common::engine_api::convert::service_to_api;
-use common::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
-use common::object::placement::Constraint;
-use common::object::ports::{PortConfig, PortProtocol, PublishMode};
-use common::object::rollout::RolloutPhase;
-use common::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
-use common::policy::rollout::RolloutPolicy;
-use common::policy::scaling::ReplicaRange;
-use common::time::Timestamp;
+use model::engine_api::convert::service_to_api;
+use model::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
+use model::object::placement::Constraint;
+use model::object::ports::{PortConfig, PortProtocol, PublishMode};
+use model::object::rollout::RolloutPhase;
+use model::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
+use model::policy::rollout::RolloutPolicy;
+use model::policy::scaling::ReplicaRange;
+use model::time::Timestamp;
 
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView};

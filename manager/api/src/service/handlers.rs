@@ -9,20 +9,18 @@ use cluster_state::decide::OrderReason;
 use cluster_state::decide::place::FreeResources;
 use cluster_state::problems::{PortWarnings, closed_ports};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::convert::{
-    insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api,
-};
-use common::engine_api::service::{
+use hyper::StatusCode;
+use model::engine_api::convert::{insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api};
+use model::engine_api::service::{
     Service as ApiService, ServiceCreated, ServiceSpec as ApiServiceSpec, ServiceUpdated,
 };
-use common::limits::REGISTRY_AUTH_BYTES_MAX;
-use common::object::registry::registry_of;
-use common::object::scaling::{replicas, set_scaled_replicas};
-use common::object::sensitive::Sensitive;
-use common::object::{AccessRole, Service, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
-use common::random::SystemRandom;
-use common::time::Timestamp;
-use hyper::StatusCode;
+use model::limits::REGISTRY_AUTH_BYTES_MAX;
+use model::object::registry::registry_of;
+use model::object::scaling::{replicas, set_scaled_replicas};
+use model::object::sensitive::Sensitive;
+use model::object::{AccessRole, Service, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
+use model::random::SystemRandom;
+use model::time::Timestamp;
 
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -5,13 +5,13 @@
 
 use cluster_state::decide::schedule;
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::job::{JobList, JobRunStatus, JobSettingsRequest, JobStarted, ScheduledJob};
-use common::object::job_run::{JobRun, JobTrigger};
-use common::object::schedule::split_time_zone;
-use common::object::service::JobStatus;
-use common::object::{Cluster, Service};
-use common::policy::other_schedulers::foreign_job;
-use common::time::Timestamp;
+use model::engine_api::job::{JobList, JobRunStatus, JobSettingsRequest, JobStarted, ScheduledJob};
+use model::object::job_run::{JobRun, JobTrigger};
+use model::object::schedule::split_time_zone;
+use model::object::service::JobStatus;
+use model::object::{Cluster, Service};
+use model::policy::other_schedulers::foreign_job;
+use model::time::Timestamp;
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;

@@ -2,9 +2,9 @@
 
 use cluster_state::problems::slots::{ServiceSlot, has_failed};
 use cluster_state::store::Tables;
-use common::engine_api::service::SlotTask;
-use common::object::{NodeState, Service, Task, TaskSlot, TaskState};
-use common::time::Timestamp;
+use model::engine_api::service::SlotTask;
+use model::object::{NodeState, Service, Task, TaskSlot, TaskState};
+use model::time::Timestamp;
 
 use super::count::{has_two_specs, matches_spec};
 use super::explain::{hostname, reason};
@@ -97,7 +97,7 @@ impl NewestTask<'_> {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::{NodeId, ServiceId, ServiceMode, ServiceSpec, TaskId};
+    use model::object::{NodeId, ServiceId, ServiceMode, ServiceSpec, TaskId};
 
     use super::*;
 

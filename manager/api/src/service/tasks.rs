@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use cluster_state::decide::{is_up_to_date, place};
 use cluster_state::store::Tables;
-use common::engine_api::convert::{task_network_to_api, task_spec_to_api, task_to_api};
-use common::engine_api::task::{Task as ApiTask, TaskSpec};
-use common::object::{AccessRole, NodeId, Service, ServiceId, Task, TaskState};
+use model::engine_api::convert::{task_network_to_api, task_spec_to_api, task_to_api};
+use model::engine_api::task::{Task as ApiTask, TaskSpec};
+use model::object::{AccessRole, NodeId, Service, ServiceId, Task, TaskState};
 
 use super::timeline::timeline;
 use crate::access::redact;

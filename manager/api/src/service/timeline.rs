@@ -1,12 +1,12 @@
 //! The timeline of a task: the end of its predecessor, its milestones, and its current status. Pure.
 
 use cluster_state::store::Tables;
-use common::engine_api::task::TaskEvent;
-use common::object::id::SHORT_ID_LENGTH;
-use common::object::service::RuntimeKind;
-use common::object::task::TaskMilestone;
-use common::object::{Task, TaskState};
-use common::time::Timestamp;
+use model::engine_api::task::TaskEvent;
+use model::object::id::SHORT_ID_LENGTH;
+use model::object::service::RuntimeKind;
+use model::object::task::TaskMilestone;
+use model::object::{Task, TaskState};
+use model::time::Timestamp;
 
 /// Returns the events of a task, oldest first. They contain no output of health checks, so viewers can see them.
 pub(super) fn timeline(tables: &Tables, task: &Task) -> Vec<TaskEvent> {
@@ -72,9 +72,9 @@ fn status(task: &Task) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::task::RestartHistory;
-    use common::object::task_error::TaskError;
-    use common::object::{ServiceId, TaskId, TaskSlot};
+    use model::object::task::RestartHistory;
+    use model::object::task_error::TaskError;
+    use model::object::{ServiceId, TaskId, TaskSlot};
 
     use super::*;
 

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::store::Tables;
-use common::engine_api::convert::{network_spec_from_api, payload_spec_from_api, service_spec_from_api};
-use common::engine_api::network::CreateRequest;
-use common::engine_api::payload::PayloadSpec as ApiPayloadSpec;
-use common::engine_api::stack::{StackDeployRequest, StackService};
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::network::NETWORK_DRIVER;
-use common::object::payload::PayloadSpec;
-use common::object::sensitive::SensitiveBytes;
-use common::object::stack::STACK_LABEL;
-use common::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
+use model::engine_api::convert::{network_spec_from_api, payload_spec_from_api, service_spec_from_api};
+use model::engine_api::network::CreateRequest;
+use model::engine_api::payload::PayloadSpec as ApiPayloadSpec;
+use model::engine_api::stack::{StackDeployRequest, StackService};
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::network::NETWORK_DRIVER;
+use model::object::payload::PayloadSpec;
+use model::object::sensitive::SensitiveBytes;
+use model::object::stack::STACK_LABEL;
+use model::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
 
 use super::draft::too_large;
 use super::host_paths::{self, FoundPaths};

@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use cluster_state::store::{ProposedChange, Tables};
-use common::engine_api::stack::{StackChange, StackResult};
-use common::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
-use common::object::{AccessRole, PayloadId, StackRevision};
-use common::random::Random;
-use common::time::Timestamp;
-use common::wire::codec::encoded_bytes;
+use model::engine_api::stack::{StackChange, StackResult};
+use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
+use model::object::{AccessRole, PayloadId, StackRevision};
+use model::random::Random;
+use model::time::Timestamp;
+use model::wire::codec::encoded_bytes;
 
 use super::problems::{StackProblems, object_label};
 use crate::access::proposal::authorize;

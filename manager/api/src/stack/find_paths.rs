@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::store::Tables;
-use common::object::node::NodeProblemKind;
-use common::object::service::RuntimeKind;
-use common::object::{Node, NodeId, NodeState, ServiceSpec};
-use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::future::join_all;
+use model::object::node::NodeProblemKind;
+use model::object::service::RuntimeKind;
+use model::object::{Node, NodeId, NodeState, ServiceSpec};
+use model::wire::volumes::{VolumeOrder, VolumeReport};
 use tokio::time::timeout;
 
 use super::host_paths::{FoundPaths, host_paths};

@@ -1,14 +1,14 @@
 //! Handlers of `/swarm/x/stacks/`: deploy a stack, list its revisions, restore one of them, and remove the stack.
 
 use cluster_state::store::Tables;
-use common::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
-use common::limits::IMAGE_LOOK_UPS_MAX;
-use common::object::ServiceSpec;
-use common::object::image::ImageContent;
-use common::random::SystemRandom;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::StatusCode;
+use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
+use model::limits::IMAGE_LOOK_UPS_MAX;
+use model::object::ServiceSpec;
+use model::object::image::ImageContent;
+use model::random::SystemRandom;
 
 use super::content::StackContent;
 use super::draft::PlanContext;

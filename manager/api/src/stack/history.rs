@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cluster_state::decide::is_failed_revision;
 use cluster_state::store::Tables;
-use common::engine_api::stack::StackRevision as Row;
-use common::object::container::MountKind;
-use common::object::stack::STACK_IMAGE_LABEL;
-use common::object::{AccessRole, ServiceSpec, StackRevision};
+use model::engine_api::stack::StackRevision as Row;
+use model::object::container::MountKind;
+use model::object::stack::STACK_IMAGE_LABEL;
+use model::object::{AccessRole, ServiceSpec, StackRevision};
 
 use super::members::{StackMembers, not_found};
 use crate::http::error::ApiError;

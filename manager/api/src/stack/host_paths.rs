@@ -9,10 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::store::Tables;
-use common::object::container::{BindOptions, MountKind};
-use common::object::mount_groups::host_folder;
-use common::object::volume::local_data;
-use common::object::{LocalData, NodeId, ServiceMode, ServiceSpec};
+use model::object::container::{BindOptions, MountKind};
+use model::object::mount_groups::host_folder;
+use model::object::volume::local_data;
+use model::object::{LocalData, NodeId, ServiceMode, ServiceSpec};
 
 use crate::http::error::ApiError;
 
@@ -204,10 +204,10 @@ pub fn hostnames(tables: &Tables, nodes: &BTreeSet<NodeId>) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::container::Mount;
-    use common::object::placement::Constraint;
-    use common::object::{Node, NodeAvailability, NodeRole, Service, ServiceId, VolumeCopy, VolumeCopyId};
-    use common::time::Timestamp;
+    use model::object::container::Mount;
+    use model::object::placement::Constraint;
+    use model::object::{Node, NodeAvailability, NodeRole, Service, ServiceId, VolumeCopy, VolumeCopyId};
+    use model::time::Timestamp;
 
     use super::*;
 

@@ -1,7 +1,7 @@
 //! Keeps a deployment from silently undoing what commands have changed since an earlier one. Pure.
 
 use cluster_state::store::Tables;
-use common::object::ServiceSpec;
+use model::object::ServiceSpec;
 
 use super::draft::StackDraft;
 use super::problems::object_label;

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::store::Tables;
-use common::object::stack::{STACK_LABEL, StackPayload};
-use common::object::{Network, Payload, Service, ServiceSpec};
+use model::object::stack::{STACK_LABEL, StackPayload};
+use model::object::{Network, Payload, Service, ServiceSpec};
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

@@ -1,10 +1,10 @@
 //! Plans the networks, secrets and configs of a stack. Pure.
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::engine_api::stack::StackChange;
-use common::object::payload::PayloadSpec;
-use common::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};
-use common::policy::check::keep_labels_of_admins;
+use model::engine_api::stack::StackChange;
+use model::object::payload::PayloadSpec;
+use model::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};
+use model::policy::check::keep_labels_of_admins;
 
 use super::content::RequestedPayload;
 use super::draft::{StackDraft, stack_change};

@@ -1,13 +1,13 @@
 //! Checks the content of a stack without a cluster, with the rules of a deployment. Pure.
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::stack::StackDeployRequest;
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{AccessRole, Cluster, ClusterId};
-use common::policy::fixed_address::remove_fixed_addresses;
-use common::random::SeededRandom;
-use common::time::Timestamp;
+use model::engine_api::stack::StackDeployRequest;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{AccessRole, Cluster, ClusterId};
+use model::policy::fixed_address::remove_fixed_addresses;
+use model::random::SeededRandom;
+use model::time::Timestamp;
 
 use super::content::StackContent;
 use super::plan::{self, DeployOptions, PlanContext};

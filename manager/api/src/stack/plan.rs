@@ -9,11 +9,11 @@ use cluster_state::decide::place::FreeResources;
 use cluster_state::decide::{is_failed_revision, is_unfinished_revision};
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
-use common::engine_api::stack::{StackResult, StackRollbackRequest};
-use common::limits::STACK_REVISIONS_MAX;
-use common::object::stack::DeployedSpec;
-use common::object::{ObjectMeta, StackRevision, StackRevisionId, Version};
-use common::time::Timestamp;
+use model::engine_api::stack::{StackResult, StackRollbackRequest};
+use model::limits::STACK_REVISIONS_MAX;
+use model::object::stack::DeployedSpec;
+use model::object::{ObjectMeta, StackRevision, StackRevisionId, Version};
+use model::time::Timestamp;
 
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;

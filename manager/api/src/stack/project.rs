@@ -3,12 +3,12 @@
 //! Not here: which mounts are project files. The client decides this, because only it sees the project.
 
 use cluster_state::store::Tables;
-use common::object::payload::PayloadVersion;
-use common::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
-use common::object::project_archive::ProjectArchive;
-use common::object::volume::local_data;
-use common::object::{LocalData, Payload, ServiceSpec};
-use common::policy::stack::project_path_of_config;
+use model::object::payload::PayloadVersion;
+use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
+use model::object::project_archive::ProjectArchive;
+use model::object::volume::local_data;
+use model::object::{LocalData, Payload, ServiceSpec};
+use model::policy::stack::project_path_of_config;
 
 use crate::access::privileges::is_privileged;
 use crate::http::error::ApiError;

@@ -3,7 +3,7 @@
 //! Volumes remain, because they belong to the nodes and contain data.
 
 use cluster_state::store::{ProposedChange, Tables};
-use common::engine_api::stack::StackResult;
+use model::engine_api::stack::StackResult;
 
 use super::draft::{PlanContext, StackDraft, stack_change};
 use super::members::{StackMembers, not_found};

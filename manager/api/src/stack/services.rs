@@ -6,12 +6,12 @@ use cluster_state::decide::{is_up_to_date, keep_rotated_secrets, used_version};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::engine_api::stack::{StackChange, UnsettledService};
-use common::object::ports::PortConfig;
-use common::object::registry::registry_of;
-use common::object::scaling::{replicas, set_scaled_replicas};
-use common::object::stack::STACK_IMAGE_LABEL;
-use common::object::{Service, ServiceId, ServiceSpec, TaskSpec};
+use model::engine_api::stack::{StackChange, UnsettledService};
+use model::object::ports::PortConfig;
+use model::object::registry::registry_of;
+use model::object::scaling::{replicas, set_scaled_replicas};
+use model::object::stack::STACK_IMAGE_LABEL;
+use model::object::{Service, ServiceId, ServiceSpec, TaskSpec};
 
 use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;

@@ -1,15 +1,15 @@
 //! Gives the mounts of a stack that share a path of the nodes the same `LocalData`, so that they run on one node. Pure.
 //!
-//! Not here: which mounts share a path (`common::object::mount_groups`), and which nodes have a path (`host_paths`).
+//! Not here: which mounts share a path (`model::object::mount_groups`), and which nodes have a path (`host_paths`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use cluster_state::store::Tables;
-use common::object::container::{Mount, MountKind};
-use common::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
-use common::object::{LocalData, NodeId, ServiceSpec};
-use common::policy::stack::set_shared_folder;
+use model::object::container::{Mount, MountKind};
+use model::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
+use model::object::{LocalData, NodeId, ServiceSpec};
+use model::policy::stack::set_shared_folder;
 
 use super::host_paths::hostnames;
 use crate::http::error::ApiError;

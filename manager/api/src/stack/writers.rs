@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::decide::place;
 use cluster_state::decide::volume_jobs::CopyUser;
 use cluster_state::store::Tables;
-use common::object::mount_groups::paths_overlap;
-use common::object::writers::{may_share, repository, written_data};
-use common::object::{LocalData, Service, ServiceSpec, VolumeCopy};
-use common::policy::data::WRITERS_LABEL;
+use model::object::mount_groups::paths_overlap;
+use model::object::writers::{may_share, repository, written_data};
+use model::object::{LocalData, Service, ServiceSpec, VolumeCopy};
+use model::policy::data::WRITERS_LABEL;
 
 use super::draft::StackDraft;
 use super::project::check_changes_are_kept;

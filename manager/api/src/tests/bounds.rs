@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::limits::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_LARGE_BODIES_MAX, API_WRITE_STALL_MAX};
-use common::object::{NodeRole, NodeState};
+use model::limits::{API_BODY_BYTES_MAX, API_CONNECTIONS_MAX, API_LARGE_BODIES_MAX, API_WRITE_STALL_MAX};
+use model::object::{NodeRole, NodeState};
 use proptest::prelude::*;
 use tokio::io::AsyncWriteExt;
 

@@ -4,19 +4,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::audit::Audit;
-use crate::{ApiHost, ApiServer, EngineSettings, serve};
 use bytes::Bytes;
-use common::engine_api::ErrorBody;
 use common::shutdown::BackgroundTasks;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
+use model::engine_api::ErrorBody;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
+
+use crate::audit::Audit;
+use crate::{ApiHost, ApiServer, EngineSettings, serve};
 
 /// API server for one test. It stops when this value is dropped.
 pub struct TestApi {
@@ -65,7 +66,7 @@ impl TestApi {
     }
 
     /// Serves the socket that tasks with this role mount.
-    pub fn for_tasks(host: Arc<dyn ApiHost>, grant: common::object::task_socket::TaskGrant) -> Self {
+    pub fn for_tasks(host: Arc<dyn ApiHost>, grant: model::object::task_socket::TaskGrant) -> Self {
         Self::start(|listener, tasks| {
             let (sender, sockets) = tokio::sync::mpsc::channel(1);
             let socket = crate::TaskListener { listener, grant, closed: Default::default() };

@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use crate::{ClusterControl, EngineSettings, TaskContainerServer};
-use common::object::{NodeId, NodeRole, NodeState};
 use common::shutdown::BackgroundTasks;
 use hyper::Request;
+use model::object::{NodeId, NodeRole, NodeState};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 
 use super::client::{TestApi, read_until};
 use super::engine::FakeEngineSocket;
 use super::fake::{FakeCluster, FakeHost};
+use crate::{ClusterControl, EngineSettings, TaskContainerServer};
 
 /// Starts a fake engine with these containers, given as ID, name and creation time. The engine finds containers by name or
 /// by the start of their ID, and responds to all other requests for them with the request line.

@@ -9,13 +9,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::EngineSettings;
-use common::object::{NodeAvailability, NodeId, NodeRole, NodeState};
+use model::object::{NodeAvailability, NodeId, NodeRole, NodeState};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
 use super::client::TestApi;
 use super::fake::{FakeCluster, FakeHost, id_of};
+use crate::EngineSettings;
 
 pub const ENGINE: &str = "/var/run/docker.sock";
 

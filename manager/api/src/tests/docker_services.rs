@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::EngineSettings;
-use common::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
-use common::wire::frame::write_message;
-use common::wire::logs::{LogLine, LogMessage, LogStream};
+use common::frame::write_message;
+use model::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
+use model::wire::logs::{LogLine, LogMessage, LogStream};
 
 use super::client::TestApi;
 use super::docker::{ENGINE, docker_stdout, has_docker_client, run_docker, skip};
 use super::fake::{FakeCluster, FakeHost, NOW, id_of};
+use crate::EngineSettings;
 
 fn served() -> (TestApi, Arc<FakeCluster>) {
     let cluster = FakeCluster::new();

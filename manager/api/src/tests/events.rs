@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use common::object::{NodeRole, NodeState, TaskSlot, TaskState};
+use model::object::{NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::task::{FailureSeries, RestartHistory};
-use common::object::task_error::{TaskCause, TaskError};
-use common::object::{NodeRole, NodeState, Task, TaskSlot, TaskState};
+use model::object::task::{FailureSeries, RestartHistory};
+use model::object::task_error::{TaskCause, TaskError};
+use model::object::{NodeRole, NodeState, Task, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::client::TestApi;

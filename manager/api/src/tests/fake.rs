@@ -5,38 +5,40 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use super::api::{
-    ApiError, ApiHost, ClusterControl, ControlError, HostStatus, InitOptions, JoinOptions, LabFault,
-    LocalState, LogsError, RestoreOptions, TaskContainerServer,
-};
 use cluster_state::load::{LeaderLoad, LoadQuery};
 use cluster_state::store::{
     ClusterStore, ObjectWrite, Proposal, ProposedChange, RaftLeaderTerm, Rejection, Tables,
 };
-use common::engine_api::mesh::MeshView;
-use common::engine_api::system::{GossipMember, RaftStatus};
-use common::identity::UnlockKey;
-use common::object::cluster::Authority;
-use common::object::data_stamp::FoundData;
-use common::object::node::{
-    EngineDescription, ManagerRecord, NodeResources, NodeStatus, NodeTlsInfo, Platform,
-};
-use common::object::sensitive::Sensitive;
-use common::object::{
-    AccessRole, Cluster, ClusterId, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, TaskState,
-    Version,
-};
+use common::clock::SystemClock;
+use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
-use common::time::{SystemClock, Timestamp};
-use common::transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
-use common::wire::frame::{expect_message, write_message};
-use common::wire::join::KnownManager;
-use common::wire::logs::LogRequest;
-use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
+use model::engine_api::mesh::MeshView;
+use model::engine_api::system::{GossipMember, RaftStatus};
+use model::identity::UnlockKey;
+use model::object::cluster::Authority;
+use model::object::data_stamp::FoundData;
+use model::object::node::{
+    EngineDescription, ManagerRecord, NodeResources, NodeStatus, NodeTlsInfo, Platform,
+};
+use model::object::sensitive::Sensitive;
+use model::object::{
+    AccessRole, Cluster, ClusterId, Node, NodeDescription, NodeId, NodeRole, NodeSpec, NodeState, TaskState,
+    Version,
+};
+use model::time::Timestamp;
+use model::wire::join::KnownManager;
+use model::wire::logs::LogRequest;
+use model::wire::volumes::{VolumeOrder, VolumeReport};
 use tokio::sync::{Notify, mpsc};
+use transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
+
+use super::api::{
+    ApiError, ApiHost, ClusterControl, ControlError, HostStatus, InitOptions, JoinOptions, LabFault,
+    LocalState, LogsError, RestoreOptions, TaskContainerServer,
+};
 
 pub const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
 /// Unlock key that a locked `FakeHost` accepts.
@@ -499,7 +501,7 @@ fn settings() -> Cluster {
 
 fn node(number: u8, role: NodeRole, hostname: &str, state: NodeState) -> Node {
     let root =
-        common::engine_api::convert::cluster_to_api(&settings(), false).expect("valid root certificate");
+        model::engine_api::convert::cluster_to_api(&settings(), false).expect("valid root certificate");
     let bytes = |text: &str| {
         use base64::Engine;
         base64::engine::general_purpose::STANDARD.decode(text).expect("valid Base64")

@@ -3,19 +3,19 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::{ImageFetch, TaskContainerServer};
-use common::engine_api::image::{ImagePushEvent, ImagePushState};
-use common::object::image::ImageContent;
-use common::object::{NodeId, NodeRole, NodeState};
 use common::shutdown::BackgroundTasks;
 use common::tar::{BLOCK_BYTES, TAR_END, TarEntry, TarEntryKind, header};
 use futures_util::FutureExt;
+use model::engine_api::image::{ImagePushEvent, ImagePushState};
+use model::object::image::ImageContent;
+use model::object::{NodeId, NodeRole, NodeState};
 use serde_json::{Value, json};
 
 use super::client::TestApi;
 use super::engine::FakeEngineSocket;
 use super::fake::{FakeCluster, FakeHost};
 use super::work::spec;
+use crate::{ImageFetch, TaskContainerServer};
 
 fn id() -> String {
     format!("sha256:{}", "ab".repeat(32))

@@ -1,8 +1,9 @@
 //! Tests of `/swarm/x/load`.
 
-use common::object::{NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
-use common::time::{Clock, SystemClock};
-use common::wire::load::{LoadReport, LoadSample};
+use common::clock::SystemClock;
+use model::object::{NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
+use model::time::Clock;
+use model::wire::load::{LoadReport, LoadSample};
 use serde_json::json;
 
 use super::client::TestApi;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::{NodeId, NodeRole, NodeState, Task, TaskId, TaskSlot, TaskState};
-use common::time::Timestamp;
-use common::wire::frame::write_message;
-use common::wire::logs::{LogLine, LogMessage, LogStream};
+use common::frame::write_message;
+use model::object::{NodeId, NodeRole, NodeState, Task, TaskId, TaskSlot, TaskState};
+use model::time::Timestamp;
+use model::wire::logs::{LogLine, LogMessage, LogStream};
 use serde_json::json;
 
 use super::client::{TestApi, read_until};

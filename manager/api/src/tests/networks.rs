@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::object::attachment::AttachedNetwork;
-use common::object::task::ContainerStatus;
-use common::object::{Attachment, NodeId, Task, TaskId, TaskSlot, TaskState, TaskStatus};
+use model::object::attachment::AttachedNetwork;
+use model::object::task::ContainerStatus;
+use model::object::{Attachment, NodeId, Task, TaskId, TaskSlot, TaskState, TaskStatus};
 use serde_json::{Value, json};
 
 use super::client::TestApi;
@@ -167,16 +167,16 @@ async fn services_reference_networks_by_id() {
     // The API shows the addresses that the leader assigned, in the same format as Docker.
     let stored = cluster.service("web");
     let network = id.parse().expect("valid ID");
-    let mut with_address = common::object::Service::clone(&stored);
+    let mut with_address = model::object::Service::clone(&stored);
     with_address.virtual_ips = vec![(network, [10, 0, 1, 2].into())];
     let mut task =
-        Task::new(TaskId(1 << 127), stored.id, common::object::TaskSlot::Number(1), 1, TaskState::Running);
+        Task::new(TaskId(1 << 127), stored.id, model::object::TaskSlot::Number(1), 1, TaskState::Running);
     task.status.state = TaskState::Running;
     task.addresses = Some([(network, [10, 0, 1, 3].into())].into());
     let mut waiting = Task::new(
         TaskId((1 << 127) + 1),
         stored.id,
-        common::object::TaskSlot::Number(2),
+        model::object::TaskSlot::Number(2),
         1,
         TaskState::Running,
     );

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use common::object::{NodeAvailability, NodeId, NodeRole, NodeState};
+use model::object::{NodeAvailability, NodeId, NodeRole, NodeState};
 use serde_json::{Value, json};
 
 use super::client::{TestApi, TestResponse};

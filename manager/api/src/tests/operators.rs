@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cluster_state::store::Tables;
-use common::object::AccessRole::{Admin, Operator};
-use common::object::project_archive::{ProjectArchive, ProjectContent, ProjectEntry};
-use common::object::project_blobs::INLINE_BYTES_MAX;
-use common::object::{LocalData, PayloadKind, Service, TaskSpec};
-use common::random::{Random, SeededRandom};
-use common::wire::codec;
+use model::object::AccessRole::{Admin, Operator};
+use model::object::project_archive::{ProjectArchive, ProjectContent, ProjectEntry};
+use model::object::project_blobs::INLINE_BYTES_MAX;
+use model::object::{LocalData, PayloadKind, Service, TaskSpec};
+use model::random::{Random, SeededRandom};
+use model::wire::codec;
 use serde_json::{Value, json};
 
 use super::roles::{RoleFixture, service, volume};

@@ -1,8 +1,9 @@
 //! Tests of `/swarm/x/overview`.
 
-use common::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
-use common::time::{Clock, SystemClock};
-use common::wire::load::{LoadReport, LoadSample};
+use common::clock::SystemClock;
+use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
+use model::time::Clock;
+use model::wire::load::{LoadReport, LoadSample};
 use serde_json::json;
 
 use super::client::TestApi;

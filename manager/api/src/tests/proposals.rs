@@ -3,16 +3,16 @@
 //! The handlers are called without the role of their endpoint. Only `access::proposal` can then keep a viewer from writing.
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::identity::client::request_to_pem;
-use common::identity::{NodeKey, RootAuthority};
-use common::object::AccessRole::{self, Admin, Operator, Viewer};
-use common::object::backup_target::{BackupLocation, BackupTarget};
-use common::object::cluster::Authority;
-use common::object::data_stamp::FoundData;
-use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
-use common::object::sensitive::Sensitive;
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{Cluster, NodeId};
+use model::identity::client::request_to_pem;
+use model::identity::{NodeKey, RootAuthority};
+use model::object::AccessRole::{self, Admin, Operator, Viewer};
+use model::object::backup_target::{BackupLocation, BackupTarget};
+use model::object::cluster::Authority;
+use model::object::data_stamp::FoundData;
+use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+use model::object::sensitive::Sensitive;
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::{Cluster, NodeId};
 use serde_json::{Value, json};
 
 use super::fake::{NOW, id_of};

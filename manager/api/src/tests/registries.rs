@@ -3,7 +3,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
-use common::object::{AccessRole, NodeRole, NodeState, TaskSlot, TaskState};
+use model::object::{AccessRole, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::client::{TestApi, read_until};

@@ -6,11 +6,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{ClusterControl, EngineSettings, TaskContainerServer};
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::object::task::ContainerStatus;
-use common::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use common::shutdown::BackgroundTasks;
+use model::object::task::ContainerStatus;
+use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
@@ -22,6 +21,7 @@ use super::docker::{
 use super::engine::{FakeEngineSocket, expect_closed, send};
 use super::fake::{FakeCluster, FakeHost};
 use super::work::{create_service, spec};
+use crate::{ClusterControl, EngineSettings, TaskContainerServer};
 
 /// A manager without a Docker Engine, and the task web.1 in a container on the node host-2.
 struct RemoteTask {
@@ -168,7 +168,7 @@ async fn unavailable_containers_are_reported_with_the_reason() {
     assert_eq!(status, 501);
     assert!(sentence.starts_with("node host-2: this node has no Docker Engine"), "{sentence}");
 
-    let mut node = common::object::Node::clone(&task.cluster.node(task.node).expect("the node exists"));
+    let mut node = model::object::Node::clone(&task.cluster.node(task.node).expect("the node exists"));
     node.status.state = NodeState::Down;
     task.cluster.apply(vec![ProposedChange::Node(ObjectWrite::update(node))]).expect("no conflict");
     let (status, sentence) = error().await;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::{
-    AccessRole, ClientSerial, LocalData, Node, NodeId, NodeRole, NodeState, VolumeCopy, VolumeCopyId,
-};
 use common::shutdown::BackgroundTasks;
 use hyper::Request;
+use model::object::{
+    AccessRole, ClientSerial, LocalData, Node, NodeId, NodeRole, NodeState, VolumeCopy, VolumeCopyId,
+};
 use serde_json::{Value, json};
 
 use super::fake::{FakeCluster, FakeHost, id_of};
@@ -78,7 +78,7 @@ impl RoleFixture {
     /// Returns the reference of a spec to the secret with this name, if it exists.
     pub fn secret(&self, name: &str) -> Option<Value> {
         let tables = self.tables();
-        let secret = tables.payload_by_name(common::object::PayloadKind::Secret, name)?;
+        let secret = tables.payload_by_name(model::object::PayloadKind::Secret, name)?;
         let file = json!({"Name": name, "UID": "0", "GID": "0", "Mode": 0o444});
         Some(json!({"SecretID": secret.id.to_string(), "SecretName": name, "File": file}))
     }

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
 use http_body_util::Full;
 use hyper::Request;
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::client::TestApi;

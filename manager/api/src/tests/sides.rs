@@ -1,8 +1,8 @@
 //! A service belongs either to admins with privileged settings, or to operators, and never changes its side.
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::object::AccessRole::{self, Admin, Operator};
-use common::object::{Task, TaskId, TaskSlot, TaskState};
+use model::object::AccessRole::{self, Admin, Operator};
+use model::object::{Task, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::roles::{RoleFixture, service, volume};

@@ -3,12 +3,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::{LabFault, LocalState};
-use common::object::{NodeAvailability, NodeRole, NodeState};
+use model::object::{NodeAvailability, NodeRole, NodeState};
 use serde_json::json;
 
 use super::client::TestApi;
 use super::fake::{FakeCluster, FakeHost, UNLOCK_KEY};
+use crate::{LabFault, LocalState};
 
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";
 const NOT_IN_A_SWARM: &str = "This node is not a swarm manager. Use \"docker swarm init\" or \"docker swarm join\" to connect this node to swarm and try again.";

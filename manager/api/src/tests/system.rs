@@ -68,7 +68,7 @@ async fn info_and_version_describe_the_machine_without_an_engine() {
 #[tokio::test]
 async fn two_managers_cause_a_warning() {
     let cluster = FakeCluster::new();
-    cluster.add(2, common::object::NodeRole::Manager, "host-2", common::object::NodeState::Ready);
+    cluster.add(2, model::object::NodeRole::Manager, "host-2", model::object::NodeState::Ready);
     let info = TestApi::new(FakeHost::manager(&cluster)).get("/info").await.json();
     let warning = info["Warnings"][0].as_str().expect("the response contains a warning");
     assert!(warning.starts_with("WARNING: Running Swarm in a two-manager configuration."), "{warning}");

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
+use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::json;
 
 use super::client::TestApi;
@@ -38,7 +38,7 @@ async fn served() -> (TestApi, Arc<FakeCluster>) {
 }
 
 fn id(number: u8) -> String {
-    common::object::TaskId(id_of(number)).to_string()
+    model::object::TaskId(id_of(number)).to_string()
 }
 
 #[tokio::test]
@@ -80,7 +80,7 @@ async fn task_is_shown_in_docker_format() {
 async fn limited_list_begins_with_tasks_that_do_not_run() {
     let (api, cluster) = served().await;
     cluster
-        .change_task(common::object::TaskId(id_of(4)), |task| task.status.applied_at = NOW.plus(IN_A_SECOND));
+        .change_task(model::object::TaskId(id_of(4)), |task| task.status.applied_at = NOW.plus(IN_A_SECOND));
     let list = async |query: &str| -> Vec<String> {
         let tasks = api.get(&format!("/tasks{query}")).await.json();
         let ids = tasks.as_array().expect("the response is a list").iter().map(|task| task["ID"].as_str());

@@ -4,34 +4,35 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::EngineSettings;
-use crate::audit::Audit;
 use bytes::Bytes;
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::engine_api::access::{ClientCertIssued, ClientCertRequest};
-use common::identity::client::request_to_pem;
-use common::identity::{ApiServerNames, NodeKey, RootAuthority};
-use common::limits::API_HANDSHAKES_MAX;
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::task::ContainerStatus;
-use common::object::task_error::TaskError;
-use common::object::{Cluster, NodeRole, NodeState, TaskSlot, TaskState};
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::tls::TlsClient;
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use model::engine_api::access::{ClientCertIssued, ClientCertRequest};
+use model::identity::client::request_to_pem;
+use model::identity::{ApiServerNames, NodeKey, RootAuthority};
+use model::limits::API_HANDSHAKES_MAX;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::task::ContainerStatus;
+use model::object::task_error::TaskError;
+use model::object::{Cluster, NodeRole, NodeState, TaskSlot, TaskState};
+use model::time::Clock;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use transport::tls::TlsClient;
 
 use super::client::TestApi;
 use super::engine::FakeEngineSocket;
 use super::fake::{FakeCluster, FakeHost};
 use super::work::{create_service, spec, update_service};
+use crate::EngineSettings;
+use crate::audit::Audit;
 
 const IN_TIME: Duration = Duration::from_secs(60);
 

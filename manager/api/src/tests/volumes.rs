@@ -1,9 +1,9 @@
 //! Tests of `/swarm/x/volumes`: releasing and recovering the data of services.
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::object::data_stamp::{DataStamp, FoundData};
-use common::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
-use common::time::Timestamp;
+use model::object::data_stamp::{DataStamp, FoundData};
+use model::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
+use model::time::Timestamp;
 use serde_json::json;
 
 use super::client::TestApi;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::object::task::ContainerStatus;
-use common::object::{NodeId, Payload, PayloadKind, Service, ServiceId, Task, TaskId, TaskSlot, TaskState};
+use model::object::task::ContainerStatus;
+use model::object::{NodeId, Payload, PayloadKind, Service, ServiceId, Task, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
 
 use super::client::{TestApi, TestResponse};

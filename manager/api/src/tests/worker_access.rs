@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::audit::Audit;
-use crate::{ApiError, ApiServer, EngineSettings, TaskContainerServer};
 use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::object::task::ContainerStatus;
-use common::object::task_socket::TaskGrant;
-use common::object::{AccessRole, Node, NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
 use common::shutdown::BackgroundTasks;
+use model::object::task::ContainerStatus;
+use model::object::task_socket::TaskGrant;
+use model::object::{AccessRole, Node, NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -17,6 +15,8 @@ use super::client::{TestApi, read_until};
 use super::engine::{FakeEngineSocket, expect_closed, send};
 use super::fake::{FakeCluster, FakeHost};
 use super::work::{create_service, spec};
+use crate::audit::Audit;
+use crate::{ApiError, ApiServer, EngineSettings, TaskContainerServer};
 
 /// The manager host-1, and the worker host-2 with the API that its users see.
 struct ManagerAndWorker {
@@ -278,7 +278,7 @@ async fn a_worker_cannot_use_the_grant_of_a_task_on_another_node() {
 
 fn with_grant(name: &str, role: AccessRole) -> Value {
     let mut spec = spec(name, "nginx");
-    let source = common::object::task_socket::socket_source(role);
+    let source = model::object::task_socket::socket_source(role);
     spec["TaskTemplate"]["ContainerSpec"]["Mounts"] =
         json!([{"Type": "bind", "Source": source, "Target": "/docker.sock"}]);
     spec

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_state::store::Tables;
-use common::object::data_stamp::{DataFault, FoundData};
-use common::object::{LocalData, NodeId, VolumeCopy};
-use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::future::try_join_all;
+use model::object::data_stamp::{DataFault, FoundData};
+use model::object::{LocalData, NodeId, VolumeCopy};
+use model::wire::volumes::{VolumeOrder, VolumeReport};
 use tokio::time::timeout;
 
 use super::NodeOrder;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use cluster_state::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use cluster_state::store::Tables;
-use common::engine_api::volume::{VolumeJobStatus, VolumeRequest};
-use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};
-use common::random::SystemRandom;
+use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};
+use model::random::SystemRandom;
 
 use super::{find, ready_node, select_copy};
 use crate::access::caller::ApiCaller;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use cluster_state::decide::place::policy_of;
 use cluster_state::decide::volume_jobs::{self, CopyUser};
 use cluster_state::store::Tables;
-use common::engine_api::volume::VolumeCopySummary;
-use common::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
-use common::policy::data::LostDataPolicy;
-use common::time::Timestamp;
-use common::wire::volumes::{VolumeOrder, VolumeReport};
 use futures_util::future::join_all;
+use model::engine_api::volume::VolumeCopySummary;
+use model::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
+use model::policy::data::LostDataPolicy;
+use model::time::Timestamp;
+use model::wire::volumes::{VolumeOrder, VolumeReport};
 
 use super::{NodeOrder, jobs, kind};
 use crate::context::{ApiCall, ApiContext, ClusterView};

@@ -27,11 +27,11 @@ use std::sync::Arc;
 
 use cluster_state::decide::place;
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::volume::VolumeRequest;
-use common::object::data_stamp::ExpectedData;
-use common::object::project::ProjectFolderName;
-use common::object::{LocalData, Node, NodeId, Task, VolumeCopy, VolumeCopyId, closest_word};
-use common::random::SystemRandom;
+use model::engine_api::volume::VolumeRequest;
+use model::object::data_stamp::ExpectedData;
+use model::object::project::ProjectFolderName;
+use model::object::{LocalData, Node, NodeId, Task, VolumeCopy, VolumeCopyId, closest_word};
+use model::random::SystemRandom;
 
 pub use self::inspect::inspect_data;
 pub(crate) use self::jobs::{cancel, inspect_job, start_clone, start_move};

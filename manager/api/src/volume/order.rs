@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use common::object::NodeId;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::backups::BACKUP_CHUNK_BYTES;
-use common::wire::frame::{expect_message, write_message};
-use common::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use common::frame::{expect_message, write_message};
+use model::object::NodeId;
+use model::wire::backups::BACKUP_CHUNK_BYTES;
+use model::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::timeout;
+use transport::{StreamKind, TransportStream};
 
 use crate::host::ClusterControl;
 

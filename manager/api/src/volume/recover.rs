@@ -5,17 +5,17 @@
 
 use cluster_state::decide::volume_jobs;
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::volume::VolumeRequest;
-use common::object::data_stamp::{DataFault, ExpectedData, FoundData};
-use common::object::lease::leased_data;
-use common::object::replica_data::writable_local_data;
-use common::object::task_error::TaskCause;
-use common::object::volume::names_in_slot;
-use common::object::volume_job::VolumeJobKind;
-use common::object::{LocalData, NodeId, Task, TaskState, VolumeCopy};
-use common::random::{Random, SystemRandom};
-use common::time::Timestamp;
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use model::engine_api::volume::VolumeRequest;
+use model::object::data_stamp::{DataFault, ExpectedData, FoundData};
+use model::object::lease::leased_data;
+use model::object::replica_data::writable_local_data;
+use model::object::task_error::TaskCause;
+use model::object::volume::names_in_slot;
+use model::object::volume_job::VolumeJobKind;
+use model::object::{LocalData, NodeId, Task, TaskState, VolumeCopy};
+use model::random::{Random, SystemRandom};
+use model::time::Timestamp;
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
 use super::inspect::{NodeFindings, inspect};
 use super::{NodeOrder, copies, find, list, new_copy, ready_node, users, write};

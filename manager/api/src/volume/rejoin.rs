@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::volume::VolumeRequest;
-use common::object::backup_target::BackupLocation;
-use common::object::data_stamp::FoundData;
-use common::object::{Node, NodeId, VolumeCopy, VolumeCopyId};
-use common::random::SystemRandom;
-use common::wire::volumes::{VolumeOrder, VolumeReport};
+use model::engine_api::volume::VolumeRequest;
+use model::object::backup_target::BackupLocation;
+use model::object::data_stamp::FoundData;
+use model::object::{Node, NodeId, VolumeCopy, VolumeCopyId};
+use model::random::SystemRandom;
+use model::wire::volumes::{VolumeOrder, VolumeReport};
 
 use super::inspect::inspect;
 use super::{NodeOrder, ready_node};

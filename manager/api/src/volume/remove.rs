@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use cluster_state::decide::volume_jobs::{self, tasks_using};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::engine_api::volume::VolumeRequest;
-use common::object::volume::{is_volume_name, local_data};
-use common::object::{LocalData, NodeId, Service, TaskSlot, VolumeCopy};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use model::engine_api::volume::VolumeRequest;
+use model::object::volume::{is_volume_name, local_data};
+use model::object::{LocalData, NodeId, Service, TaskSlot, VolumeCopy};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
 use super::{NodeOrder, select_copy};
 use crate::context::{ApiCall, ApiContext, change};

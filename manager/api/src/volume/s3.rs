@@ -2,10 +2,10 @@
 //!
 //! Not here: signatures, limits and retries of single requests (`s3_request`).
 
-use common::object::backup_name::BackupName;
-use common::object::backup_target::S3Location;
-use common::wire::backups::BACKUPS_LISTED_MAX;
 use hyper::{Method, Uri, header};
+use model::object::backup_name::BackupName;
+use model::object::backup_target::S3Location;
+use model::wire::backups::BACKUPS_LISTED_MAX;
 
 use super::s3_request::{S3Request, S3Server, elements};
 

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use aws_lc_rs::{digest, hmac};
 use bytes::Bytes;
-use common::identity::token::to_hex;
-use common::object::backup_target::S3Location;
-use common::time::{Clock, SystemClock, Timestamp};
+use common::clock::SystemClock;
 use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, Uri, header};
+use model::identity::token::to_hex;
+use model::object::backup_target::S3Location;
+use model::time::{Clock, Timestamp};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tokio::time::timeout;
 use zeroize::Zeroizing;

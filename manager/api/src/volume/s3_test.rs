@@ -4,16 +4,16 @@ use std::convert::Infallible;
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use common::object::backup_name::BackupName;
-use common::object::backup_target::S3Location;
-use common::object::sensitive::Sensitive;
-use common::time::Timestamp;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use model::object::backup_name::BackupName;
+use model::object::backup_target::S3Location;
+use model::object::sensitive::Sensitive;
+use model::time::Timestamp;
 use tokio::net::TcpListener;
 
 use super::s3::S3Client;

@@ -1,10 +1,10 @@
 //! Lists, writes, reads and deletes the backups of a target, which is a bucket or a folder on a node.
 
-use common::object::NodeId;
-use common::object::backup_name::BackupName;
-use common::object::backup_target::BackupLocation;
-use common::wire::backups::{BACKUPS_LISTED_MAX, BackupOrder, FolderAction};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use model::object::NodeId;
+use model::object::backup_name::BackupName;
+use model::object::backup_target::BackupLocation;
+use model::wire::backups::{BACKUPS_LISTED_MAX, BackupOrder, FolderAction};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::timeout;
 
 use super::NodeOrder;

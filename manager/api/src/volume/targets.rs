@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::backup::age_key::PublicBackupKey;
-use common::engine_api::volume::BackupTargetSpec;
-use common::object::Cluster;
-use common::object::backup_target::{BackupLocation, BackupTarget, S3Location};
-use common::object::volume::is_volume_name;
+use model::engine_api::volume::BackupTargetSpec;
+use model::object::Cluster;
+use model::object::backup_target::{BackupLocation, BackupTarget, S3Location};
+use model::object::volume::is_volume_name;
 
 use super::BackupStorage;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -3,7 +3,7 @@
 //! `order` carries out one order, `session` sends its requests, and `responses` reads the results. `dns_record` runs the
 //! program for the challenge DNS-01.
 //!
-//! Not here: the decisions (`control::certificates`), and the responses to challenges (`worker::traffic::http`).
+//! Not here: the decisions (`control::certificates`), and the responses to challenges (`traffic::http`).
 
 mod dns_record;
 mod order;

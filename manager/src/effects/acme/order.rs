@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::http::orders::OrderFailure;
-use common::identity::NodeKey;
-use common::identity::domain::{acme_digest, signing_request};
-use common::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
-use common::object::sensitive::Sensitive;
 use common::shutdown::BackgroundTasks;
+use model::identity::NodeKey;
+use model::identity::domain::{acme_digest, signing_request};
+use model::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
+use model::object::sensitive::Sensitive;
 use serde_json::json;
 use tokio::time::timeout;
 use tracing::info;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_state::http::orders::{self, CERTIFICATE_BYTES_MAX, OrderFailure};
-use common::identity::domain::DomainCertificate;
-use common::object::http::{ChallengeKind, ManagedCertificate};
-use common::time::Timestamp;
 use hyper::Response;
+use model::identity::domain::DomainCertificate;
+use model::object::http::{ChallengeKind, ManagedCertificate};
+use model::time::Timestamp;
 use serde_json::Value;
 
 const TOKEN_BYTES_MAX: usize = 256;

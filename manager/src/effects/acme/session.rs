@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_state::http::orders::OrderFailure;
-use common::identity::domain::AcmeKey;
-use common::object::http::AcmeAccount;
 use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, Uri, header};
+use model::identity::domain::AcmeKey;
+use model::object::http::AcmeAccount;
 use serde_json::{Value, json};
 
 use super::responses::{document, has_status, header_text, location, rejection, text};

@@ -1,11 +1,11 @@
 //! Carries out backups and restores. The encrypted data passes through the leader, so that no worker needs the credentials
 //! of a target, or can read or delete the backups of other nodes.
 
-use common::object::backup_name::BackupName;
-use common::object::volume_job::RestoreJob;
-use common::policy::backup::BackupMode;
-use common::wire::backups::{BackupOrder, RestoredVolume};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use model::object::backup_name::BackupName;
+use model::object::volume_job::RestoreJob;
+use model::policy::backup::BackupMode;
+use model::wire::backups::{BackupOrder, RestoredVolume};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;
 
 use super::{JobRunner, PROGRESS_PERIOD};

@@ -11,8 +11,8 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::VolumeJobId;
-use common::object::volume_job::VolumeJobKind;
+use model::object::VolumeJobId;
+use model::object::volume_job::VolumeJobKind;
 use tokio::time::timeout;
 
 use super::StepReporter;

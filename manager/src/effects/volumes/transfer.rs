@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::object::volume_job::VolumeJobKind;
-use common::random::{Random, SystemRandom};
-use common::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransfer};
+use model::object::volume_job::VolumeJobKind;
+use model::random::{Random, SystemRandom};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransfer};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{JobRunner, PROGRESS_PERIOD};

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::object::NodeId;
-use common::object::cluster::LivenessPreset;
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
 use futures_util::future::join_all;
+use model::object::NodeId;
+use model::object::cluster::LivenessPreset;
+use model::time::Clock;
 
 use super::create_node;
 use super::group::{RaftTestGroup, address_of, retry_until_ready, wait_until};

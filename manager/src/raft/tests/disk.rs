@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::object::ClusterId;
+use model::object::ClusterId;
 use redb::backends::FileBackend;
 use redb::{Database, StorageBackend};
 

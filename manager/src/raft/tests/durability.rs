@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use common::error_chain::Report;
-use common::object::{Cluster, ClusterId, NodeId};
-use common::time::Timestamp;
+use model::error_chain::Report;
+use model::object::{Cluster, ClusterId, NodeId};
+use model::time::Timestamp;
 
 use super::disk::{DiskFaults, FaultyDisk, KEY, VolatileDisk};
 use super::group::{RaftTestGroup, data_keys, retry_until_ready, wait_until};

@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
-use common::object::{ClusterId, NodeId, NodeRole, Version};
-use common::random::SeededRandom;
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
-use common::transport::memory::MemoryNetwork;
-use common::transport::quic::{QuicSettings, QuicTransport};
-use common::transport::{IncomingQueues, PeerIdentity, Transport};
+use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
+use model::object::{ClusterId, NodeId, NodeRole, Version};
+use model::random::SeededRandom;
+use model::time::Clock;
 use redb::StorageBackend;
 use tempfile::TempDir;
+use transport::memory::MemoryNetwork;
+use transport::quic::{QuicSettings, QuicTransport};
+use transport::{IncomingQueues, PeerIdentity, Transport};
 
 use crate::raft::log_file::{LogFileError, file_backend};
 use crate::raft::{

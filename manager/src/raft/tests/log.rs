@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use common::error_chain::Report;
-use common::limits::LOG_MEMORY_BYTES_MAX;
+use model::error_chain::Report;
+use model::limits::LOG_MEMORY_BYTES_MAX;
 use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;

@@ -10,10 +10,10 @@ mod reverted;
 mod suite;
 mod wire;
 
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterId, Node, NodeDescription, NodeId, NodeRole, NodeSpec, ObjectMeta};
-use common::time::Timestamp;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterId, Node, NodeDescription, NodeId, NodeRole, NodeSpec, ObjectMeta};
+use model::time::Timestamp;
 
 use crate::store::{ObjectWrite, Proposal, ProposedChange};
 

@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::Path;
 
-use common::identity::DataKeys;
-use common::object::{ClusterId, NodeId};
+use model::identity::DataKeys;
+use model::object::{ClusterId, NodeId};
 
 use super::group::{RaftTestGroup, data_key, data_keys, wait_until};
 use super::{SECRET, create_cluster, create_node};
@@ -28,7 +28,7 @@ async fn found_after_a_kill(folder: &Path, keys: DataKeys) -> Result<Tables, Str
     let mut group = RaftTestGroup::new();
     group.data_keys = keys;
     copy(folder, &group.path(1));
-    group.start(1).await.map_err(|error| common::error_chain::Report(&error).to_string())?;
+    group.start(1).await.map_err(|error| model::error_chain::Report(&error).to_string())?;
     let version = group.write(&create_node(u64::MAX - 1, 0)).await;
     group.all_reach(version).await;
     let tables = group.members[&1].store.snapshot();
@@ -123,7 +123,7 @@ async fn a_manager_that_is_written_to_changes_its_key_and_starts_with_the_new_on
     let before = member.store.snapshot();
     group.stop(1).await;
     let error = group.start(1).await.unwrap_err();
-    assert!(common::error_chain::Report(&error).to_string().contains("another data key"), "{error}");
+    assert!(model::error_chain::Report(&error).to_string().contains("another data key"), "{error}");
     group.data_keys = second();
     group.start(1).await.unwrap();
     let version = group.write(&create_node(301, 0)).await;

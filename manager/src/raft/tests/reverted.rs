@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use common::object::NodeId;
+use model::object::NodeId;
 
 use super::create_node;
 use super::group::{RaftTestGroup, retry_until_ready, wait_until};

@@ -1,11 +1,11 @@
 //! How a member handles misdirected messages and invalid data.
 
-use common::object::{ClusterId, NodeId, NodeRole};
-use common::transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
-use common::wire::codec;
-use common::wire::frame::{expect_message, read_message, write_frame, write_message};
+use common::frame::{expect_message, read_message, write_frame, write_message};
+use model::object::{ClusterId, NodeId, NodeRole};
+use model::wire::codec;
 use openraft::raft::VoteRequest;
 use tokio::io::AsyncWriteExt;
+use transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
 
 use super::create_node;
 use super::group::{RaftTestGroup, address_of};
@@ -27,7 +27,7 @@ fn vote_request(from: u64, to: u64) -> RaftRequest {
 /// Opens a stream from the node of one member to the node of another.
 async fn open(group: &RaftTestGroup, from: u64, to: u64, kind: StreamKind) -> TransportStream {
     let node = NodeId(to.into());
-    let peer = common::transport::Peer { node, addr: address_of(node) };
+    let peer = transport::Peer { node, addr: address_of(node) };
     group.members[&from].transport.open(peer, kind).await.unwrap()
 }
 

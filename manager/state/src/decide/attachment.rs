@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use common::limits::NODE_ORPHANED_AFTER;
-use common::object::{Attachment, NodeId, NodeState, TaskStatus};
+use model::limits::NODE_ORPHANED_AFTER;
+use model::object::{Attachment, NodeId, NodeState, TaskStatus};
 
 use super::pass::{PlanningPass, WakeTarget};
 
@@ -39,9 +39,9 @@ pub(super) fn check_node(pass: &mut PlanningPass, id: NodeId) {
 
 #[cfg(test)]
 mod tests {
-    use common::object::{Node, NodeRole, TaskId, TaskState};
-    use common::random::SeededRandom;
-    use common::time::Timestamp;
+    use model::object::{Node, NodeRole, TaskId, TaskState};
+    use model::random::SeededRandom;
+    use model::time::Timestamp;
 
     use super::*;
     use crate::store::Tables;

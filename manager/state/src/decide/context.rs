@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::lifecycle::UpdateConfig;
-use common::object::rollout::TrafficSplit;
-use common::object::{Node, Service, Task};
-use common::policy::slot_order::SlotOrder;
+use model::object::lifecycle::UpdateConfig;
+use model::object::rollout::TrafficSplit;
+use model::object::{Node, Service, Task};
+use model::policy::slot_order::SlotOrder;
 
 use super::mode::{self, ModeRules};
 use super::pass::PlanningPass;

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
-use common::object::container::MountKind;
-use common::object::service::{ServiceSpecVersion, UpdateCause};
-use common::object::stack::{DeployedSpec, STACK_LABEL};
-use common::object::task::TaskMilestone;
-use common::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
-use common::policy::data::{LostDataPolicy, lost_data_policy};
+use model::object::container::MountKind;
+use model::object::service::{ServiceSpecVersion, UpdateCause};
+use model::object::stack::{DeployedSpec, STACK_LABEL};
+use model::object::task::TaskMilestone;
+use model::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
+use model::policy::data::{LostDataPolicy, lost_data_policy};
 
 use super::context::ServiceContext;
 use super::failure;

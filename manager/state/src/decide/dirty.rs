@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::{NodeId, ServiceId, TaskId, TaskSlot, VolumeCopy, VolumeJob};
+use model::object::{NodeId, ServiceId, TaskId, TaskSlot, VolumeCopy, VolumeJob};
 
 use super::pass::WakeTarget;
 

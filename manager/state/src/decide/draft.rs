@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::{
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::{
     Attachment, Service, ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
 };
 
@@ -230,8 +230,8 @@ fn difference<T: Object + PartialEq>(
 mod tests {
     use super::*;
     use crate::store::{ClusterStore, Proposal};
-    use common::object::{ServiceSpec, TaskState};
-    use common::time::Timestamp;
+    use model::object::{ServiceSpec, TaskState};
+    use model::time::Timestamp;
 
     fn task(id: u128, service: u128) -> Task {
         Task::new(TaskId(id), ServiceId(service), TaskSlot::Number(id as u64), 1, TaskState::Running)

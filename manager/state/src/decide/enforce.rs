@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use common::limits::NODE_ORPHANED_AFTER;
-use common::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskSlot, TaskState};
+use model::limits::NODE_ORPHANED_AFTER;
+use model::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskSlot, TaskState};
 
 use super::pass::{PlanningPass, WakeTarget, mark_ended};
 use super::roll::PendingMoves;
@@ -81,7 +81,7 @@ fn can_move(pass: &PlanningPass, task: &Task) -> bool {
 fn mark_orphaned(
     pass: &mut PlanningPass,
     node: NodeId,
-    at: common::time::Timestamp,
+    at: model::time::Timestamp,
     concerned: &mut AffectedByNode,
 ) {
     let alive = |task: &&std::sync::Arc<Task>| task.is_on_node();

@@ -2,9 +2,9 @@
 //!
 //! Not here: the gates of rollouts (`rollout`), and the other services of a stack (`deployment`).
 
-use common::object::lifecycle::FailureAction;
-use common::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
-use common::object::{Service, Task};
+use model::object::lifecycle::FailureAction;
+use model::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
+use model::object::{Service, Task};
 
 use super::context::ServiceContext;
 use super::pass::{PlanningPass, WakeTarget};
@@ -179,11 +179,11 @@ pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64>
 
 #[cfg(test)]
 mod tests {
-    use common::object::ServiceId;
+    use model::object::ServiceId;
 
     use super::*;
-    use common::object::ServiceSpec;
-    use common::time::Timestamp;
+    use model::object::ServiceSpec;
+    use model::time::Timestamp;
 
     #[test]
     fn a_rollback_restores_the_last_allowed_spec_that_worked_or_else_the_previous_one() {

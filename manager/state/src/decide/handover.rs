@@ -9,10 +9,10 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use common::object::lifecycle::{RestartCondition, UpdateOrder};
-use common::object::ports::PortConfig;
-use common::object::{Service, Task, TaskSlot, TaskState};
-use common::policy::slot_order::SlotOrder;
+use model::object::lifecycle::{RestartCondition, UpdateOrder};
+use model::object::ports::PortConfig;
+use model::object::{Service, Task, TaskSlot, TaskState};
+use model::policy::slot_order::SlotOrder;
 
 use super::context::ServiceContext;
 use super::hold::is_blocked;

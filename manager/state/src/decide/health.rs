@@ -5,12 +5,12 @@
 //! a node cannot choose them.
 
 use std::collections::BTreeMap;
-
-use common::limits::CLOCK_SKEW_MAX;
-use common::object::node::{ClockSkew, NodeStatus};
-use common::object::{NodeDescription, NodeId};
-use common::time::{Monotonic, Timestamp};
 use std::time::Duration;
+
+use model::limits::CLOCK_SKEW_MAX;
+use model::object::node::{ClockSkew, NodeStatus};
+use model::object::{NodeDescription, NodeId};
+use model::time::{Monotonic, Timestamp};
 
 /// How long a manager can miss a change before it counts as lagging behind. A manager that has restarted normally needs
 /// less time to catch up.
@@ -133,8 +133,8 @@ impl ManagerProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::node::{NodeProblem, NodeProblemKind};
-    use common::object::ports::PortProtocol;
+    use model::object::node::{NodeProblem, NodeProblemKind};
+    use model::object::ports::PortProtocol;
     use std::time::Duration;
 
     fn second(seconds: u64) -> Timestamp {

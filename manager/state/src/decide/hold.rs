@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
-use common::object::task_error::TaskCause;
-use common::object::{Service, Task, TaskSlot, TaskState};
-use common::policy::slot_order::SlotOrder;
-use common::time::Timestamp;
+use model::object::task_error::TaskCause;
+use model::object::{Service, Task, TaskSlot, TaskState};
+use model::policy::slot_order::SlotOrder;
+use model::time::Timestamp;
 
 use super::handover;
 use super::pass::{TaskNodeState, age, is_alive};

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use common::object::lease::leased_data;
-use common::object::volume::names_in_slot;
-use common::object::{LocalData, NodeId, TaskId};
-use common::time::Monotonic;
-use common::wire::lease::{LEASE_TAKEOVER_WAIT, LeaseAction, LeaseRequest};
+use model::object::lease::leased_data;
+use model::object::volume::names_in_slot;
+use model::object::{LocalData, NodeId, TaskId};
+use model::time::Monotonic;
+use model::wire::lease::{LEASE_TAKEOVER_WAIT, LeaseAction, LeaseRequest};
 
 use crate::store::Tables;
 
@@ -86,10 +86,10 @@ mod tests {
     use std::sync::Arc;
     use std::time::Duration;
 
-    use common::object::container::{Mount, MountKind};
-    use common::object::{Service, ServiceId, ServiceSpec, Task, TaskSlot, TaskState};
-    use common::policy::data::WRITERS_LABEL;
-    use common::time::Timestamp;
+    use model::object::container::{Mount, MountKind};
+    use model::object::{Service, ServiceId, ServiceSpec, Task, TaskSlot, TaskState};
+    use model::policy::data::WRITERS_LABEL;
+    use model::time::Timestamp;
 
     use super::*;
 

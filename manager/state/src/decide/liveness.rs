@@ -13,10 +13,10 @@
 
 use std::time::Duration;
 
-use common::limits::{DAEMONLESS_NODE_WAIT, STOPPED_NODE_WAIT};
-use common::object::{LivenessPreset, Node, NodeState};
-use common::time::Monotonic;
-use gossip::MemberState;
+use model::limits::{DAEMONLESS_NODE_WAIT, STOPPED_NODE_WAIT};
+use model::member_state::MemberState;
+use model::object::{LivenessPreset, Node, NodeState};
+use model::time::Monotonic;
 
 /// What the leader currently knows about one node, from two independent sources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -254,7 +254,7 @@ const SESSION_LOST: &str = "session lost, but other nodes can reach the node";
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::{NodeAvailability, NodeId, NodeRole};
+    use model::object::{NodeAvailability, NodeId, NodeRole};
     use proptest::prelude::*;
 
     #[test]

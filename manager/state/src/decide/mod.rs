@@ -76,6 +76,10 @@ pub mod upgrade;
 pub mod volume_jobs;
 mod volumes;
 
+use std::fmt;
+
+use model::object::NodeId;
+
 pub use handover::lacks_listener;
 pub use hold::TaskHold;
 pub use mode::may_run_global_task;
@@ -86,10 +90,6 @@ pub use retired_secrets::{keep_rotated_secrets, used_version};
 pub use revisions::{is_failed_revision, is_unfinished_revision};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use update_order::OrderReason;
-
-use std::fmt;
-
-use common::object::NodeId;
 
 /// Why the leader changes the state of a node or delays a role change. Only written to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use common::object::data_stamp::{DataStamp, ExpectedData};
-use common::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId};
+use model::object::data_stamp::{DataStamp, ExpectedData};
+use model::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId};
 
 use super::pass::PlanningPass;
 

@@ -3,15 +3,15 @@
 //! Pure. Checks only the given nodes, so the cost of a pass depends on the number of changes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use common::object::{Node, NodeDescription, NodeId};
-use common::time::{Monotonic, Timestamp};
+use model::object::{Node, NodeDescription, NodeId};
+use model::time::{Monotonic, Timestamp};
 
 use super::NodeReason;
 use super::health::{NodeMeasurements, record_description, record_measurements};
 use super::liveness::{LivenessTimeouts, NodeSignals, assess_node};
 use crate::store::{ObjectWrite, ProposedChange, Tables};
-use std::time::Duration;
 
 /// How long the status of a node shows that a copy of the node was rejected.
 const REJECTED_COPY_SHOWN: Duration = Duration::from_secs(3600);
@@ -110,8 +110,8 @@ mod tests {
     use super::*;
     use crate::decide::liveness::{GossipState, SessionActivity};
     use crate::store::{ClusterStore, Proposal};
-    use common::object::node::NodeStatus;
-    use common::object::{LivenessPreset, NodeAvailability, NodeRole, NodeState};
+    use model::object::node::NodeStatus;
+    use model::object::{LivenessPreset, NodeAvailability, NodeRole, NodeState};
     use std::time::Duration;
 
     const PATIENCE: LivenessTimeouts = LivenessTimeouts::of(LivenessPreset::Lan);

@@ -7,11 +7,11 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::task::RestartHistory;
-use common::object::task_error::TaskError;
-use common::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskId, TaskSlot, TaskState};
-use common::random::Random;
-use common::time::Timestamp;
+use model::object::task::RestartHistory;
+use model::object::task_error::TaskError;
+use model::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskId, TaskSlot, TaskState};
+use model::random::Random;
+use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::draft::Draft;

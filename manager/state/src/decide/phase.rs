@@ -1,7 +1,7 @@
 //! The phase of a service, which follows from its stored fields.
 
-use common::object::Service;
-use common::object::service::UpdateState;
+use model::object::Service;
+use model::object::service::UpdateState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServicePhase {
@@ -62,10 +62,10 @@ impl ServicePhase {
 
 #[cfg(test)]
 mod tests {
-    use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
-    use common::object::service::UpdateStatus;
-    use common::object::{ServiceId, ServiceSpec};
-    use common::time::Timestamp;
+    use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+    use model::object::service::UpdateStatus;
+    use model::object::{ServiceId, ServiceSpec};
+    use model::time::Timestamp;
 
     use super::ServicePhase::{Canary, Paused, Removed, Rolling, RollingBack, Steady, Waiting};
     use super::*;

@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::{
+use model::object::{
     Cluster, Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskSlot, TaskState,
 };
-use common::time::Timestamp;
-use common::wire::assignment::TaskReport;
+use model::time::Timestamp;
+use model::wire::assignment::TaskReport;
 
-use super::allocate::AddressAllocator;
+use super::allocate::{self, AddressAllocator};
 use super::context::ServiceContext;
 use super::dirty::DirtyObjects;
 use super::mode::{self, ModeProgress};
@@ -24,8 +24,8 @@ use super::place::{self, PlacementState};
 use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::{
-    allocate, attachment, deployment, enforce, newer_copies, reap, rebalance, rollout, slot, start_order,
-    update, volume_jobs, volumes,
+    attachment, deployment, enforce, newer_copies, reap, rebalance, rollout, slot, start_order, update,
+    volume_jobs, volumes,
 };
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 

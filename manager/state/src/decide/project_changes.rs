@@ -3,8 +3,8 @@
 //!
 //! Pure. An unchanged folder has no record, because every node can unpack it again.
 
-use common::object::volume::local_data;
-use common::object::{LocalData, NodeId, Task, VolumeCopy, VolumeCopyId};
+use model::object::volume::local_data;
+use model::object::{LocalData, NodeId, Task, VolumeCopy, VolumeCopyId};
 
 use super::pass::PlanningPass;
 use crate::store::Tables;

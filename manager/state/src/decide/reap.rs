@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::{ClusterSpec, Service, Task, TaskSlot, TaskState};
+use model::object::{ClusterSpec, Service, Task, TaskSlot, TaskState};
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;

@@ -8,8 +8,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::placement::LabelKey;
-use common::object::{Node, NodeId, TaskId};
+use model::object::placement::LabelKey;
+use model::object::{Node, NodeId, TaskId};
 
 use super::context::ServiceContext;
 use super::pass::{PlanningPass, TaskNodeState};
@@ -147,7 +147,7 @@ impl RebalanceBranch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::{NodeAvailability, NodeRole};
+    use model::object::{NodeAvailability, NodeRole};
 
     #[test]
     fn rebalance_levels_label_values_and_nodes() {

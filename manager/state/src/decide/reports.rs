@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus};
-use common::time::Timestamp;
-use common::wire::assignment::TaskReport;
-use common::wire::codec;
+use model::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus};
+use model::time::Timestamp;
+use model::wire::assignment::TaskReport;
+use model::wire::codec;
 
 use super::attachment;
 use super::pass::PlanningPass;
@@ -176,8 +176,8 @@ fn cut(text: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use common::object::Attachment;
-    use common::random::SeededRandom;
+    use model::object::Attachment;
+    use model::random::SeededRandom;
 
     use super::*;
     use crate::store::Tables;

@@ -10,11 +10,11 @@
 
 use std::time::Duration;
 
-use common::limits::RESTART_DELAY_RESET;
-use common::object::lifecycle::{RestartCondition, RestartPolicy};
-use common::object::task::{FailureSeries, RestartHistory};
-use common::object::{Task, TaskState};
-use common::time::Timestamp;
+use model::limits::RESTART_DELAY_RESET;
+use model::object::lifecycle::{RestartCondition, RestartPolicy};
+use model::object::task::{FailureSeries, RestartHistory};
+use model::object::{Task, TaskState};
+use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::pass::{NewTask, PlanningPass, StartCondition};
@@ -186,7 +186,7 @@ fn pause(policy: &RestartPolicy, in_a_row: u32, ends_at_once: bool) -> Duration 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::{ServiceId, TaskId, TaskSlot};
+    use model::object::{ServiceId, TaskId, TaskSlot};
     use proptest::prelude::*;
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
 //! Keeps rollbacks from bringing back the value of a secret that a rotation has replaced. That value may have leaked. Pure.
 
-use common::object::{PayloadId, PayloadKind, TaskSpec};
+use model::object::{PayloadId, PayloadKind, TaskSpec};
 
 use crate::store::Tables;
 

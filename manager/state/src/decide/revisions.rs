@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::lifecycle::UPDATE_MONITOR_DEFAULT;
-use common::object::service::ServiceSpecVersion;
-use common::object::stack::DeployedSpec;
-use common::object::{Service, StackRevision, TaskState};
-use common::time::Timestamp;
+use model::object::lifecycle::UPDATE_MONITOR_DEFAULT;
+use model::object::service::ServiceSpecVersion;
+use model::object::stack::DeployedSpec;
+use model::object::{Service, StackRevision, TaskState};
+use model::time::Timestamp;
 
 use super::roll::is_restart;
 use super::up_to_date::has_same_program;

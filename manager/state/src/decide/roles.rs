@@ -14,8 +14,8 @@
 
 use std::net::SocketAddr;
 
-use common::object::node::ManagerRecord;
-use common::object::{FeatureLevel, Node, NodeId, NodeRole};
+use model::object::node::ManagerRecord;
+use model::object::{FeatureLevel, Node, NodeId, NodeRole};
 
 use super::NodeReason;
 use crate::store::Tables;

@@ -1,10 +1,10 @@
 //! Tests of `roles`: examples of single steps, and random role changes that must never lose quorum.
 
-use super::*;
-use common::object::node::ManagerRecord;
-use common::object::{NodeAvailability, NodeDescription};
+use model::object::node::ManagerRecord;
+use model::object::{NodeAvailability, NodeDescription};
 use proptest::prelude::*;
 
+use super::*;
 use crate::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
 fn addr(node: u128) -> SocketAddr {

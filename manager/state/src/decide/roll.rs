@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::{Task, TaskId, TaskSlot, TaskState};
-use common::time::Timestamp;
+use model::object::{Task, TaskId, TaskSlot, TaskState};
+use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::handover;

@@ -2,8 +2,8 @@
 //!
 //! Pure. Not here: the rollbacks of users, which are deployments and can also create and remove services.
 
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::{Service, ServiceSpec};
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::{Service, ServiceSpec};
 
 use super::{deployment, failure};
 use crate::store::Tables;

@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::lifecycle::RestartCondition;
-use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
-use common::object::service::{UpdateCause, UpdateState, UpdateStatus};
-use common::object::{Task, TaskId, TaskSlot, TaskState};
-use common::policy::rollout::{RolloutGate, RolloutPolicy};
+use model::object::lifecycle::RestartCondition;
+use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
+use model::object::{Task, TaskId, TaskSlot, TaskState};
+use model::policy::rollout::{RolloutGate, RolloutPolicy};
 
 use super::context::ServiceContext;
 use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};

@@ -13,9 +13,9 @@
 
 use std::collections::BTreeSet;
 
-use common::identity::custom_root::public_key;
-use common::object::{Node, NodeId, NodeState};
-use common::time::Timestamp;
+use model::identity::custom_root::public_key;
+use model::object::{Node, NodeId, NodeState};
+use model::time::Timestamp;
 
 use crate::store::Tables;
 

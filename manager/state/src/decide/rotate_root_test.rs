@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use common::identity::RootAuthority;
-use common::object::cluster::{Authority, IntermediateCertificate, RootCaRotation};
-use common::object::sensitive::Sensitive;
-use common::object::{Cluster, ClusterId, NodeAvailability, NodeDescription, NodeRole};
+use model::identity::RootAuthority;
+use model::object::cluster::{Authority, IntermediateCertificate, RootCaRotation};
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterId, NodeAvailability, NodeDescription, NodeRole};
 use proptest::prelude::*;
 
 use super::*;

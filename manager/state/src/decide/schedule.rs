@@ -4,11 +4,11 @@
 //!
 //! Not here: the tasks of a run (`mode::scheduled_job`).
 
-use common::object::job_run::{JobRun, JobRunState, JobTrigger};
-use common::object::service::JobStatus;
-use common::object::{Service, ServiceSpec};
-use common::policy::job::{JobPolicy, OverlapPolicy};
-use common::time::Timestamp;
+use model::object::job_run::{JobRun, JobRunState, JobTrigger};
+use model::object::service::JobStatus;
+use model::object::{Service, ServiceSpec};
+use model::policy::job::{JobPolicy, OverlapPolicy};
+use model::time::Timestamp;
 
 use crate::store::Tables;
 
@@ -140,8 +140,8 @@ fn limit_history(runs: &mut Vec<JobRun>) {
 mod tests {
     use std::time::Duration;
 
-    use common::object::{ServiceId, ServiceMode};
-    use common::policy::job::MissedPolicy;
+    use model::object::{ServiceId, ServiceMode};
+    use model::policy::job::MissedPolicy;
 
     use super::*;
 

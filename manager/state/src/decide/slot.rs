@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use common::object::{Task, TaskSlot, TaskState};
+use model::object::{Task, TaskSlot, TaskState};
 
 use super::context::ServiceContext;
 use super::hold::TaskHold;

@@ -11,9 +11,9 @@
 
 use std::collections::BTreeSet;
 
-use common::object::{NodeState, Task, TaskSlot, TaskState};
-use common::policy::slot_order::SlotOrder;
-use common::time::Timestamp;
+use model::object::{NodeState, Task, TaskSlot, TaskState};
+use model::policy::slot_order::SlotOrder;
+use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::pass::{PlanningPass, WakeTarget};

@@ -11,9 +11,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::task_error::{TaskCause, TaskError};
-use common::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
-use common::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
+use model::object::task_error::{TaskCause, TaskError};
+use model::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
+use model::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
 
 use super::context::ServiceContext;
 use super::hold::waits_for_service;
@@ -162,12 +162,12 @@ fn has_completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Arc<Task
 #[cfg(test)]
 mod tests {
     use TaskState::*;
-    use common::object::stack::STACK_LABEL;
-    use common::object::task::ContainerStatus;
-    use common::object::{NodeId, TaskId, TaskSlot};
-    use common::policy::dependency::AFTER_LABEL;
-    use common::random::SeededRandom;
-    use common::time::Timestamp;
+    use model::object::stack::STACK_LABEL;
+    use model::object::task::ContainerStatus;
+    use model::object::{NodeId, TaskId, TaskSlot};
+    use model::policy::dependency::AFTER_LABEL;
+    use model::random::SeededRandom;
+    use model::time::Timestamp;
 
     use super::*;
     use crate::decide::{Ctx, Planner};

@@ -4,10 +4,10 @@
 //! task is not replaced for settings that matter later, such as the restart policy or registry credentials, nor for a
 //! new placement that its node already satisfies.
 
-use common::object::container::ContainerSpec;
-use common::object::lease::leased_data;
-use common::object::replica_data::declared_as_shared;
-use common::object::{Node, Service, ServiceSpec, Task};
+use model::object::container::ContainerSpec;
+use model::object::lease::leased_data;
+use model::object::replica_data::declared_as_shared;
+use model::object::{Node, Service, ServiceSpec, Task};
 
 use super::place;
 
@@ -93,15 +93,15 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use common::object::container::FileReference;
-    use common::object::image::ImageContent;
-    use common::object::lifecycle::{RestartPolicy, UpdateConfig};
-    use common::object::ports::{EndpointSpec, PortConfig};
-    use common::object::sensitive::Sensitive;
-    use common::object::{
+    use model::object::container::FileReference;
+    use model::object::image::ImageContent;
+    use model::object::lifecycle::{RestartPolicy, UpdateConfig};
+    use model::object::ports::{EndpointSpec, PortConfig};
+    use model::object::sensitive::Sensitive;
+    use model::object::{
         NodeAvailability, NodeId, NodeRole, ServiceId, ServiceMode, TaskId, TaskSlot, TaskState,
     };
-    use common::time::Timestamp;
+    use model::time::Timestamp;
 
     const CONTENT: ImageContent = ImageContent { config: [1; 32], manifest: None, unpacked_bytes: 1 };
 

@@ -9,11 +9,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::limits::MOVES_SHARE_PERCENT;
-use common::object::lifecycle::{RestartCondition, UpdateConfig};
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::{Task, TaskSlot};
-use common::policy::rollout::RolloutPolicy;
+use model::limits::MOVES_SHARE_PERCENT;
+use model::object::lifecycle::{RestartCondition, UpdateConfig};
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::{Task, TaskSlot};
+use model::policy::rollout::RolloutPolicy;
 
 use super::context::ServiceContext;
 use super::pass::{NewTask, PlanningPass, StartCondition, WakeTarget};
@@ -159,12 +159,12 @@ fn recently_replaced(pass: &mut PlanningPass, context: &ServiceContext, roll: &R
     let pause = config.delay.saturating_add(config.healthy_min());
     let begun = match &context.service.update {
         Some(update) if update.state.is_in_progress() => update.started_at,
-        Some(_) | None => common::time::Timestamp::default(),
+        Some(_) | None => model::time::Timestamp::default(),
     };
     if config.delay == Duration::ZERO || (roll.outdated.is_empty() && roll.misplaced.is_empty()) {
         return 0;
     }
-    let recent = |since: &common::time::Timestamp| *since >= begun && since.plus(pause) > pass.now;
+    let recent = |since: &model::time::Timestamp| *since >= begun && since.plus(pause) > pass.now;
     let cooling = roll.stable.iter().rev().take_while(|(since, _)| recent(since));
     let (count, oldest) = cooling.fold((0, None), |(count, _), (since, _)| (count + 1, Some(*since)));
     if let Some(oldest) = oldest {

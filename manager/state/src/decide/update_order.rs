@@ -4,13 +4,13 @@
 
 use std::fmt;
 
-use common::object::Service;
-use common::object::lifecycle::{UpdateConfig, UpdateOrder};
-use common::object::ports::PublishMode;
-use common::object::project::has_writable_files;
-use common::object::service::{RuntimeKind, UpdateState};
-use common::object::volume::has_single_writer;
-use common::policy::slot_order::SlotOrder;
+use model::object::Service;
+use model::object::lifecycle::{UpdateConfig, UpdateOrder};
+use model::object::ports::PublishMode;
+use model::object::project::has_writable_files;
+use model::object::service::{RuntimeKind, UpdateState};
+use model::object::volume::has_single_writer;
+use model::policy::slot_order::SlotOrder;
 
 use super::place;
 use crate::http::is_routed;
@@ -123,9 +123,9 @@ pub(super) fn is_rolling_back(service: &Service) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::convert::service_spec_from_api;
-    use common::object::ServiceId;
-    use common::time::Timestamp;
+    use model::engine_api::convert::service_spec_from_api;
+    use model::object::ServiceId;
+    use model::time::Timestamp;
     use serde_json::{Value, json};
 
     use super::*;

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use common::engine_api::upgrade::{UpgradeBlocker, UpgradeStatus};
-use common::object::{Cluster, Feature, FeatureLevel, NodeId, ObjectMeta, TrialRecord};
-use common::time::Timestamp;
+use model::engine_api::upgrade::{UpgradeBlocker, UpgradeStatus};
+use model::object::{Cluster, Feature, FeatureLevel, NodeId, ObjectMeta, TrialRecord};
+use model::time::Timestamp;
 
 use crate::store::levels::objection;
 use crate::store::{ObjectWrite, ProposedChange, Tables};

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use common::object::cluster::Authority;
-use common::object::node::ManagerRecord;
-use common::object::{
+use NodeRole::{Manager, Worker};
+use NodeState::{Down, Ready};
+use model::object::cluster::Authority;
+use model::object::node::ManagerRecord;
+use model::object::{
     ClusterId, Node, NodeAvailability, NodeDescription, NodeRole, NodeState, Service, ServiceId, ServiceSpec,
     Version,
 };
@@ -14,15 +16,13 @@ use crate::store::apply::apply;
 use crate::store::format::{FormatError, encode_proposal, read_tables, write_tables};
 use crate::store::levels::check_features;
 use crate::store::{ClusterStore, Proposal, Rejection};
-use NodeRole::{Manager, Worker};
-use NodeState::{Down, Ready};
 
 const UPGRADED_AT: Timestamp = Timestamp(1_000);
 
 /// Returns a cluster with this level, and with nodes that have a role, a highest level and a state.
 fn cluster_of(level: u32, nodes: &[(NodeRole, u32, NodeState)]) -> Tables {
     let mut tables = Tables::default();
-    let secret = || common::object::sensitive::Sensitive::new(String::new());
+    let secret = || model::object::sensitive::Sensitive::new(String::new());
     let cluster = Cluster::new(ClusterId(1), Authority::new(String::new(), secret(), secret(), secret()));
     tables.set(cluster.id, Some(Arc::new(Cluster { level: FeatureLevel(level), ..cluster })));
     for (number, (role, level_max, state)) in (1..).zip(nodes) {

@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
-use common::object::volume::local_data;
-use common::object::volume_owner::VolumeOwner;
-use common::object::{
+use model::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
+use model::object::volume::local_data;
+use model::object::volume_owner::VolumeOwner;
+use model::object::{
     LocalData, NodeId, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
 };
-use common::policy::data::LostDataPolicy;
+use model::policy::data::LostDataPolicy;
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;

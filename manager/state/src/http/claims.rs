@@ -4,11 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::Service;
-use common::object::stack::STACK_LABEL;
-use common::policy::connections::PROXY_PROTOCOL_LABEL;
-use common::policy::http_syntax::wildcard_of;
-use common::wire::http::RouteSchemes;
+use model::object::Service;
+use model::object::stack::STACK_LABEL;
+use model::policy::connections::PROXY_PROTOCOL_LABEL;
+use model::policy::http_syntax::wildcard_of;
+use model::wire::http::RouteSchemes;
 
 use super::{RequestedRoute, SERVICE_ROUTES_MAX, has_labels, labels, settings, traefik};
 use crate::store::Tables;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::object::Service;
-use common::object::ports::PortProtocol;
-use common::policy::PerPort;
-use common::policy::http::{TaskScheme, TlsSource};
-use common::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
+use model::object::Service;
+use model::object::ports::PortProtocol;
+use model::policy::PerPort;
+use model::policy::http::{TaskScheme, TlsSource};
+use model::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
 
 use super::{RequestedRoute, SERVICE_ROUTES_MAX};
 

@@ -4,7 +4,7 @@
 //! - `claims`: decides which service gets a domain. `table`: adds secrets and certificates, and finds problems.
 //! - `orders`: decides when certificates are ordered.
 //!
-//! Not here: sending the table (`dispatch`), ACME (`effects::acme` of the manager), and requests (`worker::traffic::http`).
+//! Not here: sending the table (`dispatch`), ACME (`effects::acme` of the manager), and requests (`traffic::http`).
 
 mod claims;
 mod labels;
@@ -18,10 +18,10 @@ mod traefik_rule;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::http::HttpSettings;
-use common::object::ports::{PortProtocol, PublishMode};
-use common::object::{Service, ServiceId};
-use common::wire::http::HttpRoute;
+use model::object::http::HttpSettings;
+use model::object::ports::{PortProtocol, PublishMode};
+use model::object::{Service, ServiceId};
+use model::wire::http::HttpRoute;
 
 pub use self::claims::{DomainClaims, secret_names};
 pub use self::table::{status, table};
@@ -128,18 +128,20 @@ fn settings(tables: &Tables) -> HttpSettings {
 }
 
 /// Entry point for the fuzz program: each line is a label of a service.
+#[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let labels = text.lines().filter_map(|line| line.split_once('='));
     let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let spec = common::object::ServiceSpec { labels, ..Default::default() };
-    let _ = common::policy::conflicts::check_spec(&spec, Default::default());
+    let spec = model::object::ServiceSpec { labels, ..Default::default() };
+    let _ = model::policy::conflicts::check_spec(&spec, Default::default());
     let service = Service::new(ServiceId(1), spec, Default::default());
     let routes = labels::routes(&service).into_iter().chain(traefik::routes(&service, &BTreeMap::new()));
     routes.for_each(|route| assert_eq!(route.route.is_closed, route.problem.is_some()));
-    let _ = common::identity::domain::DomainCertificate::from_pem(&text);
+    let _ = model::identity::domain::DomainCertificate::from_pem(&text);
 }
 
+#[cfg(any(test, feature = "testing"))]
 pub fn fuzz_seeds() -> Vec<Vec<u8>> {
     let own =
         "swarm.http.host=a.example\nswarm.http.path.81=/a\nswarm.http.allow=::1\nswarm.http.max-body=1m";

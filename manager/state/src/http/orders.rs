@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
-use common::time::Timestamp;
+use model::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
+use model::time::Timestamp;
 
 use crate::store::Tables;
 

@@ -5,17 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::engine_api::http::{HttpRouteStatus, HttpStatus};
-use common::identity::domain::DomainCertificate;
-use common::object::http::HttpSettings;
-use common::object::node::NodeProblemKind;
-use common::object::ports::PortProtocol;
-use common::object::sensitive::Sensitive;
-use common::object::{PayloadKind, Service, TaskState};
-use common::policy::http_syntax::parse_users;
-use common::time::Timestamp;
-use common::wire::codec::encoded_bytes;
-use common::wire::http::{HttpTable, RouteSchemes};
+use model::engine_api::http::{HttpRouteStatus, HttpStatus};
+use model::identity::domain::DomainCertificate;
+use model::object::http::HttpSettings;
+use model::object::node::NodeProblemKind;
+use model::object::ports::PortProtocol;
+use model::object::sensitive::Sensitive;
+use model::object::{PayloadKind, Service, TaskState};
+use model::policy::http_syntax::parse_users;
+use model::time::Timestamp;
+use model::wire::codec::encoded_bytes;
+use model::wire::http::{HttpTable, RouteSchemes};
 use zeroize::Zeroizing;
 
 use super::claims::{DomainClaims, candidates};

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
-use common::object::payload::PayloadSpec;
-use common::object::ports::{EndpointSpec, PortConfig};
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::object::service::ServiceMode;
-use common::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
-use common::time::Timestamp;
-use common::wire::http::RouteSchemes;
+use model::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
+use model::object::payload::PayloadSpec;
+use model::object::ports::{EndpointSpec, PortConfig};
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::service::ServiceMode;
+use model::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
+use model::time::Timestamp;
+use model::wire::http::RouteSchemes;
 
 use super::orders::{OrderFailure, begin, due, finish, unused};
 use super::*;

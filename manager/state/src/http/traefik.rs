@@ -7,10 +7,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::Service;
-use common::object::sensitive::Sensitive;
-use common::policy::http_syntax::{is_route_path, parse_duration, parse_header, parse_ranges, parse_users};
-use common::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
+use model::object::Service;
+use model::object::sensitive::Sensitive;
+use model::policy::http_syntax::{is_route_path, parse_duration, parse_header, parse_ranges, parse_users};
+use model::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
 
 use super::traefik_rule::{self, RuleCase};
 use super::{RequestedRoute, SERVICE_ROUTES_MAX, labels};

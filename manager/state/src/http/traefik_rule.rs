@@ -3,8 +3,8 @@
 //! A condition that routes cannot express counts as true, and is reported. The result then covers all requests of the
 //! rule, so that a closed route can keep them from other routes.
 
-use common::policy::http_syntax::{LIST_ITEMS_MAX, is_host_pattern, is_route_path};
-use common::wire::http::PathMatch;
+use model::policy::http_syntax::{LIST_ITEMS_MAX, is_host_pattern, is_route_path};
+use model::wire::http::PathMatch;
 
 /// Maximum depth of brackets and negations. Deeper rules are invalid.
 const DEPTH_MAX: usize = 8;

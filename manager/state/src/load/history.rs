@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use common::engine_api::load::LoadPoint;
-use common::limits::{LOAD_POINT_TIME, LOAD_POINTS_MAX};
-use common::time::{Monotonic, Timestamp};
+use model::engine_api::load::LoadPoint;
+use model::limits::{LOAD_POINT_TIME, LOAD_POINTS_MAX};
+use model::time::{Monotonic, Timestamp};
 
 use super::values::LoadValues;
 
@@ -82,7 +82,7 @@ pub fn interval_at(time: Monotonic) -> u32 {
 mod tests {
     use std::time::Duration;
 
-    use common::wire::load::LoadSample;
+    use model::wire::load::LoadSample;
 
     use super::*;
 

@@ -3,13 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad};
-use common::limits::{LOAD_PERIOD, LOAD_POINT_TIME, LOAD_REPORT_PAUSE_MIN, LOAD_VALID_TIME};
-use common::object::{
+use common::clock::SystemClock;
+use model::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad};
+use model::limits::{LOAD_PERIOD, LOAD_POINT_TIME, LOAD_REPORT_PAUSE_MIN, LOAD_VALID_TIME};
+use model::manual_clock::ManualClock;
+use model::object::{
     Node, NodeAvailability, NodeRole, NodeState, Service, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
 };
-use common::time::{ManualClock, SystemClock, Timestamp};
-use common::wire::load::LoadSample;
+use model::time::Timestamp;
+use model::wire::load::LoadSample;
 
 use super::*;
 
@@ -76,7 +78,7 @@ fn load_of_a_service_is_the_sum_of_its_tasks_on_all_nodes() {
         leader.clock.advance(LOAD_PERIOD);
     }
     let cluster: ClusterLoad = leader.get(LoadQuery::Cluster);
-    let cpus = |load: &Option<common::engine_api::load::Load>| load.as_ref().and_then(|load| load.cpus);
+    let cpus = |load: &Option<model::engine_api::load::Load>| load.as_ref().and_then(|load| load.cpus);
     let nodes: Vec<_> = cluster.nodes.iter().map(|node| cpus(&node.load)).collect();
     assert_eq!(nodes, [Some(0.9), Some(0.8)]);
     let services: Vec<_> = cluster

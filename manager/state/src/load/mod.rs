@@ -18,12 +18,12 @@ mod windows;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use common::engine_api::load::ServiceLoad;
-use common::limits::LOAD_PERIOD;
-use common::object::scaling::replicas;
-use common::object::{NodeId, ServiceId, Task, TaskId, TaskState};
-use common::time::{Clock, Monotonic, Timestamp};
-use common::wire::load::LoadReport;
+use model::engine_api::load::ServiceLoad;
+use model::limits::LOAD_PERIOD;
+use model::object::scaling::replicas;
+use model::object::{NodeId, ServiceId, Task, TaskId, TaskState};
+use model::time::{Clock, Monotonic, Timestamp};
+use model::wire::load::LoadReport;
 use serde::{Deserialize, Serialize};
 
 pub use self::overview::OverviewLoad;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::engine_api::load::Load;
-use common::object::{NodeId, ServiceId};
-use common::time::Monotonic;
+use model::engine_api::load::Load;
+use model::object::{NodeId, ServiceId};
+use model::time::Monotonic;
 use serde::{Deserialize, Serialize};
 
 use super::windows::LoadWindows;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::load::RequestLoad;
-use common::limits::LOAD_PERIOD;
-use common::object::ServiceId;
-use common::wire::load::RequestSample;
+use model::engine_api::load::RequestLoad;
+use model::limits::LOAD_PERIOD;
+use model::object::ServiceId;
+use model::wire::load::RequestSample;
 
 pub fn by_service<'a>(
     samples: impl Iterator<Item = &'a RequestSample>,

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use common::object::{NodeId, ServiceId};
-use common::time::Monotonic;
+use model::object::{NodeId, ServiceId};
+use model::time::Monotonic;
 
 use super::windows::LoadWindows;
 use crate::rollout::{EventSum, ReportedTraffic, VersionTraffic, services_in_steps};

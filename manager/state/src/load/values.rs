@@ -1,8 +1,8 @@
 //! Values that can be added and averaged: the load of a task, a node or a service. Pure.
 
-use common::engine_api::load::Load;
-use common::limits::LOAD_PERIOD;
-use common::wire::load::LoadSample;
+use model::engine_api::load::Load;
+use model::limits::LOAD_PERIOD;
+use model::wire::load::LoadSample;
 
 /// Load at one point in time, or the mean of an interval. `NaN` stands for a value that could not be measured, because
 /// an `Option` would need twice the memory.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use common::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad, TaskLoad};
-use common::object::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
-use common::time::{Monotonic, Timestamp};
+use model::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad, TaskLoad};
+use model::object::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
+use model::time::{Monotonic, Timestamp};
 
 use super::requests;
 use super::values::LoadValues;

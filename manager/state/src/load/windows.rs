@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use common::limits::{
+use model::limits::{
     LOAD_PERIOD, LOAD_POINTS_MAX, LOAD_REPORT_PAUSE_MIN, LOAD_REPORT_TASKS_MAX, LOAD_VALID_TIME,
 };
-use common::object::{NodeId, ServiceId, TaskId};
-use common::time::Monotonic;
-use common::wire::load::{LoadSample, RequestSample};
+use model::object::{NodeId, ServiceId, TaskId};
+use model::time::Monotonic;
+use model::wire::load::{LoadSample, RequestSample};
 
 use super::history::{LoadHistory, interval_at};
 use super::values::LoadValues;

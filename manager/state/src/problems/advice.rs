@@ -1,11 +1,11 @@
 //! Selects the command that usually helps with the fault of a task. `service create`, `stack deploy`, `explain`, `doctor`
 //! and the dashboard show the same command.
 
-use common::engine_api::problem::ProblemCommand;
-use common::object::placement::Constraint;
-use common::object::ports::{PortConfig, PortProtocol, PublishMode};
-use common::object::task_error::TaskCause;
-use common::object::{Node, NodeAvailability, NodeState, Service, Task};
+use model::engine_api::problem::ProblemCommand;
+use model::object::placement::Constraint;
+use model::object::ports::{PortConfig, PortProtocol, PublishMode};
+use model::object::task_error::TaskCause;
+use model::object::{Node, NodeAvailability, NodeState, Service, Task};
 
 use super::faults::TaskFault;
 use super::nodes::{inspect_node, node_reference};
@@ -154,8 +154,8 @@ fn other_constraints(service: &Service) -> ProblemCommand {
 
 #[cfg(test)]
 mod tests {
-    use common::object::task_error::TaskError;
-    use common::object::{ServiceId, ServiceSpec, TaskId, TaskSlot, TaskState};
+    use model::object::task_error::TaskError;
+    use model::object::{ServiceId, ServiceSpec, TaskId, TaskSlot, TaskState};
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ProblemObject, ProblemSeverity};
-use common::object::VolumeCopy;
-use common::object::volume_job::{JobFailure, VolumeJobKind};
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemObject, ProblemSeverity};
+use model::object::VolumeCopy;
+use model::object::volume_job::{JobFailure, VolumeJobKind};
+use model::time::Timestamp;
 
 use super::ProblemView;
 use super::advice::command;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ProblemSeverity};
+use model::engine_api::problem::{Problem, ProblemSeverity};
 
 use super::advice::{command, explain};
 use super::{ProblemView, causes, nodes};
@@ -51,7 +51,7 @@ pub(super) fn failed_queries(view: &ProblemView<'_>) -> Vec<Problem> {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::{NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
+    use model::object::{NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
 
     use super::super::testing::{TestView, ago};
     use super::*;

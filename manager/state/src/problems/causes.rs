@@ -6,18 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ProblemObject, ProblemSeverity};
-use common::limits::CONVERGE_BLOCKED_MAX;
-use common::object::node::{NodeProblem, NodeProblemKind};
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::task_error::TaskCause;
-use common::object::{Node, NodeState, Service, ServiceMode, Task, TaskSlot, TaskState};
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemObject, ProblemSeverity};
+use model::limits::CONVERGE_BLOCKED_MAX;
+use model::object::node::{NodeProblem, NodeProblemKind};
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::task_error::TaskCause;
+use model::object::{Node, NodeState, Service, ServiceMode, Task, TaskSlot, TaskState};
+use model::time::Timestamp;
 
-use super::advice::{explain, next_command, other_port};
+use super::advice::{self, explain, next_command, other_port};
 use super::faults::{SlotFault, TaskFault, fault_of};
 use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
-use super::{PortWarnings, advice, data, jobs, updates, words};
+use super::{PortWarnings, data, jobs, updates, words};
 use crate::decide::may_run_global_task;
 use crate::decide::place::{self, FreeResources};
 use crate::store::Tables;

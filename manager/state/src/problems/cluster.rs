@@ -4,18 +4,18 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
-use common::engine_api::system::RaftMemberStatus;
-use common::identity::custom_root::valid_until;
-use common::object::node::NodeProblemKind;
-use common::object::{Node, NodeRole, NodeState};
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
+use model::engine_api::system::RaftMemberStatus;
+use model::identity::custom_root::valid_until;
+use model::object::node::NodeProblemKind;
+use model::object::{Node, NodeRole, NodeState};
+use model::time::Timestamp;
 
 use super::ProblemView;
 use super::nodes::{inspect_node, node_reference};
 use crate::decide::upgrade::upgrade_status;
-use std::time::Duration;
 
 /// How long the managers can be without a leader before this is a problem. An election with the preset `wan` takes up
 /// to 6 s, and a manager that has just started needs about a second to find the leader.

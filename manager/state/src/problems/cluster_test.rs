@@ -1,7 +1,7 @@
 //! Tests of `cluster`: each rule with a healthy cluster and with the smallest cluster that breaks it.
 
-use common::object::node::NodeProblemKind;
-use common::object::{NodeAvailability, NodeState};
+use model::object::node::NodeProblemKind;
+use model::object::{NodeAvailability, NodeState};
 
 use super::super::find;
 use super::super::testing::{TestView, ago};

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
-use common::object::backup_target::BackupLocation;
-use common::object::data_stamp::FoundData;
-use common::object::{LocalData, Node, NodeId, NodeState, VolumeCopy};
+use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
+use model::object::backup_target::BackupLocation;
+use model::object::data_stamp::FoundData;
+use model::object::{LocalData, Node, NodeId, NodeState, VolumeCopy};
 
 use super::ProblemView;
 use super::advice::command;
@@ -104,8 +104,8 @@ fn namesake<'a>(tables: &'a Tables, hostname: &str) -> Option<&'a Node> {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::data_stamp::{DataInventory, DataStamp};
-    use common::object::{Service, ServiceId, ServiceSpec, VolumeCopyId};
+    use model::object::data_stamp::{DataInventory, DataStamp};
+    use model::object::{Service, ServiceId, ServiceSpec, VolumeCopyId};
 
     use super::super::testing::{TestView, ago};
     use super::*;

@@ -1,11 +1,11 @@
 //! Services whose data is on a node that cannot run tasks: the node is down, drained or removed. Standby copies that
 //! are not updated.
 
-use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::volume_job::{VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, NodeState, Service, ServiceId, Task, VolumeCopy};
-use common::policy::data::copy_interval;
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, NodeId, NodeState, Service, ServiceId, Task, VolumeCopy};
+use model::policy::data::copy_interval;
+use model::time::Timestamp;
 
 use super::advice::command;
 use super::causes::problem;
@@ -92,8 +92,8 @@ pub(super) fn failed_standby_copies(view: &ProblemView<'_>) -> Vec<Problem> {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::container::Mount;
-    use common::object::{NodeAvailability, ServiceSpec, TaskSlot, TaskState, VolumeCopyId};
+    use model::object::container::Mount;
+    use model::object::{NodeAvailability, ServiceSpec, TaskSlot, TaskState, VolumeCopyId};
 
     use super::super::services;
     use super::super::testing::{TestView, ago};
@@ -107,7 +107,7 @@ mod tests {
         let service = Service::new(ServiceId(1), spec, ago(9_000));
         view.tables.set(service.id, Some(Arc::new(service)));
         let mut task =
-            Task::new(common::object::TaskId(1), ServiceId(1), TaskSlot::Number(1), 1, TaskState::Running);
+            Task::new(model::object::TaskId(1), ServiceId(1), TaskSlot::Number(1), 1, TaskState::Running);
         (task.node, task.status.state) = (Some(NodeId(2)), TaskState::Running);
         view.tables.set(task.id, Some(Arc::new(task)));
         assert_eq!(view.summaries(services::problems), []);

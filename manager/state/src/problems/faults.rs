@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use common::limits::{CONVERGE_BLOCKED_MAX, RESTART_DELAY_RESET};
-use common::object::task_error::TaskCause;
-use common::object::{Service, Task, TaskState};
-use common::time::Timestamp;
+use model::limits::{CONVERGE_BLOCKED_MAX, RESTART_DELAY_RESET};
+use model::object::task_error::TaskCause;
+use model::object::{Service, Task, TaskState};
+use model::time::Timestamp;
 
 use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
 

@@ -1,11 +1,11 @@
 //! Scheduled jobs that have failed or are late, and labels of other schedulers that cannot be used.
 
-use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::Service;
-use common::object::job_run::{JobRunState, JobTrigger, ScheduleStatus};
-use common::policy::job::ON_TIME_DELAY_MAX;
-use common::policy::other_schedulers::{JobLabelSettings, foreign_job};
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::object::Service;
+use model::object::job_run::{JobRunState, JobTrigger, ScheduleStatus};
+use model::policy::job::ON_TIME_DELAY_MAX;
+use model::policy::other_schedulers::{JobLabelSettings, foreign_job};
+use model::time::Timestamp;
 
 use super::advice::command;
 use super::causes::{ServiceCause, problem, with_task};
@@ -91,9 +91,9 @@ mod tests {
     use std::sync::Arc;
 
     use JobRunState::*;
-    use common::engine_api::problem::ServiceState;
-    use common::object::job_run::JobRun;
-    use common::object::{ServiceId, ServiceMode, ServiceSpec};
+    use model::engine_api::problem::ServiceState;
+    use model::object::job_run::JobRun;
+    use model::object::{ServiceId, ServiceMode, ServiceSpec};
 
     use super::*;
     use crate::problems::testing::{NOW, TestView, ago};

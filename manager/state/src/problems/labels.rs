@@ -1,10 +1,10 @@
 //! Services whose labels request backups, copies or other protection of data, but have no effect.
 
-use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::volume::local_data;
-use common::object::{LocalData, Service};
-use common::policy::data::{LostDataPolicy, copy_interval, lost_data_policy};
-use common::policy::ineffective::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
+use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::object::volume::local_data;
+use model::object::{LocalData, Service};
+use model::policy::data::{LostDataPolicy, copy_interval, lost_data_policy};
+use model::policy::ineffective::{IneffectiveLabel, ineffective_labels, is_inside_protected_volume};
 
 use super::ProblemView;
 use super::advice::command;
@@ -52,9 +52,9 @@ fn folders_next_to_standby(tables: &Tables, service: &Service) -> impl Iterator<
 mod tests {
     use std::sync::Arc;
 
-    use common::object::container::{Mount, MountKind};
-    use common::object::data_stamp::TaskData;
-    use common::object::{
+    use model::object::container::{Mount, MountKind};
+    use model::object::data_stamp::TaskData;
+    use model::object::{
         NodeId, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
     };
 

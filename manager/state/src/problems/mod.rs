@@ -34,15 +34,14 @@ mod verdict;
 mod words;
 mod writers;
 
-use common::engine_api::problem::Problem;
-use common::engine_api::system::RaftStatus;
-use common::object::NodeId;
-use common::time::Timestamp;
-
-pub use ports::{PortWarnings, closed_ports};
-pub use verdict::ServiceJudge;
+use model::engine_api::problem::Problem;
+use model::engine_api::system::RaftStatus;
+use model::object::NodeId;
+use model::time::Timestamp;
 
 use crate::store::Tables;
+pub use ports::{PortWarnings, closed_ports};
+pub use verdict::ServiceJudge;
 
 /// Maximum length of each text that describes a problem. The limit is necessary because nodes provide parts of these
 /// texts.

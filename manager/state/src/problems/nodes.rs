@@ -9,16 +9,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
-use common::limits::CLOCK_SKEW_MAX;
-use common::object::node::{ClockSkew, NodeProblemKind, is_safe_hostname};
-use common::object::{Node, NodeAvailability, NodeRole, NodeState, Task, TaskSlot, TaskState};
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
+use model::limits::{CLOCK_SKEW_MAX, MESH_PROBLEMS_MAX};
+use model::object::node::{ClockSkew, NodeProblemKind, is_safe_hostname};
+use model::object::{Node, NodeAvailability, NodeRole, NodeState, Task, TaskSlot, TaskState};
+use model::time::Timestamp;
 
 use super::ProblemView;
 use crate::decide::liveness::LEFT;
 use crate::store::Tables;
-use common::limits::MESH_PROBLEMS_MAX;
 
 /// Maximum number of problems that are shown for one node. Only a compromised node reports more.
 const NODE_PROBLEMS_MAX: usize = 2 * MESH_PROBLEMS_MAX;

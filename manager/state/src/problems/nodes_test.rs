@@ -1,8 +1,8 @@
 //! Tests of `nodes`: each rule with the states around its threshold, and nodes that report misleading data.
 
-use common::object::node::NodeProblem;
-use common::object::ports::PortProtocol;
-use common::object::{NodeId, ServiceId, TaskId};
+use model::object::node::NodeProblem;
+use model::object::ports::PortProtocol;
+use model::object::{NodeId, ServiceId, TaskId};
 
 use super::super::testing::{NOW, TestView, ago};
 use super::*;

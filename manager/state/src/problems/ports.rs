@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::http::HttpSettings;
-use common::object::node::{NodeProblem, NodeProblemKind};
-use common::object::ports::{PortProtocol, PublishMode};
-use common::object::{Node, NodeState, Service};
+use model::object::http::HttpSettings;
+use model::object::node::{NodeProblem, NodeProblemKind};
+use model::object::ports::{PortProtocol, PublishMode};
+use model::object::{Node, NodeState, Service};
 
 use crate::http::is_routed;
 use crate::store::Tables;
@@ -83,8 +83,8 @@ pub fn closed_ports(tables: &Tables, service: &Service) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use common::object::ports::PortConfig;
-    use common::object::{NodeAvailability, NodeDescription, NodeId, NodeRole, ServiceId, ServiceSpec};
+    use model::object::ports::PortConfig;
+    use model::object::{NodeAvailability, NodeDescription, NodeId, NodeRole, ServiceId, ServiceSpec};
 
     use super::*;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use common::engine_api::problem::Problem;
-use common::object::{ServiceId, TaskState};
+use model::engine_api::problem::Problem;
+use model::object::{ServiceId, TaskState};
 
 use super::causes::CauseFinder;
 use super::slots::has_failed;

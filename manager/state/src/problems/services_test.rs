@@ -5,16 +5,16 @@ mod verdict;
 
 use std::sync::Arc;
 
-use common::engine_api::problem::ProblemSeverity;
-use common::engine_api::system::RaftStatus;
-use common::object::lifecycle::{RestartCondition, RestartPolicy};
-use common::object::node::{NodeProblem, NodeProblemKind};
-use common::object::ports::{PortConfig, PortProtocol};
-use common::object::service::{RuntimeKind, UpdateCause, UpdateState, UpdateStatus};
-use common::object::task::{FailureSeries, RestartHistory};
-use common::object::task_error::{TaskCause, TaskError};
-use common::object::*;
-use common::time::Timestamp;
+use model::engine_api::problem::ProblemSeverity;
+use model::engine_api::system::RaftStatus;
+use model::object::lifecycle::{RestartCondition, RestartPolicy};
+use model::object::node::{NodeProblem, NodeProblemKind};
+use model::object::ports::{PortConfig, PortProtocol};
+use model::object::service::{RuntimeKind, UpdateCause, UpdateState, UpdateStatus};
+use model::object::task::{FailureSeries, RestartHistory};
+use model::object::task_error::{TaskCause, TaskError};
+use model::object::*;
+use model::time::Timestamp;
 
 use super::super::ServiceJudge;
 use super::*;

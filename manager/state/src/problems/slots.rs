@@ -1,7 +1,7 @@
 //! Groups the tasks of a service by slot. `swarm service explain` uses the same groups as the problems of services.
 
-use common::object::stack::STACK_LABEL;
-use common::object::{Service, Task, TaskSlot, TaskState};
+use model::object::stack::STACK_LABEL;
+use model::object::{Service, Task, TaskSlot, TaskState};
 
 use crate::decide::lacks_listener;
 use crate::store::Tables;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::engine_api::problem::Problem;
-use common::engine_api::system::{RaftMemberStatus, RaftStatus};
-use common::identity::RootAuthority;
-use common::object::cluster::Authority;
-use common::object::node::{IssuedNodeCertificate, ManagerRecord};
-use common::object::sensitive::Sensitive;
-use common::object::{
+use model::engine_api::problem::Problem;
+use model::engine_api::system::{RaftMemberStatus, RaftStatus};
+use model::identity::RootAuthority;
+use model::object::cluster::Authority;
+use model::object::node::{IssuedNodeCertificate, ManagerRecord};
+use model::object::sensitive::Sensitive;
+use model::object::{
     Cluster, ClusterId, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use super::ProblemView;
 use crate::store::Tables;

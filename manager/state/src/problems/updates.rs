@@ -1,10 +1,10 @@
 //! Updates that have not reached their end: they are paused, or the service has been rolled back.
 
-use common::engine_api::problem::{Problem, ProblemCommand, ProblemSeverity};
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::task_error::TaskCause;
-use common::object::{Service, Task};
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemCommand, ProblemSeverity};
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::task_error::TaskCause;
+use model::object::{Service, Task};
+use model::time::Timestamp;
 
 use super::advice::{command, explain, more_memory};
 use super::causes::{PAST_FAILURE_SHOWN, ServiceCause, problem, with_task};

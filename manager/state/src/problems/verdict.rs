@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use common::engine_api::problem::{ServiceState, ServiceVerdict};
-use common::object::lifecycle::UpdateConfig;
-use common::object::ports::PublishMode;
-use common::object::service::UpdateState;
-use common::object::task_error::TaskCause;
-use common::object::{Service, ServiceMode, Task, TaskState};
-use common::time::Timestamp;
+use model::engine_api::problem::{ServiceState, ServiceVerdict};
+use model::object::lifecycle::UpdateConfig;
+use model::object::ports::PublishMode;
+use model::object::service::UpdateState;
+use model::object::task_error::TaskCause;
+use model::object::{Service, ServiceMode, Task, TaskState};
+use model::time::Timestamp;
 
 use super::causes::{CauseFinder, ServiceFindings};
 use super::slots::ServiceSlot;

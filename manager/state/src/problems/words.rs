@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use common::object::task_error::TaskCause;
-use common::object::{Service, Task, TaskState};
+use model::object::task_error::TaskCause;
+use model::object::{Service, Task, TaskState};
 
 use super::faults::TaskFault;
 use crate::decide::place::{ReservedResource, ResourceShortage};

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use common::engine_api::problem::{Problem, ProblemSeverity};
-use common::object::writers::{may_share, mounted_for_writing, repository, written_data};
-use common::object::{LocalData, NodeId, Service, TaskState};
-use common::policy::data::WRITERS_LABEL;
-use common::time::Timestamp;
+use model::engine_api::problem::{Problem, ProblemSeverity};
+use model::object::writers::{may_share, mounted_for_writing, repository, written_data};
+use model::object::{LocalData, NodeId, Service, TaskState};
+use model::policy::data::WRITERS_LABEL;
+use model::time::Timestamp;
 
 use super::ProblemView;
 use super::advice::command;
@@ -64,9 +64,9 @@ fn is_second_server(first: &Service, second: &Service, data: &LocalData) -> bool
 mod tests {
     use std::sync::Arc;
 
-    use common::object::container::Mount;
-    use common::object::stack::STACK_LABEL;
-    use common::object::{ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot};
+    use model::object::container::Mount;
+    use model::object::stack::STACK_LABEL;
+    use model::object::{ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot};
 
     use super::super::testing::{TestView, ago};
     use super::*;

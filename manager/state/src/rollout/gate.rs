@@ -3,7 +3,7 @@
 //! New tasks fail a gate if they exceed its limit and are also clearly worse than the old tasks. A limit alone would
 //! blame them for a slow or failing database.
 
-use common::policy::rollout::RolloutGate;
+use model::policy::rollout::RolloutGate;
 
 /// Number of connections or requests that old and new tasks each need before a gate can pass.
 const SAMPLES_MIN: f64 = 100.0;
@@ -200,7 +200,7 @@ fn latency(old: EventSum, new: EventSum, limit_ms: f64) -> (GateVerdict, String)
 mod tests {
     use std::time::Duration;
 
-    use common::random::{Random, SeededRandom};
+    use model::random::{Random, SeededRandom};
 
     use super::GateVerdict::*;
     use super::*;

@@ -18,12 +18,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::ports::PortProtocol;
-use common::object::rollout::{RolloutPhase, RolloutStatus};
-use common::object::service::UpdateState;
-use common::object::{NodeId, Service, ServiceId, Task};
-use common::policy::rollout::{RolloutGate, RolloutPolicy};
-use common::time::{Monotonic, Timestamp};
+use model::object::ports::PortProtocol;
+use model::object::rollout::{RolloutPhase, RolloutStatus};
+use model::object::service::UpdateState;
+use model::object::{NodeId, Service, ServiceId, Task};
+use model::policy::rollout::{RolloutGate, RolloutPolicy};
+use model::time::{Monotonic, Timestamp};
 
 pub use self::gate::{ComparedTraffic, EventSum, VersionTraffic};
 use self::gate::{GateVerdict, judge_nodes};

@@ -1,10 +1,10 @@
 //! Moves a rollout to another phase. The planner, the gates and the requests of users all use these functions.
 
-use common::object::Service;
-use common::object::rollout::RolloutPhase;
-use common::object::service::{UpdateCause, UpdateState};
-use common::policy::rollout::{RolloutPolicy, duration_text};
-use common::time::Timestamp;
+use model::object::Service;
+use model::object::rollout::RolloutPhase;
+use model::object::service::{UpdateCause, UpdateState};
+use model::policy::rollout::{RolloutPolicy, duration_text};
+use model::time::Timestamp;
 
 /// Ends the current step, or the time in which the old tasks are kept. Returns `false` in all other phases.
 pub fn promote(service: &mut Service, reason: &str, now: Timestamp) -> bool {

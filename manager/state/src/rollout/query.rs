@@ -1,7 +1,7 @@
 //! The gate `query`: which PromQL queries the leader sends, and how their results count.
 
-use common::object::{NodeId, ServiceId};
-use common::policy::rollout::QUERY_TASKS;
+use model::object::{NodeId, ServiceId};
+use model::policy::rollout::QUERY_TASKS;
 
 use super::{EventSum, ReportedTraffic, services_in_steps};
 use crate::store::Tables;

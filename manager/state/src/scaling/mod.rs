@@ -15,10 +15,10 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::scaling::replicas;
-use common::object::{Service, ServiceId, ServiceMode};
-use common::policy::scaling::ScalePolicy;
-use common::time::{Monotonic, Timestamp};
+use model::object::scaling::replicas;
+use model::object::{Service, ServiceId, ServiceMode};
+use model::policy::scaling::ScalePolicy;
+use model::time::{Monotonic, Timestamp};
 
 use self::rule::ServiceScaler;
 pub use self::signals::{ServiceUsage, TaskUsage};

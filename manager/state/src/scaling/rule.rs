@@ -6,8 +6,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use common::policy::scaling::{ReplicaRange, ScalePolicy};
-use common::time::{Monotonic, Timestamp};
+use model::policy::scaling::{ReplicaRange, ScalePolicy};
+use model::time::{Monotonic, Timestamp};
 
 use super::QueryResult;
 use super::signals::{Recommendation, ServiceUsage, SignalTotal, recommend};

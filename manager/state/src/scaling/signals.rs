@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::engine_api::load::Load;
-use common::policy::scaling::ScaleSignal;
+use model::engine_api::load::Load;
+use model::policy::scaling::ScaleSignal;
 
 use super::QueryResult;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::engine_api::load::Load;
-use common::limits::LOAD_PERIOD;
-use common::object::ServiceSpec;
-use common::object::service::{UpdateState, UpdateStatus};
-use common::policy::scaling::{SCALE_LABEL, ScaleSignal};
+use model::engine_api::load::Load;
+use model::limits::LOAD_PERIOD;
+use model::object::ServiceSpec;
+use model::object::service::{UpdateState, UpdateStatus};
+use model::policy::scaling::{SCALE_LABEL, ScaleSignal};
 use proptest::prelude::*;
 
 use super::*;

@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use common::object::{Cidr, NetworkId, Service, ServiceId, Task, TaskId};
 use imbl::{OrdMap, OrdSet};
+use model::object::{Cidr, NetworkId, Service, ServiceId, Task, TaskId};
 
 /// An IP address on a cluster network.
 pub type NetworkAddress = (NetworkId, IpAddr);

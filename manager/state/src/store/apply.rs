@@ -5,21 +5,20 @@
 
 use std::sync::Arc;
 
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::container::FileReference;
-use common::object::{
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::container::FileReference;
+use model::object::{
     Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, ObjectKind,
     Payload, PayloadId, PayloadKind, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId,
     TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use super::addresses::{AddressHolder, NetworkAddress, of_service, of_task};
 use super::change::{ObjectWrite, Proposal, Rejection};
 use super::indexes::StoreIndexes;
 use super::table::Object;
-use super::{AppliedChange, ApplyResult, Tables};
-use super::{levels, network_sharing};
+use super::{AppliedChange, ApplyResult, Tables, levels, network_sharing};
 
 /// Applies all changes of `proposal`, or none if one of them is rejected. The written objects get the version
 /// `version`.

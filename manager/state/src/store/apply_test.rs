@@ -1,14 +1,14 @@
 //! Rules of `apply`: proposals are atomic, versions are checked, and a repeated proposal is applied only once.
 
-use super::*;
-use common::object::payload::PayloadSpec;
-use common::object::sensitive::SensitiveBytes;
-use common::object::{
+use model::object::payload::PayloadSpec;
+use model::object::sensitive::SensitiveBytes;
+use model::object::{
     Node, NodeAvailability, NodeId, NodeRole, PayloadId, PayloadKind, ServiceId, ServiceSpec,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 use proptest::prelude::*;
 
+use super::*;
 use crate::store::ProposedChange;
 
 fn node(id: u128) -> Node {
@@ -120,7 +120,7 @@ fn payloads_need_a_version_and_a_name_that_is_unique_per_kind() {
 
 #[test]
 fn spec_requires_existing_secrets_and_used_secrets_cannot_be_removed() {
-    use common::object::container::FileReference;
+    use model::object::container::FileReference;
     let key = Payload::new(
         PayloadId(1),
         PayloadKind::Secret,
@@ -206,10 +206,10 @@ mod networks {
     use std::collections::BTreeMap;
     use std::net::IpAddr;
 
-    use common::object::attachment::AttachedNetwork;
-    use common::object::network::Subnet;
-    use common::object::service::NetworkAttachment;
-    use common::object::{Network, NetworkId, NetworkSpec, Task, TaskId, TaskSlot, TaskState};
+    use model::object::attachment::AttachedNetwork;
+    use model::object::network::Subnet;
+    use model::object::service::NetworkAttachment;
+    use model::object::{Network, NetworkId, NetworkSpec, Task, TaskId, TaskSlot, TaskState};
 
     use super::super::*;
     use super::{Timestamp, *};

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use common::object::{ObjectKind, Version};
-use common::time::Timestamp;
+use model::object::{ObjectKind, Version};
+use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::ProposedChange;

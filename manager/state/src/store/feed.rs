@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use common::object::Version;
-use tokio::sync::watch;
+use event_listener::Event;
+use model::object::Version;
 
 use super::AppliedChange;
 
@@ -26,9 +26,11 @@ pub enum FeedError {
 pub type FeedResult = Result<(Vec<AppliedChange>, Version), FeedError>;
 
 /// The most recent changes, oldest first, and the last applied version.
+#[derive(Default)]
 pub struct Feed {
     recent: Mutex<Recent>,
-    reached: watch::Sender<Version>,
+    reached: Mutex<Version>,
+    advanced: Event,
 }
 
 #[derive(Default)]
@@ -38,15 +40,14 @@ struct Recent {
     changes: VecDeque<(Version, AppliedChange)>,
 }
 
-impl Default for Feed {
-    fn default() -> Self {
-        Self { recent: Mutex::default(), reached: watch::Sender::new(Version::default()) }
-    }
-}
-
 impl Feed {
+    fn advance_to(&self, version: Version) {
+        *self.reached.lock().expect("no holder panics") = version;
+        self.advanced.notify(usize::MAX);
+    }
+
     pub fn applied_version(&self) -> Version {
-        *self.reached.borrow()
+        *self.reached.lock().expect("no holder panics")
     }
 
     /// Returns the version after which the feed contains all changes.
@@ -56,23 +57,24 @@ impl Feed {
 
     /// Waits until this manager has applied `version`.
     pub async fn wait_for(&self, version: Version) {
-        let mut reached = self.reached.subscribe();
-        // The wait cannot fail, because `self` owns the sender.
-        let _ = reached.wait_for(|now| *now >= version).await;
+        while self.applied_version() < version {
+            let advanced = self.advanced.listen();
+            if self.applied_version() < version {
+                advanced.await;
+            }
+        }
     }
 
     /// Returns the changes after `version`, and the version from which to continue. Waits until there is at least one
     /// change.
     pub async fn wait_for_changes_after(&self, version: Version) -> FeedResult {
-        let mut reached = self.reached.subscribe();
         loop {
-            reached.mark_unchanged();
+            let advanced = self.advanced.listen();
             let (changes, next) = self.changes_after(version)?;
             if !changes.is_empty() {
                 return Ok((changes, next));
             }
-            // The wait cannot fail, because `self` owns the sender.
-            let _ = reached.changed().await;
+            advanced.await;
         }
     }
 
@@ -105,7 +107,7 @@ impl Feed {
                 }
             }
         }
-        self.reached.send_replace(version);
+        self.advance_to(version);
     }
 
     pub(super) fn reset(&self, version: Version) {
@@ -114,7 +116,7 @@ impl Feed {
             recent.changes.clear();
             recent.start = version;
         }
-        self.reached.send_replace(version);
+        self.advance_to(version);
     }
 }
 

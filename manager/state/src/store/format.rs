@@ -11,18 +11,17 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use common::limits::PROPOSAL_BYTES_MAX;
-use common::object::level::UnsupportedLevel;
-use common::object::{FeatureLevel, ObjectKind, Version};
-use common::time::Timestamp;
-use common::wire::codec::{self, DecodeError};
+use model::limits::PROPOSAL_BYTES_MAX;
+use model::object::level::UnsupportedLevel;
+use model::object::{FeatureLevel, ObjectKind, Version};
+use model::time::Timestamp;
+use model::wire::codec::{self, DecodeError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::apply::StoredObject;
-use super::kinds;
 use super::table::{Object, ObjectTable};
-use super::{Proposal, ProposedChange, Tables};
+use super::{Proposal, ProposedChange, Tables, kinds};
 
 /// Maximum size of a record. An object is at most as large as the proposal that wrote it, plus the metadata that the
 /// store adds.

@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use common::object::{
+use imbl::{OrdMap, OrdSet};
+use model::object::{
     Attachment, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service,
     ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId,
 };
-use imbl::{OrdMap, OrdSet};
 
 use super::addresses::{AddressHolder, AddressIndex, of_service, of_task};
 use super::table::{Object, ObjectTable};

@@ -6,12 +6,12 @@
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use common::object::{
+use model::object::{
     Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, NodeId,
     ObjectKind, ObjectMeta, Payload, PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task,
     TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::apply::{WriteStamp, applied_version, write_object};

@@ -2,7 +2,7 @@
 //!
 //! Pure. Not here: when the leader raises the level (`decide::upgrade`).
 
-use common::object::{Cluster, Feature, FeatureLevel, Node, NodeState};
+use model::object::{Cluster, Feature, FeatureLevel, Node, NodeState};
 
 use super::{ProposedChange, Rejection, Tables};
 

@@ -20,17 +20,16 @@ mod time;
 
 use std::sync::{Arc, RwLock};
 
+use model::object::{FeatureLevel, Version};
+use model::time::{Clock, Timestamp};
+
+use self::format::FormatError;
+use self::time::ClusterTime;
 pub use change::{ObjectWrite, Proposal, RaftLeaderTerm, Rejection};
 pub use feed::{Feed, FeedError, FeedResult};
 pub use kinds::{AppliedChange, ProposedChange};
 pub use table::{Object, ObjectTable};
 pub use tables::Tables;
-
-use common::object::{FeatureLevel, Version};
-use common::time::{Clock, Timestamp};
-
-use self::format::FormatError;
-use self::time::ClusterTime;
 
 /// Result of applying a proposal: the version at which all its changes were written, or the reason why none was.
 pub type ApplyResult = Result<Version, Rejection>;

@@ -11,9 +11,9 @@
 
 use std::fmt::{self, Display};
 
-use common::object::service::ServiceSpecVersion;
-use common::object::{Attachment, Network, NetworkId, Service, ServiceId, TaskSpec};
-use common::policy::access::{OPERATORS_LABEL, OperatorAccess};
+use model::object::service::ServiceSpecVersion;
+use model::object::{Attachment, Network, NetworkId, Service, ServiceId, TaskSpec};
+use model::policy::access::{OPERATORS_LABEL, OperatorAccess};
 
 use super::Tables;
 use super::change::Rejection;

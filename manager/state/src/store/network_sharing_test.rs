@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use common::object::attachment::AttachedNetwork;
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::service::NetworkAttachment;
-use common::object::{
+use model::object::attachment::AttachedNetwork;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::service::NetworkAttachment;
+use model::object::{
     Cluster, ClusterId, NetworkSpec, Node, NodeAvailability, NodeId, NodeRole, ServiceSpec, Task, TaskId,
     TaskSlot, TaskState, Version,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use super::*;
 use crate::store::apply::apply;

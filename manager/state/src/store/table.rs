@@ -3,8 +3,8 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use common::object::{ObjectKind, ObjectMeta};
 use imbl::OrdMap;
+use model::object::{ObjectKind, ObjectMeta};
 
 use super::Tables;
 

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use common::object::data_stamp::DataStamp;
-use common::object::{
+use model::object::data_stamp::DataStamp;
+use model::object::{
     Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
     NodeState, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version,
     VolumeCopy, VolumeJob,
 };
-use common::time::Timestamp;
+use model::time::Timestamp;
 
 use super::addresses::AddressIndex;
 use super::apply::StoredObject;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::cluster::{Authority, EncryptionAtRest};
-use common::object::network::{Subnet, SubnetRequest};
-use common::object::node::{ManagerRecord, NodeStatus};
-use common::object::payload::{PayloadSpec, PayloadVersion};
-use common::object::registry::RegistryLogin;
-use common::object::sensitive::{Sensitive, SensitiveBytes};
-use common::object::stack::StackPayload;
-use common::object::*;
-use common::time::Timestamp;
+use model::object::cluster::{Authority, EncryptionAtRest};
+use model::object::network::{Subnet, SubnetRequest};
+use model::object::node::{ManagerRecord, NodeStatus};
+use model::object::payload::{PayloadSpec, PayloadVersion};
+use model::object::registry::RegistryLogin;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
+use model::object::stack::StackPayload;
+use model::object::*;
+use model::time::Timestamp;
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 

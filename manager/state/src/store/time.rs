@@ -6,7 +6,7 @@
 
 use std::sync::Mutex;
 
-use common::time::{Monotonic, Timestamp};
+use model::time::{Monotonic, Timestamp};
 
 #[derive(Debug, Default)]
 pub struct ClusterTime {

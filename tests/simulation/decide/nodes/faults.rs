@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::object::Node;
-use common::random::Random;
-use common::wire::session::GoodbyeReason;
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::Node;
+use model::random::Random;
+use model::wire::session::GoodbyeReason;
 
 use super::{NodeSimulation, NodeSimulationEvent};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};

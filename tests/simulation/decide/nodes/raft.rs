@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::limits::STOPPED_NODE_WAIT;
-use common::random::Random;
+use model::limits::STOPPED_NODE_WAIT;
+use model::random::Random;
 
 use super::{NodeSimulation, NodeSimulationEvent, RAFT_LOOKS};
 use crate::invariants::silent_is_down_soon;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use common::limits::SESSION_CONNECT_WAIT;
-use common::object::NodeDescription;
-use common::time::Monotonic;
 use manager::control::ControlEvent;
 use manager::decide::liveness::SessionActivity;
 use manager::dispatch::SessionEvent;
+use model::limits::SESSION_CONNECT_WAIT;
+use model::object::NodeDescription;
+use model::time::Monotonic;
 
 use super::{IDLE, NodeSimulation, NodeSimulationEvent, PROBE};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use common::object::{Node, NodeId, NodeRole, NodeSpec};
-use common::random::Random;
 use manager::api::cluster_rules;
 use manager::store::{ObjectWrite, ProposedChange};
+use model::object::{Node, NodeId, NodeRole, NodeSpec};
+use model::random::Random;
 
 use super::{RoleMachine, RoleSimulation, RoleSimulationEvent};
 use crate::simulator::ms;

@@ -15,16 +15,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::node::{NodeProblem, NodeProblemKind};
+use model::object::node::{NodeProblem, NodeProblemKind};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
+use traffic::orders::ListenerId;
+use traffic::table::PublishedPort;
 
 use self::ports::PortProbe;
+use super::MeshState;
 use super::listeners::ListenerFiles;
-use super::table::PublishedPort;
-use super::{Bridge, MeshState};
-use crate::traffic::orders::ListenerId;
+use crate::machine::Bridge;
 
 /// Pause between two checks, unless the listeners change.
 const CHECK_PERIOD: Duration = Duration::from_secs(20);

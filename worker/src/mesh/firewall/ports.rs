@@ -10,15 +10,15 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd;
 use std::time::Duration;
 
-use common::object::NodeId;
-use common::object::ports::PortProtocol;
+use model::object::NodeId;
+use model::object::ports::PortProtocol;
 use nix::sched::{CloneFlags, setns, unshare};
 use serde_json::Value;
 use tokio::process::Command;
+use traffic::table::PublishedPort;
 
 use super::in_own_thread;
-use crate::mesh::redirect::{nft, program};
-use crate::mesh::table::PublishedPort;
+use crate::machine::{nft, program};
 
 /// Time in which the kernel delivers the packets, including the ARP request before the first one.
 const DELIVERY_TIME: Duration = Duration::from_millis(200);

@@ -6,13 +6,14 @@ use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use common::object::TaskState;
+use model::object::TaskState;
 use nix::sched::{CloneFlags, setns};
+use traffic::orders::ListenerId;
 
 use super::in_own_thread;
-use crate::mesh::{Bridge, MeshState};
+use crate::machine::Bridge;
+use crate::mesh::MeshState;
 use crate::runtime::docker::container_processes;
-use crate::traffic::orders::ListenerId;
 
 /// A query for the address of `swarm-probe`. The node responds to names without a dot itself.
 const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x0bswarm-probe\0\0\x01\0\x01";

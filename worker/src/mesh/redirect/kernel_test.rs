@@ -7,10 +7,11 @@ use std::net::Ipv4Addr;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use tokio::process::Command;
+use traffic::{caller, marks};
 
 use super::rules::{ContainerRules, PingGroup, replace_container_rules};
-use super::{caller, nft, socket};
-use crate::mesh::dns::client_config::NODE_DNS_PORT;
+use crate::machine::{alias_route, nft};
+use crate::runtime::dns_config::NODE_DNS_PORT;
 
 /// Address of this machine at the container, and the address of the container. This range is reserved for tests.
 const NODE: Ipv4Addr = Ipv4Addr::new(198, 18, 97, 1);
@@ -115,7 +116,7 @@ async fn container_reaches_only_sockets_of_the_mesh() {
         Err(reason) => return eprintln!("SKIPPED: no network namespaces and packet filter rules: {reason}"),
     };
     let mesh = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
-    socket::mark(&mesh);
+    marks::mark(&mesh);
     let port = mesh.local_addr().unwrap().port();
     let program = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
     let other = program.local_addr().unwrap().port();
@@ -124,7 +125,7 @@ async fn container_reaches_only_sockets_of_the_mesh() {
     assert_eq!(container.connect(SERVICE, 80, Some(&mesh)).await, "hello");
     assert_eq!(container.connect(NODE, other, Some(&program)).await, "hello");
     let dns = TcpListener::bind((NODE, NODE_DNS_PORT)).await.unwrap();
-    socket::mark(&dns);
+    marks::mark(&dns);
     assert_eq!(container.connect(NODE, 53, Some(&dns)).await, "hello");
     // A container that is only on internal networks reaches the ports of the mesh, but no other ports of the node.
     container.apply(port, &[]).await;
@@ -133,7 +134,7 @@ async fn container_reaches_only_sockets_of_the_mesh() {
     assert_eq!(container.connect(NODE, other, Some(&program)).await, "no response");
     assert_eq!((container.can_ping(SERVICE).await, container.can_ping(HIDDEN).await), (true, false));
 
-    caller::add_route(&container.0).await.unwrap();
+    alias_route::add_route(&container.0).await.unwrap();
     assert_eq!([0, 65_534].map(can_send_as_task), [true, false]);
 
     // The daemon was killed, and another program opens the port of the mesh.

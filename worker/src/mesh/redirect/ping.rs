@@ -8,14 +8,14 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::{NetworkId, TaskId};
-use common::wire::assignment::AssignedNetwork;
-use common::wire::mesh::EndpointState;
+use model::object::{NetworkId, TaskId};
+use model::wire::assignment::AssignedNetwork;
+use model::wire::mesh::EndpointState;
 use tokio::sync::watch;
 use tokio::time::sleep;
+use traffic::table::MeshTable;
 
 use super::rules::PingGroup;
-use crate::mesh::table::MeshTable;
 
 /// How long changes of endpoints are collected before the rules are replaced. A large cluster changes all the time.
 const PING_UPDATE_DELAY: Duration = Duration::from_millis(500);

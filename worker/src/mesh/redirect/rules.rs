@@ -12,11 +12,11 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
-use common::object::cidr::Cidr;
+use model::object::cidr::Cidr;
+use traffic::caller::ALIASES;
 
-use super::caller::ALIASES;
-use super::nft;
-use crate::mesh::dns::client_config::NODE_DNS_PORT;
+use crate::machine::nft;
+use crate::runtime::dns_config::NODE_DNS_PORT;
 
 /// Priority of the rules that redirect connections. They must run before the NAT rules of Docker and other programs
 /// (priority -100), which do not know the addresses of cluster networks.

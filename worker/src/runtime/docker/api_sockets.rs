@@ -5,8 +5,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use common::object::TaskId;
-use common::object::task_socket::TaskGrant;
+use model::object::TaskId;
+use model::object::task_socket::TaskGrant;
 
 use crate::runtime::{RunError, TaskSetup};
 

@@ -12,26 +12,27 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bollard::models::ContainerInspectResponse;
-use common::limits::ENGINE_RETRY_MAX;
-use common::object::TaskId;
-use common::object::service::RuntimeKind;
-use common::object::task::ContainerStatus;
-use common::object::task_error::TaskError;
 use common::shutdown::BackgroundTasks;
-use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use model::limits::ENGINE_RETRY_MAX;
+use model::object::TaskId;
+use model::object::service::RuntimeKind;
+use model::object::task::ContainerStatus;
+use model::object::task_error::TaskError;
+use model::wire::logs::LogLine;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use traffic::dns::TaskDirectory;
+use traffic::task_port::TaskAddresses;
 
 use super::bridge::{NetworkHold, NodeNetwork};
 use super::container_state::{self, ContainerStage, stage};
 use super::containers::TaskContainers;
 use super::{address, names};
-use crate::mesh::dns::TaskDirectory;
 use crate::runtime::{
-    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskAddresses, TaskExit, TaskHealth,
-    TaskRuntime, TaskSetup,
+    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskExit, TaskHealth, TaskRuntime,
+    TaskSetup,
 };
 
 /// How long the attachment of a container to a cluster network is kept if the container is not created.

@@ -14,24 +14,20 @@ use std::sync::Arc;
 
 use bollard::models::{NetworkCreateRequest, NetworkInspect};
 use bollard::query_parameters::ListContainersOptionsBuilder;
-use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX, ENGINE_SURVEY_PERIOD};
-use common::object::NodeId;
-use common::object::id::SHORT_ID_LENGTH;
-use nix::sys::socket::SockaddrStorage;
+use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX, ENGINE_SURVEY_PERIOD};
+use model::object::NodeId;
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
+use traffic::bridges::INTERFACE_PREFIX;
 
 use super::address::sources;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::isolation;
-use super::names;
-use crate::mesh::Bridge;
-use crate::mesh::redirect::caller;
+use super::{isolation, names};
+use crate::machine::{Bridge, alias_route};
 use crate::runtime::RunError;
 
 const INTERFACE: &str = "com.docker.network.bridge.name";
-const INTERFACE_PREFIX: &str = "sw";
 /// Engine option that controls whether the containers of a network can reach each other directly.
 const DIRECT: &str = "com.docker.network.bridge.enable_icc";
 
@@ -161,7 +157,7 @@ impl NodeNetwork {
         if let Err(error) = isolation::open_firewall(&bridge.interface).await {
             debug!(interface = bridge.interface, error, "could not open the firewall for the mesh");
         }
-        if let Err(error) = caller::add_route(&bridge.interface).await {
+        if let Err(error) = alias_route::add_route(&bridge.interface).await {
             debug!(interface = bridge.interface, error, "could not add route for the addresses of callers");
         }
         if let Some(error) = problem.as_ref().filter(|_| problem != *last_problem) {
@@ -238,37 +234,6 @@ fn interface(node: NodeId) -> String {
     format!("{INTERFACE_PREFIX}{}", node.short())
 }
 
-/// Returns `true` if `name` is the bridge interface of this node, or of another Swarm node that runs or ran on this
-/// machine.
-pub fn is_interface_of_node(name: &str) -> bool {
-    let is_id = |id: &str| {
-        id.len() == SHORT_ID_LENGTH
-            && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
-    };
-    name.strip_prefix(INTERFACE_PREFIX).is_some_and(is_id)
-}
-
-/// Returns `true` if the address can belong to a container at a bridge of the engine, or if this is unknown.
-pub fn is_container_address(address: IpAddr) -> bool {
-    let (address, Ok(interfaces)) = (address.to_canonical(), nix::ifaddrs::getifaddrs()) else { return true };
-    let ip = |address: &SockaddrStorage| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
-        (Some(address), _) => Some(IpAddr::V4(address.ip())),
-        (_, address) => address.map(|address| IpAddr::V6(address.ip())),
-    };
-    let is_bridge = |name: &str| name == "docker0" || name.starts_with("br-") || is_interface_of_node(name);
-    interfaces.filter(|interface| is_bridge(&interface.interface_name)).any(|bridge| {
-        match (address, bridge.address.as_ref().and_then(ip), bridge.netmask.as_ref().and_then(ip)) {
-            (IpAddr::V4(other), Some(IpAddr::V4(own)), Some(IpAddr::V4(mask))) => {
-                other != own && other & mask == own & mask
-            }
-            (IpAddr::V6(other), Some(IpAddr::V6(own)), Some(IpAddr::V6(mask))) => {
-                other != own && other & mask == own & mask
-            }
-            _ => false,
-        }
-    })
-}
-
 fn no_address(name: &str) -> RunError {
     RunError::Fatal(
         format!(
@@ -305,6 +270,7 @@ fn own_address(gateway: Option<&str>, subnet: Option<&str>) -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use traffic::bridges::is_interface_of_node;
 
     #[test]
     fn node_address_is_that_of_the_gateway() {

@@ -3,15 +3,16 @@
 //! The engine offers neither a time limit for such commands nor a way to stop them. If a command takes too long, it is
 //! killed by its process ID. This requires the necessary permissions, and the process must belong to the container.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bollard::container::LogOutput;
 use bollard::exec::{StartExecOptions, StartExecResults};
 use bollard::models::ExecConfig;
-use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MIN};
-use common::wire::backups::TaskCommand;
 use futures_util::StreamExt;
+use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MIN};
+use model::wire::backups::TaskCommand;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -9,10 +9,10 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, HealthConfig};
-use common::object::TaskSpec;
-use common::object::container::HealthCheck;
-use common::object::lifecycle::RestartCondition;
-use common::object::resources::{GenericGrant, GenericStock};
+use model::object::TaskSpec;
+use model::object::container::HealthCheck;
+use model::object::lifecycle::RestartCondition;
+use model::object::resources::{GenericGrant, GenericStock};
 
 use super::host::{host, port_name};
 use super::names::labels;

@@ -7,11 +7,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum, HealthStatusEnum, PortBinding,
 };
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::task::ContainerStatus;
-use common::object::task_error::{TaskCause, TaskError};
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::task::ContainerStatus;
+use model::object::task_error::{TaskCause, TaskError};
+use traffic::task_port::TaskAddresses;
 
-use crate::runtime::{ObservedTask, RunError, TaskAddresses, TaskExit, TaskHealth};
+use crate::runtime::{ObservedTask, RunError, TaskExit, TaskHealth};
 
 /// Length to which the output of a failed health check is cut in the status of its task.
 const ENGINE_REASON_BYTES_MAX: usize = 512;

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::container::{
+use model::object::container::{
     BindOptions, ContainerExtensions, ContainerSpec, DeviceMapping, DnsConfig, DriverConfig, HealthCheck,
     Mount, MountKind, Privileges, Seccomp, Selinux, TmpfsOptions, Ulimit, VolumeOptions,
 };
-use common::object::lifecycle::{RestartCondition, RestartPolicy};
-use common::object::ports::{PortConfig, PortProtocol, PublishMode};
-use common::object::resources::{
+use model::object::lifecycle::{RestartCondition, RestartPolicy};
+use model::object::ports::{PortConfig, PortProtocol, PublishMode};
+use model::object::resources::{
     GenericGrant, GenericStock, Requirements, ResourceLimits, ResourceReservations,
 };
-use common::object::service::NetworkAttachment;
-use common::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskSpec};
+use model::object::service::NetworkAttachment;
+use model::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskSpec};
 use serde_json::{Value, json};
 
 use super::container::container;
@@ -206,7 +206,7 @@ fn networks_are_converted_to_network_mode() {
         assert_eq!(sent(&networks(names))["HostConfig"]["NetworkMode"], mode, "{names:?}");
     }
     // All cluster networks correspond to a single network of the node's engine.
-    let of_cluster = [1, 2].map(|id| common::object::NetworkId(id).to_string());
+    let of_cluster = [1, 2].map(|id| model::object::NetworkId(id).to_string());
     let [one, two] = of_cluster.each_ref().map(String::as_str);
     for names in [&[one][..], &[one, two]] {
         let mode = format!("swarm-{}", NodeId(3));

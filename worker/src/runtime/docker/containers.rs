@@ -13,8 +13,8 @@ use bollard::query_parameters::{
     CreateContainerOptionsBuilder, KillContainerOptionsBuilder, RemoveContainerOptionsBuilder,
     StopContainerOptionsBuilder,
 };
-use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
-use common::object::TaskId;
+use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
+use model::object::TaskId;
 
 use super::address::ContainerAddresses;
 use super::container::whole_seconds;

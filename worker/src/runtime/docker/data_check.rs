@@ -1,19 +1,19 @@
 //! Checks that this node has the data of a task, before the engine creates or starts its container. The engine would
 //! replace a missing volume with an empty one.
 //!
-//! Not here: the rule (`common::object::data_stamp`), and waiting for the data (`task::runner::data`).
+//! Not here: the rule (`model::object::data_stamp`), and waiting for the data (`agent::runner::data`).
 
-use common::error_chain::Report;
-use common::object::LocalData;
-use common::object::container::{Mount, MountKind};
-use common::object::data_stamp::{
+use model::error_chain::Report;
+use model::object::LocalData;
+use model::object::container::{Mount, MountKind};
+use model::object::data_stamp::{
     AssignedData, DataFault, DataRequirement, ExpectedData, FoundData, TaskData,
 };
-use common::object::task_error::{TaskCause, TaskError};
+use model::object::task_error::{TaskCause, TaskError};
 
+use super::inspected_data::InspectedData;
 use super::named_volumes::NamedVolumes;
 use crate::runtime::{RunError, TaskSetup};
-use crate::volume::InspectedData;
 
 /// Returns an error with the cause `UnusableData` if the task must not start. Changes nothing.
 pub async fn check(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use super::images::DISK_FULL;
 use bollard::errors::Error as ClientError;
-use common::error_chain::Report;
-use common::limits::ENGINE_CALL_TIME_MAX;
-use common::object::task_error::{TaskCause, TaskError};
+use model::error_chain::Report;
+use model::limits::ENGINE_CALL_TIME_MAX;
+use model::object::task_error::{TaskCause, TaskError};
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::timeout;
 
+use super::images::DISK_FULL;
 use crate::runtime::RunError;
 
 /// Maximum number of containers that are created at the same time. More would not speed up the Docker Engine, only

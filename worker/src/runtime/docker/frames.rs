@@ -5,8 +5,8 @@
 //! requests timestamps, and the engine adds one to each message. A message ends with a line break, or where the log
 //! driver has split a long line.
 
-use common::time::Timestamp;
-use common::wire::logs::LogStream;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 
 /// Length at which a line in the log of a container with a terminal is split.
 const ENGINE_LOG_LINE_BYTES_MAX: usize = 16 << 10;

@@ -9,16 +9,15 @@ use bollard::models::{
     self, DeviceRequest, HostConfig, HostConfigIsolationEnum, HostConfigLogConfig, PortBinding, PortMap,
     ResourcesUlimits,
 };
-use common::object::container::{ContainerSpec, DeviceMapping, Privileges};
-use common::object::ports::PortConfig;
-use common::object::resources::Requirements;
+use model::object::container::{ContainerSpec, DeviceMapping, Privileges};
+use model::object::ports::PortConfig;
+use model::object::resources::Requirements;
 
 use super::container::{some_list, some_text};
 use super::mounts::mounts;
 use super::{names, sandbox};
-use crate::mesh::dns::client_config;
 use crate::runtime::files::FileMount;
-use crate::runtime::{RunError, TaskSetup};
+use crate::runtime::{RunError, TaskSetup, dns_config};
 
 /// Smallest memory reservation that engines accept. A smaller reservation of a service is not sent, because the engine
 /// would reject the container.
@@ -32,7 +31,7 @@ pub fn host(
     let spec = &setup.spec.container;
     let extra = &spec.extra;
     let mode = network_mode(setup)?;
-    let dns = client_config::container_dns(spec.dns.as_ref(), resolver);
+    let dns = dns_config::container_dns(spec.dns.as_ref(), resolver);
     let mut config = HostConfig {
         port_bindings: (mode != HOST_NETWORK)
             .then(|| bindings(&setup.ports))
@@ -246,7 +245,7 @@ fn gpus(text: &str) -> Result<Option<DeviceRequest>, RunError> {
 }
 
 fn ulimits(spec: &ContainerSpec) -> Option<Vec<ResourcesUlimits>> {
-    let limit = |limit: &common::object::container::Ulimit| ResourcesUlimits {
+    let limit = |limit: &model::object::container::Ulimit| ResourcesUlimits {
         name: Some(limit.name.clone()),
         soft: Some(limit.soft),
         hard: Some(limit.hard),

@@ -4,13 +4,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use common::object::ports::PortConfig;
-use common::object::task_error::{TaskCause, TaskError};
+use model::object::ports::PortConfig;
+use model::object::task_error::{TaskCause, TaskError};
 
 use super::engine::EngineClient;
 use super::{names, watch};
-use crate::mesh::foreign_ports::{ForeignPorts, PortUsers};
-use crate::mesh::holder;
+use crate::machine::foreign_ports::{ForeignPorts, PortUsers};
+use crate::machine::holder;
 use crate::runtime::{RunError, TaskSetup, blocking};
 
 /// Returns an error if an earlier task of the same deployment has found another program at one of the ports.

@@ -13,7 +13,7 @@
 
 use tokio::process::Command;
 
-use crate::mesh::redirect::{nft, program};
+use crate::machine::{nft, program};
 
 /// Creates or replaces the nftables tables `table` with the rules for the containers at the bridge `interface`. The error
 /// message is intended for users.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use bollard::query_parameters::{
     ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
-use common::limits::ENGINE_STEP_TIME_MAX;
-use common::object::NodeId;
+use model::limits::ENGINE_STEP_TIME_MAX;
+use model::object::NodeId;
 
 use super::bridge::NodeNetwork;
 use super::engine::{EngineCallKind, EngineClient, NOT_FOUND};

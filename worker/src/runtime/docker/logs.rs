@@ -7,10 +7,6 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_DOCUMENT_BYTES_MAX};
-use common::object::TaskId;
-use common::time::Timestamp;
-use common::wire::logs::LogLine;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use http_body_util::{BodyExt, Empty, Limited};
@@ -18,6 +14,10 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, Connection};
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
+use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_DOCUMENT_BYTES_MAX};
+use model::object::TaskId;
+use model::time::Timestamp;
+use model::wire::logs::LogLine;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
@@ -308,7 +308,7 @@ mod tests {
     #[test]
     fn second_read_skips_delivered_messages() {
         let message = |at: u64| ContainerLogMessage {
-            stream: common::wire::logs::LogStream::Stdout,
+            stream: model::wire::logs::LogStream::Stdout,
             at: Timestamp(at),
             data: Vec::new(),
         };

@@ -25,23 +25,24 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bollard::models::ContainerInspectResponse;
-use common::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
-use common::object::data_stamp::TaskData;
-use common::object::project::ChangedFiles;
-use common::object::service::RuntimeKind;
-use common::object::{NodeId, TaskId};
 use common::shutdown::BackgroundTasks;
-use common::wire::logs::LogLine;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use model::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
+use model::object::data_stamp::TaskData;
+use model::object::project::ChangedFiles;
+use model::object::service::RuntimeKind;
+use model::object::{NodeId, TaskId};
+use model::wire::logs::LogLine;
 use tokio::sync::watch::Receiver;
 use tokio::time::timeout;
+use traffic::dns::TaskDirectory;
+use traffic::task_port::TaskAddresses;
 
 pub(crate) use self::address::container_processes;
 pub use self::api_sockets::TaskApiSockets;
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
-pub use self::bridge::{is_container_address, is_interface_of_node};
 use self::containers::TaskContainers;
 pub use self::engine::EngineCallError;
 use self::engine::EngineClient;
@@ -55,12 +56,11 @@ use self::watch::KnownContainers;
 use super::files::{FileConsumer, FileMount, TaskFiles};
 use super::steps::DetachedSteps;
 use super::{
-    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskAddresses, TaskRuntime,
-    TaskSetup, port_conflict,
+    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskRuntime, TaskSetup,
+    port_conflict,
 };
-use crate::mesh::Bridge;
-use crate::mesh::dns::TaskDirectory;
-use crate::mesh::foreign_ports::ForeignPorts;
+use crate::machine::Bridge;
+use crate::machine::foreign_ports::ForeignPorts;
 use crate::project::ProjectFolders;
 
 mod address;
@@ -80,6 +80,7 @@ mod frames;
 mod host;
 mod host_ports;
 mod images;
+pub(crate) mod inspected_data;
 mod isolation;
 mod leftovers;
 mod logs;

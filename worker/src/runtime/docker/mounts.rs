@@ -6,8 +6,8 @@ use bollard::models::{
     Mount as EngineMount, MountBindOptions, MountImageOptions, MountTmpfsOptions, MountType,
     MountVolumeOptions, MountVolumeOptionsDriverConfig,
 };
-use common::object::NodeId;
-use common::object::container::{BindOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
+use model::object::NodeId;
+use model::object::container::{BindOptions, Mount, MountKind, TmpfsOptions, VolumeOptions};
 
 use super::container::some_text;
 use super::names;

@@ -10,12 +10,12 @@ use bollard::models::{ContainerSummary, ContainerSummaryStateEnum, Volume, Volum
 use bollard::query_parameters::{
     ListVolumesOptions, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
-use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
-use common::object::NodeId;
-use common::object::container::DriverConfig;
-use common::object::volume::stores_locally;
-use common::policy::Labels;
-use common::policy::access::OperatorAccess;
+use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
+use model::object::NodeId;
+use model::object::container::DriverConfig;
+use model::object::volume::stores_locally;
+use model::policy::Labels;
+use model::policy::access::OperatorAccess;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::{anonymous_volumes, is_anonymous};
@@ -68,7 +68,7 @@ impl NamedVolumes {
 
     pub async fn find(&self, name: &str) -> Result<Option<EngineVolume>, EngineCallError> {
         // The name becomes a part of the path of the request.
-        if !common::object::volume::is_volume_name(name) {
+        if !model::object::volume::is_volume_name(name) {
             return Ok(None);
         }
         let inspect = async |client: bollard::Docker| client.inspect_volume(name).await;

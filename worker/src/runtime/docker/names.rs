@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use common::object::{NodeId, TaskId};
+use model::object::{NodeId, TaskId};
 
 use super::sandbox;
 use crate::runtime::{ClusterAddress, TaskSetup};

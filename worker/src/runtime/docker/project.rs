@@ -1,18 +1,18 @@
 //! Provides project files to containers: as bind mounts of unpacked folders, or as the first content of volumes.
 //!
-//! Not here: the folders themselves (`project`), and how specs refer to archives (`common::object::project`).
+//! Not here: the folders themselves (`project`), and how specs refer to archives (`model::object::project`).
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use common::error_chain::Report;
-use common::object::PayloadKind;
-use common::object::container::{Mount, MountKind};
-use common::object::project::ProjectFolderName;
-use common::object::project_blobs::referenced_blobs;
-use common::object::sensitive::SensitiveBytes;
-use common::policy::stack::project_path;
+use model::error_chain::Report;
+use model::object::PayloadKind;
+use model::object::container::{Mount, MountKind};
+use model::object::project::ProjectFolderName;
+use model::object::project_blobs::referenced_blobs;
+use model::object::sensitive::SensitiveBytes;
+use model::policy::stack::project_path;
 
 use super::ImageNodes;
 use super::named_volumes::NamedVolumes;

@@ -2,10 +2,10 @@
 //!
 //! Only the node knows its engine's volumes, and the other containers on its networks.
 
-use common::object::container::MountKind;
-use common::object::sandbox::{DROPPED_CAPABILITIES, adds_capability};
-use common::object::volume::REPLACED_INFIX;
-use common::policy::access::OPERATORS_LABEL;
+use model::object::container::MountKind;
+use model::object::sandbox::{DROPPED_CAPABILITIES, adds_capability};
+use model::object::volume::REPLACED_INFIX;
+use model::policy::access::OPERATORS_LABEL;
 
 use super::named_volumes::NamedVolumes;
 use super::volumes::is_anonymous;

@@ -13,9 +13,9 @@ use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, Mount as EngineMount, MountPoint, MountType,
 };
 use bollard::query_parameters::RemoveVolumeOptions;
-use common::limits::ENGINE_CALL_TIME_MAX;
-use common::policy::data::discards_anonymous_volumes;
-use common::time::Timestamp;
+use model::limits::ENGINE_CALL_TIME_MAX;
+use model::policy::data::discards_anonymous_volumes;
+use model::time::Timestamp;
 
 use super::container_state::{ContainerStage, stage};
 use super::containers::TaskContainers;

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use bollard::models::{ContainerSummary, EventMessage};
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
-use common::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
-use common::object::{NodeId, TaskId};
-use common::time::{Clock, Monotonic, SystemClock};
+use common::clock::SystemClock;
 use futures_util::StreamExt;
+use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
+use model::object::{NodeId, TaskId};
+use model::time::{Clock, Monotonic};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use common::object::TaskId;
-use common::time::Monotonic;
-use common::wire::logs::{LogLine, LogStream};
+use model::object::TaskId;
+use model::time::Monotonic;
+use model::wire::logs::{LogLine, LogStream};
 
 use super::{FakeRuntime, FakeTask, FakeTaskPlan};
 use crate::runtime::{LogOptions, RunError};

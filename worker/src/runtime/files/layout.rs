@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use common::object::PayloadKind;
+use model::object::PayloadKind;
 
 use super::super::TaskFile;
 
@@ -189,7 +189,7 @@ fn file_location(file: &TaskFile) -> Result<FileLocation<'_>, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::sensitive::SensitiveBytes;
+    use model::object::sensitive::SensitiveBytes;
     use proptest::prelude::*;
 
     fn file(kind: PayloadKind, target: &str, refresh: bool) -> TaskFile {

@@ -28,7 +28,7 @@ pub fn create_in_memory(folder: &Path) -> Result<(), RunError> {
         std::fs::create_dir_all(above).map_err(|error| failed("create", &error))?;
     }
     // The users of process tasks must be able to reach their own folders, but not to list the folders on the way there.
-    make_dir(folder, 0o711).map_err(|error| failed("create", &common::error_chain::Report(&error)))?;
+    make_dir(folder, 0o711).map_err(|error| failed("create", &model::error_chain::Report(&error)))?;
     check_owner(folder)?;
     if is_in_memory(folder).map_err(|error| failed("inspect", &error))? {
         return Ok(());

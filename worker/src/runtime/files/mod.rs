@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::object::TaskId;
+use model::object::TaskId;
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, OFlag, openat, renameat};
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, mkdirat};
@@ -29,7 +29,7 @@ pub use self::layout::FileMount;
 use self::layout::{FileLocation, TargetRoot, file_label, file_locations};
 use super::process::make_dir;
 use super::{RunError, TaskFile, TaskSetup, blocking};
-use crate::folder_helper;
+use crate::folder::helper;
 
 /// Permissions that a file can have. As in Docker, setuid and setgid are ignored: a process task could run such a file
 /// to become the file's owner, which can be root.
@@ -138,7 +138,7 @@ impl TaskFiles {
     pub async fn remove(self: &Arc<Self>, task: TaskId) -> Result<(), RunError> {
         let files = self.clone();
         blocking(move || {
-            folder_helper::remove(&files.folder(task)).map_err(|error| {
+            helper::remove(&files.folder(task)).map_err(|error| {
                 RunError::Temporary(format!("cannot delete the secrets of task {task}: {error}").into())
             })
         })
@@ -157,7 +157,7 @@ impl TaskFiles {
     /// Deletes the files of all tasks, because this node has left its cluster.
     pub fn close(&self) {
         for task in self.tasks() {
-            let _ = folder_helper::remove(&self.folder(task)); // if this fails, the folder disappears with the tmpfs
+            let _ = helper::remove(&self.folder(task)); // if this fails, the folder disappears with the tmpfs
         }
         memory::unmount(&self.root);
     }
@@ -317,7 +317,7 @@ fn has_content(place: &OwnedFd, name: &str, file: &TaskFile) -> bool {
 
 fn make_folder(path: &Path, mode: u32) -> Result<(), RunError> {
     make_dir(path, mode)
-        .map_err(|error| RunError::Temporary(common::error_chain::Report(&error).to_string().into()))
+        .map_err(|error| RunError::Temporary(model::error_chain::Report(&error).to_string().into()))
 }
 
 /// Creates all folders between `top`, which must exist, and `path`, including `path`.

@@ -2,8 +2,8 @@
 
 use std::os::unix::fs::MetadataExt;
 
-use common::object::PayloadKind;
-use common::object::sensitive::SensitiveBytes;
+use model::object::PayloadKind;
+use model::object::sensitive::SensitiveBytes;
 
 use super::*;
 

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use common::object::TaskId;
 use common::process_tasks::{CommandSession, ProcessTaskError, TaskCommand, TaskProcess, TaskUsage};
 use futures_util::FutureExt;
+use model::object::TaskId;
 use nix::unistd::Uid;
 
 use super::folder::{ProcessLaunch, RunningRecord};

@@ -8,12 +8,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use common::object::TaskId;
+use model::object::TaskId;
+use traffic::dns::TaskDirectory;
 
 use super::cgroup::TaskCgroup;
 use super::folder::ProcessLaunch;
 use super::task_address;
-use crate::mesh::dns::TaskDirectory;
 
 pub struct AttachedTasks {
     names: Arc<TaskDirectory>,

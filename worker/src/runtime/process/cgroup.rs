@@ -15,12 +15,11 @@
 //!
 //! Not here: limits of a single process (`ulimit`).
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use common::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
-use common::object::resources::Requirements;
+use model::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
+use model::object::resources::Requirements;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -407,7 +406,7 @@ fn make(folder: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use common::object::resources::ResourceLimits;
+    use model::object::resources::ResourceLimits;
 
     use super::*;
 

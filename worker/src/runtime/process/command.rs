@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::{Child, ExitCode, Stdio};
 use std::time::Duration;
 
-use common::limits::{PROCESS_COMMAND_OUTPUT_BYTES_MAX, PROCESS_KILL_WAIT};
+use model::limits::{PROCESS_COMMAND_OUTPUT_BYTES_MAX, PROCESS_KILL_WAIT};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signalfd::SignalFd;
 use nix::unistd::Pid;

@@ -23,11 +23,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use common::disk::{self, DiskError};
-use common::object::ServiceId;
-use common::object::container::HealthCheck;
-use common::object::ports::PortConfig;
-use common::object::task_error::TaskError;
-use common::time::Timestamp;
+use model::object::ServiceId;
+use model::object::container::HealthCheck;
+use model::object::ports::PortConfig;
+use model::object::task_error::TaskError;
+use model::time::Timestamp;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use serde::de::DeserializeOwned;
@@ -35,8 +35,8 @@ use serde::{Deserialize, Serialize};
 
 use super::cgroup::TaskCgroup;
 use super::log::LogBounds;
-use super::procfs::ProcessIdentity;
 use super::program::Program;
+use crate::machine::procfs::ProcessIdentity;
 
 const FORMAT: u32 = 1;
 

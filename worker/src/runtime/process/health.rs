@@ -4,10 +4,10 @@
 
 use std::time::Duration;
 
-use common::object::container::HealthCheck;
+use model::object::container::HealthCheck;
 
-use crate::ready::first_pause;
 use crate::runtime::TaskHealth;
+use crate::runtime::first_checks::first_pause;
 
 /// Default interval of health checks, as in Docker. This default and the following ones apply if the spec contains
 /// zero.

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use common::object::TaskId;
-use common::object::container::HealthCheck;
+use model::object::TaskId;
+use model::object::container::HealthCheck;
 use tokio::net::unix::pipe::Receiver;
 use tokio::sync::watch;
 

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use common::object::TaskId;
-use common::time::Timestamp;
-use common::wire::logs::LogLine;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use model::object::TaskId;
+use model::time::Timestamp;
+use model::wire::logs::LogLine;
 use tokio::sync::watch;
 
 use super::ProcessRuntimeState;

@@ -35,7 +35,6 @@ mod log;
 mod log_stream;
 mod ports;
 mod process_tree;
-pub(crate) mod procfs;
 mod program;
 mod session;
 mod setup;
@@ -56,20 +55,23 @@ use std::process::{ExitCode, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::limits::{
+use common::shutdown::BackgroundTasks;
+use futures_util::future::{BoxFuture, FutureExt};
+use model::limits::{
     PROCESS_KILL_POLL, PROCESS_KILL_WAIT, PROCESS_START_TIME_MAX, PROCESS_STOP_GRACE, STATE_FILE_BYTES_MAX,
 };
-use common::object::TaskId;
-use common::object::service::RuntimeKind;
-use common::object::task_error::TaskError;
-use common::shutdown::BackgroundTasks;
-use common::time::Clock;
-use futures_util::future::{BoxFuture, FutureExt};
+use model::object::TaskId;
+use model::object::service::RuntimeKind;
+use model::object::task_error::TaskError;
+use model::time::Clock;
 use nix::sys::signal::Signal;
 use tokio::io::AsyncReadExt;
+use traffic::dns::TaskDirectory;
+use traffic::task_port::TaskAddresses;
 
 use self::attached::AttachedTasks;
 use self::cgroup::{CgroupHierarchy, TaskCgroups};
+pub(crate) use self::folder::make_dir;
 use self::folder::{ProcessLaunch, TaskFolder};
 use self::live::LiveTask;
 use self::log::follow::LogWatch;
@@ -79,14 +81,11 @@ use self::task_state::ProcessTaskState;
 use super::files::{FileConsumer, FileOwner, TaskFiles};
 use super::steps::DetachedSteps;
 use super::{
-    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskAddresses, TaskExit,
-    TaskRuntime, TaskSetup, blocking, port_conflict,
+    CommandResult, LogOptions, ObservedTask, ProgressCallback, RunError, TaskExit, TaskRuntime, TaskSetup,
+    blocking, port_conflict,
 };
-use crate::folder_helper;
-use crate::mesh::dns::TaskDirectory;
-
-pub(crate) use self::folder::make_dir;
-pub use self::procfs::close_inherited_files;
+use crate::folder::helper;
+pub use crate::machine::procfs::close_inherited_files;
 
 /// First command line argument that starts the `swarm` program as a helper process of a task instead of the daemon or
 /// CLI.
@@ -221,7 +220,7 @@ impl ProcessRuntimeState {
             // Ignore damaged records here. They are reported when the task's state is queried.
             let folder = self.folder(task);
             if folder.is_half_created() {
-                let _ = folder_helper::remove(folder.path()); // if this fails, the next start of the daemon tries again
+                let _ = helper::remove(folder.path()); // if this fails, the next start of the daemon tries again
             }
             if let Ok(Some(launch)) = folder.launch() {
                 if matches!(folder.watch_alive(), Ok(Some(_))) {
@@ -235,7 +234,7 @@ impl ProcessRuntimeState {
         }
         let entries = fs::read_dir(&self.root).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(".removed-")) {
-            let _ = folder_helper::remove(&entry.path()); // if this fails, the next start of the daemon tries again
+            let _ = helper::remove(&entry.path()); // if this fails, the next start of the daemon tries again
         }
         Ok(())
     }
@@ -291,7 +290,7 @@ impl ProcessRuntimeState {
         if created.is_err() {
             // Delete the incomplete folder now. Without the record of its setup, the task counts as absent, so the
             // agent would never delete the folder.
-            let _ = folder_helper::remove(folder.path()); // if this fails, the next start of the daemon tries again
+            let _ = helper::remove(folder.path()); // if this fails, the next start of the daemon tries again
             self.release(setup.task);
         }
         created
@@ -464,7 +463,7 @@ impl ProcessRuntimeState {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(failed(error)),
             _ => {}
         }
-        folder_helper::remove(&removed).map_err(failed)?;
+        helper::remove(&removed).map_err(failed)?;
         self.release(task);
         if let Some(live) = self.live.lock().expect("no holder panics").remove(&task) {
             live.notify();

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 
-use common::object::TaskId;
-use common::object::ports::{PortConfig, PortProtocol};
+use model::object::TaskId;
+use model::object::ports::{PortConfig, PortProtocol};
 
 /// Maximum number of attempts to find a free host port for a process task.
 const PROCESS_PORT_TRIES_MAX: u32 = 64;

@@ -7,15 +7,16 @@
 
 use std::time::Duration;
 
-use common::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
-use common::time::{Clock, SystemClock};
+use common::clock::SystemClock;
+use model::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
+use model::time::Clock;
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal, kill, killpg};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgid};
 
-use super::procfs;
+use crate::machine::procfs;
 
 /// Signals that a supervisor receives as events. They are blocked in the supervisor, but not in the program that it
 /// starts.

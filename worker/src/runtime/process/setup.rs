@@ -8,20 +8,19 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use common::limits::PROCESS_STOP_GRACE;
-use common::object::TaskSpec;
-use common::object::container::{ContainerExtensions, ContainerSpec, DriverConfig, HealthCheck, Privileges};
-use common::object::ports::PortConfig;
-use common::object::resources::GenericStock;
+use model::limits::PROCESS_STOP_GRACE;
+use model::object::TaskSpec;
+use model::object::container::{ContainerExtensions, ContainerSpec, DriverConfig, HealthCheck, Privileges};
+use model::object::ports::PortConfig;
+use model::object::resources::GenericStock;
 
 use super::cgroup::{CgroupPlan, TaskCgroup};
 use super::folder::{ProcessLaunch, TaskFolder};
 use super::log::LogBounds;
 use super::program::Program;
-use super::user::TaskUser;
-use super::{signal, ulimit, user};
-use crate::mesh::dns::client_config;
-use crate::runtime::TaskSetup;
+use super::user::{self, TaskUser};
+use super::{signal, ulimit};
+use crate::runtime::{TaskSetup, dns_config};
 
 /// Maximum size of one log file of a process task if its service does not set one. A full file is rotated.
 const PROCESS_LOG_FILE_BYTES: u64 = 10 << 20;
@@ -187,7 +186,7 @@ fn environment(
         env.insert(format!("SWARM_PORT_{}", port.target), port.published.to_string());
     }
     if setup.spec.cluster_networks().next().is_some() {
-        env.extend([client_config::resolver_variable(address.into())]);
+        env.extend([dns_config::resolver_variable(address.into())]);
     }
     for grant in &setup.granted {
         let amount = match &grant.stock {
@@ -225,7 +224,7 @@ fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, String
         let wrong = || format!("log option {name}: invalid value '{value}'");
         match name.as_str() {
             "max-size" => {
-                let bytes = common::size::parse(value).ok().filter(|bytes| *bytes > 0);
+                let bytes = model::size::parse(value).ok().filter(|bytes| *bytes > 0);
                 bounds.file_bytes = bytes.ok_or_else(wrong)?.unsigned_abs();
             }
             "max-file" => {
@@ -253,11 +252,11 @@ fn health(check: Option<&HealthCheck>) -> Result<Option<HealthCheck>, String> {
 pub mod tests {
     use std::sync::Arc;
 
-    use common::object::container::{self, Mount};
-    use common::object::ports::{PortProtocol, PublishMode};
-    use common::object::resources::GenericGrant;
-    use common::object::service::NetworkAttachment;
-    use common::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
+    use model::object::container::{self, Mount};
+    use model::object::ports::{PortProtocol, PublishMode};
+    use model::object::resources::GenericGrant;
+    use model::object::service::NetworkAttachment;
+    use model::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 
     use super::*;
     use crate::runtime::Predecessor;

@@ -15,11 +15,12 @@ use std::path::PathBuf;
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::{PROCESS_KILL_POLL, PROCESS_LOG_LINE_BYTES_MAX};
-use common::object::task_error::{TaskCause, TaskError};
-use common::time::{Clock, Monotonic, SystemClock};
-use common::wire::logs::LogStream;
+use common::clock::SystemClock;
+use model::error_chain::Report;
+use model::limits::{PROCESS_KILL_POLL, PROCESS_LOG_LINE_BYTES_MAX};
+use model::object::task_error::{TaskCause, TaskError};
+use model::time::{Clock, Monotonic};
+use model::wire::logs::LogStream;
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{Signal, kill, killpg};
@@ -30,8 +31,8 @@ use serde::{Deserialize, Serialize};
 use super::folder::{ExitRecord, ProcessLaunch, RunningRecord, TaskFolder};
 use super::log::write::LogWriter;
 use super::process_tree::{self, Ending};
-use super::procfs::{self, ProcessIdentity};
 use super::program::{self, SpawnError, humantime};
+use crate::machine::procfs::{self, ProcessIdentity};
 
 /// Interval at which the supervisor of a process task checks whether the folder of the task still exists.
 const PROCESS_FOLDER_CHECK_PERIOD: Duration = Duration::from_secs(10);

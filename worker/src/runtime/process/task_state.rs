@@ -4,15 +4,16 @@
 use std::time::Duration;
 
 use common::disk::DiskError;
-use common::error_chain::Report;
-use common::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
-use common::object::task::ContainerStatus;
-use common::time::Timestamp;
+use model::error_chain::Report;
+use model::limits::{PROCESS_KILL_POLL, PROCESS_KILL_WAIT};
+use model::object::task::ContainerStatus;
+use model::time::Timestamp;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::folder::{ExitRecord, ProcessLaunch, RunningRecord, TaskFolder};
-use super::{procfs, setup};
+use super::setup;
+use crate::machine::procfs;
 use crate::runtime::RunError;
 
 /// Exit code of a task whose real exit code is unknown, because the machine stopped or a record is damaged.

@@ -1,6 +1,6 @@
 //! Converts the ulimits of a service, as set with `docker service create --ulimit`, to resource limits of a process.
 
-use common::object::container;
+use model::object::container;
 use nix::sys::resource::Resource;
 
 use super::program::ProcessUlimit;

@@ -8,12 +8,12 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use common::process_tasks::{TaskProcess, TaskUsage};
-use common::time::Timestamp;
+use model::time::Timestamp;
 use nix::unistd::{SysconfVar, Uid, User, sysconf};
 
 use super::cgroup::TaskCgroup;
-use super::procfs;
 use crate::describe;
+use crate::machine::procfs;
 
 /// Names of the file that contains the memory limit of a control group, in version 2 and version 1.
 const MEMORY_LIMITS: [&str; 2] = ["memory.max", "memory.limit_in_bytes"];

@@ -1,14 +1,15 @@
 //! Container options of a service: command, user, capabilities, stop signal and logging.
 
-use common::engine_api::container::{CredentialSpec, Driver};
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::container::{CredentialSpec, Driver};
+use model::engine_api::service::ServiceSpec;
 
 use super::set;
 use crate::parse::duration::Nanoseconds;
 use crate::parse::number::boolean;
 use crate::parse::service_value::option;
 use crate::parse::shell_words::ShellWords;
-use crate::service_spec::{self, capabilities::update_capabilities};
+use crate::service_spec;
+use crate::service_spec::capabilities::update_capabilities;
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Container")]

@@ -1,6 +1,6 @@
 //! Endpoint mode of a service: `--endpoint-mode`.
 
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::service::ServiceSpec;
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Network")]

@@ -1,6 +1,6 @@
 //! Options that Docker does not support for services. Most of them exist in `docker run`.
 
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::service::ServiceSpec;
 
 use super::set;
 use crate::parse::device::gpus;

@@ -1,8 +1,8 @@
 //! Options for health checks, readiness checks and the pre-stop command. An unhealthy task is stopped and replaced. A
 //! task that is not ready keeps running, but receives no connections.
 
-use common::engine_api::container::{ContainerSpec, HealthCheck, HttpProbe, ReadyCheck, TcpProbe};
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::container::{ContainerSpec, HealthCheck, HttpProbe, ReadyCheck, TcpProbe};
+use model::engine_api::service::ServiceSpec;
 
 use super::set;
 use crate::parse::duration::Nanoseconds;

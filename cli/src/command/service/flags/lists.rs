@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgMatches, Args, FromArgMatches};
-use common::engine_api::container::Mount;
-use common::engine_api::task::GenericResource;
+use model::engine_api::container::Mount;
+use model::engine_api::task::GenericResource;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

@@ -1,7 +1,7 @@
 //! Applies the options for lists to a service spec: removes and adds entries, such as labels, mounts and secrets.
 
-use common::engine_api::container::{ContainerSpec, Device, DnsConfig, Ulimit};
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::container::{ContainerSpec, Device, DnsConfig, Ulimit};
+use model::engine_api::service::ServiceSpec;
 
 use super::lists::RepeatableFlags;
 use super::removals::RemoveFlags;

@@ -20,7 +20,7 @@ pub mod scale;
 pub mod schedule;
 pub mod wait;
 
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::service::ServiceSpec;
 
 use crate::service_spec::{mode, setting_error};
 

@@ -1,7 +1,7 @@
 //! Restart policy, update settings and rollback settings of a service.
 
 use clap::ArgMatches;
-use common::engine_api::service::{ServiceSpec, UpdateConfig};
+use model::engine_api::service::{ServiceSpec, UpdateConfig};
 
 use super::set;
 use crate::parse::duration::Nanoseconds;

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use common::engine_api::service::Port;
+use model::engine_api::service::Port;
 
-use crate::parse::publish::PublishedPortOption;
-use crate::parse::{csv, publish};
+use crate::parse::csv;
+use crate::parse::publish::{self, PublishedPortOption};
 use crate::service_spec::ports::{protocol, publish_mode};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]

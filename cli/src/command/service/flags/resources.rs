@@ -1,6 +1,6 @@
 //! Resource limits and reservations for each task of a service.
 
-use common::engine_api::service::ServiceSpec;
+use model::engine_api::service::ServiceSpec;
 
 use super::set;
 use crate::parse::service_value::swap;

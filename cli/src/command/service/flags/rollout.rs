@@ -1,7 +1,7 @@
 //! Options for canary and blue-green rollouts. They set the labels `swarm.rollout.*`, which the managers check.
 
-use common::engine_api::service::ServiceSpec;
-use common::policy::rollout::{CANARY_LABEL, GATE_LABEL, HOLD_LABEL, KEEP_LABEL, QUERY_LABEL, WEIGHT_LABEL};
+use model::engine_api::service::ServiceSpec;
+use model::policy::rollout::{CANARY_LABEL, GATE_LABEL, HOLD_LABEL, KEEP_LABEL, QUERY_LABEL, WEIGHT_LABEL};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Rollouts")]

@@ -1,6 +1,6 @@
 //! Mode of a service, and its number of tasks.
 
-use common::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
+use model::engine_api::service::{Mode, Nothing, Replicated, ReplicatedJob, ServiceSpec};
 
 use crate::service_spec::{mode, setting_error};
 

@@ -1,7 +1,7 @@
 //! Options for jobs that run on a schedule. They set the labels `swarm.schedule*`, which the managers check.
 
-use common::engine_api::service::ServiceSpec;
-use common::policy::job::{MISSED_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL};
+use model::engine_api::service::ServiceSpec;
+use model::policy::job::{MISSED_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Schedule")]

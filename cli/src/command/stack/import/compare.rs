@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use common::engine_api::container::ContainerSpec;
-use common::engine_api::service::ServiceSpec;
-use common::engine_api::volume::VolumeCopySummary;
+use model::engine_api::container::ContainerSpec;
+use model::engine_api::service::ServiceSpec;
+use model::engine_api::volume::VolumeCopySummary;
 
 use super::privileges;
 use super::project::{ProjectContainer, ProjectMount};

@@ -1,6 +1,6 @@
 //! Tests which differences between a project and its Compose files prevent an import.
 
-use common::engine_api::volume::VolumeCopySummary;
+use model::engine_api::volume::VolumeCopySummary;
 use serde_json::{Value, json};
 
 use super::compare::{ImportComparison, ImportedService};

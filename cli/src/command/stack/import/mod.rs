@@ -18,13 +18,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use common::engine_api::container::Mount;
-use common::engine_api::image::EngineImage;
-use common::engine_api::service::{Service, ServiceSpec};
-use common::engine_api::stack::StackResult;
-use common::engine_api::task::Task;
-use common::error_chain::Report;
-use common::policy::stack::MOUNTS_LABEL;
+use model::engine_api::container::Mount;
+use model::engine_api::image::EngineImage;
+use model::engine_api::service::{Service, ServiceSpec};
+use model::engine_api::stack::StackResult;
+use model::engine_api::task::Task;
+use model::error_chain::Report;
+use model::policy::stack::MOUNTS_LABEL;
 use serde_json::Value;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use common::engine_api::service::ServiceSpec;
-use common::object::sandbox::capability_name;
+use model::engine_api::service::ServiceSpec;
+use model::object::sandbox::capability_name;
 use serde_json::Value;
 
 use super::project::ProjectContainer;

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use cluster_state::store::Tables;
 use cluster_state::store::addresses::AddressHolder;
-use common::object::{NetworkId, ServiceId, ServiceSpec};
-use common::policy::fixed_address::{check_fixed_address, fixed_address_on};
+use model::object::{NetworkId, ServiceId, ServiceSpec};
+use model::policy::fixed_address::{check_fixed_address, fixed_address_on};
 
 use crate::http::error::ApiError;
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::store::Tables;
-use common::engine_api::convert::service_spec_to_api;
-use common::engine_api::service::{SpecDifference, SpecVersion as Row};
-use common::object::service::ServiceSpecVersion;
-use common::object::{AccessRole, Service, ServiceSpec};
+use model::engine_api::convert::service_spec_to_api;
+use model::engine_api::service::{SpecDifference, SpecVersion as Row};
+use model::object::service::ServiceSpecVersion;
+use model::object::{AccessRole, Service, ServiceSpec};
 use serde_json::Value;
 
 use crate::access::redact;
@@ -199,9 +199,9 @@ fn members(spec: &ServiceSpec) -> SpecMembers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::object::ServiceId;
-    use common::object::ServiceMode;
-    use common::time::Timestamp;
+    use model::object::ServiceId;
+    use model::object::ServiceMode;
+    use model::time::Timestamp;
     use std::sync::Arc;
 
     #[test]

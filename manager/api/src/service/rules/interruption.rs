@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::http::routed_ports;
 use cluster_state::store::{ProposedChange, Tables};
-use common::object::Service;
+use model::object::Service;
 
 /// Returns a warning if a change replaces a port of the tasks or a network by another one.
 pub fn interruption_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {
@@ -45,9 +45,9 @@ fn replaced<T: Copy + Ord>(before: BTreeSet<T>, after: BTreeSet<T>) -> Option<(T
 
 #[cfg(test)]
 mod tests {
-    use common::engine_api::convert::service_spec_from_api;
-    use common::object::{NetworkId, ServiceId};
-    use common::time::Timestamp;
+    use model::engine_api::convert::service_spec_from_api;
+    use model::object::{NetworkId, ServiceId};
+    use model::time::Timestamp;
     use serde_json::{Value, json};
 
     use super::*;

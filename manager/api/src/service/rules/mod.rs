@@ -31,25 +31,24 @@ use cluster_state::decide::{
     OrderReason, has_same_program, has_same_tasks, is_up_to_date, keep_rotated_secrets, schedule,
 };
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::limits::SERVICE_BYTES_MAX;
-use common::object::replica_data::{scale_up_warning, unmount_warning};
-use common::object::scaling::{replicas, set_scaled_replicas};
-use common::object::service::{UpdateState, UpdateStatus};
-use common::object::stack::STACK_LABEL;
-use common::object::{Service, ServiceId, ServiceSpec, Task, Version};
-use common::policy::rollout::RolloutPolicy;
-use common::policy::scaling::ReplicaRange;
-use common::time::Timestamp;
-use common::wire::codec::encoded_bytes;
+use model::limits::SERVICE_BYTES_MAX;
+use model::object::replica_data::{scale_up_warning, unmount_warning};
+use model::object::scaling::{replicas, set_scaled_replicas};
+use model::object::service::{UpdateState, UpdateStatus};
+use model::object::stack::STACK_LABEL;
+use model::object::{Service, ServiceId, ServiceSpec, Task, Version};
+use model::policy::rollout::RolloutPolicy;
+use model::policy::scaling::ReplicaRange;
+use model::time::Timestamp;
+use model::wire::codec::encoded_bytes;
 
+use crate::access::redact;
+use crate::http::error::ApiError;
 pub use interruption::interruption_warning;
 pub(crate) use name::check as check_name;
 pub use name::random_name;
 pub(crate) use references::{NODE_NETWORKS, resolve as resolve_references};
 pub use spec::{check, warnings};
-
-use crate::access::redact;
-use crate::http::error::ApiError;
 
 /// Returns a warning if a change adds replicas that do not get the data of the existing ones.
 pub fn scaling_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {

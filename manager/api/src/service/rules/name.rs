@@ -1,6 +1,6 @@
 //! Names of services: checks whether a name is valid, and generates names for services that are created without one.
 
-use common::random::Random;
+use model::random::Random;
 
 use crate::http::error::ApiError;
 
@@ -53,7 +53,7 @@ const SURNAMES: [&str; 40] = [
 #[cfg(test)]
 mod tests {
     use super::*;
-    use common::random::SeededRandom;
+    use model::random::SeededRandom;
 
     #[test]
     fn random_names_are_names_and_differ() {

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_state::store::Tables;
-use common::object::ports::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode};
-use common::object::{Service, ServiceId, ServiceSpec};
+use model::object::ports::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode};
+use model::object::{Service, ServiceId, ServiceSpec};
 
 use crate::http::error::{ApiError, ApiErrorKind};
 

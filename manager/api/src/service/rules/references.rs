@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use cluster_state::store::Tables;
-use common::object::container::FileReference;
-use common::object::network::INGRESS_NETWORK;
-use common::object::{Payload, PayloadKind, TaskSpec, similar_name};
+use model::object::container::FileReference;
+use model::object::network::INGRESS_NETWORK;
+use model::object::{Payload, PayloadKind, TaskSpec, similar_name};
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

@@ -2,10 +2,10 @@
 //! rejected.
 
 use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
-use common::object::PayloadId;
-use common::object::payload::{PayloadSpec, PayloadVersion};
-use common::object::sensitive::SensitiveBytes;
-use common::time::Timestamp;
+use model::object::PayloadId;
+use model::object::payload::{PayloadSpec, PayloadVersion};
+use model::object::sensitive::SensitiveBytes;
+use model::time::Timestamp;
 
 use super::*;
 

@@ -5,9 +5,9 @@
 
 use cluster_state::decide::is_up_to_date;
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::object::Service;
-use common::object::service::{UpdateState, UpdateStatus};
-use common::time::Timestamp;
+use model::object::Service;
+use model::object::service::{UpdateState, UpdateStatus};
+use model::time::Timestamp;
 
 use crate::http::error::ApiError;
 
@@ -82,10 +82,10 @@ fn has_outdated_tasks(tables: &Tables, service: &Service) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::service::UpdateState::*;
-    use common::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
+    use model::object::service::UpdateState::*;
+    use model::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
 
-    use common::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
+    use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
 
     use super::super::{RequestedSpec, update};
     use super::*;

@@ -4,18 +4,18 @@
 use std::collections::BTreeSet;
 
 use cluster_state::store::Tables;
-use common::limits::SERVICE_SPEC_BYTES_MAX;
-use common::object::container::{ContainerSpec, Mount, MountKind};
-use common::object::placement::{Constraint, LabelKey};
-use common::object::ports::{PortConfig, PublishMode};
-use common::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
-use common::object::service::RuntimeKind;
-use common::object::template::check_templates;
-use common::object::{ServiceMode, ServiceSpec, TaskSpec};
-use common::policy::conflicts::check_spec;
-use common::policy::ineffective::ineffective_labels;
-use common::policy::slot_order::SlotOrder;
-use common::wire::codec::encoded_bytes;
+use model::limits::SERVICE_SPEC_BYTES_MAX;
+use model::object::container::{ContainerSpec, Mount, MountKind};
+use model::object::placement::{Constraint, LabelKey};
+use model::object::ports::{PortConfig, PublishMode};
+use model::object::project::{ProjectFolderName, WRITABLE_MOUNTS_MAX};
+use model::object::service::RuntimeKind;
+use model::object::template::check_templates;
+use model::object::{ServiceMode, ServiceSpec, TaskSpec};
+use model::policy::conflicts::check_spec;
+use model::policy::ineffective::ineffective_labels;
+use model::policy::slot_order::SlotOrder;
+use model::wire::codec::encoded_bytes;
 
 use super::{image, name, ports, references};
 use crate::http::error::ApiError;

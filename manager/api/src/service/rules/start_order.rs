@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use cluster_state::store::Tables;
-use common::object::ServiceSpec;
+use model::object::ServiceSpec;
 
 use crate::http::error::ApiError;
 
@@ -58,10 +58,10 @@ fn cycle(reached: &[ReachedService], last: usize) -> ApiError {
 mod tests {
     use std::sync::Arc;
 
-    use common::object::stack::STACK_LABEL;
-    use common::object::{Service, ServiceId};
-    use common::policy::dependency::AFTER_LABEL;
-    use common::time::Timestamp;
+    use model::object::stack::STACK_LABEL;
+    use model::object::{Service, ServiceId};
+    use model::policy::dependency::AFTER_LABEL;
+    use model::time::Timestamp;
 
     use super::*;
 

@@ -1,15 +1,15 @@
 //! Tests of service validation: which specs and updates are rejected, and the exact text of each error.
 
-use common::object::service::UpdateCause;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::store::{ClusterStore, ObjectWrite};
-use common::engine_api::convert::service_spec_from_api;
-use common::engine_api::service::ServiceSpec as ApiServiceSpec;
-use common::limits::{SERVICE_BYTES_MAX, SERVICE_SPEC_BYTES_MAX};
-use common::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, Version};
-use common::time::Timestamp;
+use model::engine_api::convert::service_spec_from_api;
+use model::engine_api::service::ServiceSpec as ApiServiceSpec;
+use model::limits::{SERVICE_BYTES_MAX, SERVICE_SPEC_BYTES_MAX};
+use model::object::service::UpdateCause;
+use model::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, Version};
+use model::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::*;

@@ -1,6 +1,6 @@
 //! Fixed addresses: which requests are rejected, and how addresses move between the services of a stack.
 
-use common::policy::fixed_address::FIXED_ADDRESS_LABEL;
+use model::policy::fixed_address::FIXED_ADDRESS_LABEL;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! An automatic rollback restores one revision, or pauses and says why. The tasks of `web:2` and `web:3` fail.
 
-use common::object::{ServiceMode, ServiceSpec};
+use model::object::{ServiceMode, ServiceSpec};
 
 use super::unit::stack;
 use super::*;

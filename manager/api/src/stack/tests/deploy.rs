@@ -1,7 +1,7 @@
 //! Deployments: which objects change, which settings are kept, and which requests are rejected.
 
-use common::object::node::Platform;
 use hyper::StatusCode;
+use model::object::node::Platform;
 
 use super::*;
 

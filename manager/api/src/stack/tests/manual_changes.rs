@@ -1,7 +1,7 @@
 //! Deployments and rollbacks do not silently undo what commands have changed.
 
-use common::object::PayloadKind;
-use common::object::sensitive::SensitiveBytes;
+use model::object::PayloadKind;
+use model::object::sensitive::SensitiveBytes;
 
 use super::*;
 use crate::payload::rotation::{self, PayloadRotation};

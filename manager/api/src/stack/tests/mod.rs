@@ -14,14 +14,12 @@ mod writers;
 use std::sync::Arc;
 
 use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
-use common::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::object::{
-    AccessRole, Cluster, ClusterId, ObjectKind, Service, Task, TaskId, TaskSlot, TaskState,
-};
-use common::random::SeededRandom;
-use common::time::Timestamp;
+use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{AccessRole, Cluster, ClusterId, ObjectKind, Service, Task, TaskId, TaskSlot, TaskState};
+use model::random::SeededRandom;
+use model::time::Timestamp;
 use serde_json::{Value, json};
 
 use super::content::StackContent;
@@ -101,7 +99,7 @@ impl StackFixture {
         self.run(|tables, context| remove::remove(tables, STACK, context))
     }
 
-    fn history(&self, role: AccessRole) -> Vec<common::engine_api::stack::StackRevision> {
+    fn history(&self, role: AccessRole) -> Vec<model::engine_api::stack::StackRevision> {
         history::rows(&self.store.snapshot(), STACK, role).expect("the stack exists")
     }
 
@@ -159,7 +157,7 @@ fn request(data: &str, services: &[Value]) -> Value {
 
 /// Describes the changes in a response, such as `update service shop_web: Image nginx:1 -> nginx:2`.
 fn changes(result: &StackResult) -> Vec<String> {
-    let text = |change: &common::engine_api::stack::StackChange| {
+    let text = |change: &model::engine_api::stack::StackChange| {
         let fields =
             if change.fields.is_empty() { String::new() } else { format!(": {}", change.fields.join("; ")) };
         let replaces = if change.replaces_tasks { " (replaces tasks)" } else { "" };

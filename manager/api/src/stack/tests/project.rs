@@ -1,7 +1,7 @@
 //! Tests of stacks with project files: which folders a service may mount, and changes that tasks have made.
 
-use common::object::project::ProjectFolderName;
-use common::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId};
+use model::object::project::ProjectFolderName;
+use model::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId};
 
 use super::*;
 

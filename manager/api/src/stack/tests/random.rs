@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::object::PayloadKind;
+use model::object::PayloadKind;
 use proptest::prelude::*;
 
 use super::*;
@@ -127,7 +127,7 @@ proptest! {
             }
             let tables = stack.store.snapshot();
             let stored = tables.revisions_of_stack(STACK);
-            prop_assert!(stored.len() <= common::limits::STACK_REVISIONS_MAX);
+            prop_assert!(stored.len() <= model::limits::STACK_REVISIONS_MAX);
             if let Some(newest) = stored.last() {
                 revisions.entry(newest.number).or_insert_with(|| content(&tables));
             }

@@ -1,6 +1,6 @@
 //! Rollbacks, revisions and the removal of stacks.
 
-use common::object::PayloadKind;
+use model::object::PayloadKind;
 
 use super::*;
 

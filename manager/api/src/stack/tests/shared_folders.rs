@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use common::object::placement::Constraint;
-use common::object::volume::local_data;
-use common::object::{
+use model::object::placement::Constraint;
+use model::object::volume::local_data;
+use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, ServiceSpec, VolumeCopy, VolumeCopyId,
 };
 use proptest::prelude::*;

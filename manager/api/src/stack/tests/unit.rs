@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::decide::{Ctx, Planner};
-use common::object::service::UpdateState;
-use common::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
+use model::object::service::UpdateState;
+use model::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
 
 use super::*;
 

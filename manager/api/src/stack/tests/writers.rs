@@ -1,6 +1,6 @@
 //! Tests of deployments that affect existing data: second writers, unused volumes, and data on different nodes.
 
-use common::object::{LocalData, NodeId, ServiceId, ServiceSpec, VolumeCopy, VolumeCopyId};
+use model::object::{LocalData, NodeId, ServiceId, ServiceSpec, VolumeCopy, VolumeCopyId};
 
 use super::*;
 

@@ -16,10 +16,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use common::object::ports::EndpointMode;
-use common::object::task_error::TaskError;
-use common::object::{Network, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
-use common::policy::fixed_address::fixed_address_on;
+use model::object::ports::EndpointMode;
+use model::object::task_error::TaskError;
+use model::object::{Network, NetworkId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState};
+use model::policy::fixed_address::fixed_address_on;
 
 use super::super::context::ServiceContext;
 use super::super::pass::PlanningPass;

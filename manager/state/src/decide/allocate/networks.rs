@@ -8,9 +8,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 
-use common::object::cidr::from_number;
-use common::object::network::{Subnet, SubnetRequest};
-use common::object::{Cidr, Cluster, Network, NetworkId, NetworkSpec};
+use model::object::cidr::from_number;
+use model::object::network::{Subnet, SubnetRequest};
+use model::object::{Cidr, Cluster, Network, NetworkId, NetworkSpec};
 
 use super::space::AddressSpace;
 use crate::store::Tables;

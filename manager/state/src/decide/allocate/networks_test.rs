@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use common::object::ClusterId;
-use common::object::cluster::Authority;
-use common::object::sensitive::Sensitive;
-use common::time::Timestamp;
+use model::object::ClusterId;
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::time::Timestamp;
 use proptest::prelude::*;
 
 use super::*;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::ports::{PortConfig, PortProtocol, PublishMode};
+use model::object::ports::{PortConfig, PortProtocol, PublishMode};
 
 use super::super::context::ServiceContext;
 use super::super::pass::PlanningPass;
@@ -91,10 +91,10 @@ fn used_ports(pass: &PlanningPass, context: &ServiceContext) -> BTreeSet<(PortPr
 mod tests {
     use std::sync::Arc;
 
-    use common::object::ports::EndpointSpec;
-    use common::object::{Service, ServiceId, ServiceMode, ServiceSpec};
-    use common::random::SeededRandom;
-    use common::time::Timestamp;
+    use model::object::ports::EndpointSpec;
+    use model::object::{Service, ServiceId, ServiceMode, ServiceSpec};
+    use model::random::SeededRandom;
+    use model::time::Timestamp;
 
     use super::*;
     use crate::decide::{Ctx, Planner};

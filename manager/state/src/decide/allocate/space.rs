@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use common::object::cidr::{from_number, to_number};
-use common::object::network::Subnet;
+use model::object::cidr::{from_number, to_number};
+use model::object::network::Subnet;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddressSpace {

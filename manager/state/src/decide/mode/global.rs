@@ -2,7 +2,7 @@
 //!
 //! Pure. Each node is a slot. All nodes are checked when the service changes, and a single node when that node changes.
 
-use common::object::{Node, NodeAvailability, NodeId, NodeState, ServiceSpec, TaskSlot, TaskState};
+use model::object::{Node, NodeAvailability, NodeId, NodeState, ServiceSpec, TaskSlot, TaskState};
 
 use super::ModeRules;
 use crate::decide::context::ServiceContext;

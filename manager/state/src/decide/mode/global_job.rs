@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use common::object::{NodeId, Task, TaskSlot, TaskState};
+use model::object::{NodeId, Task, TaskSlot, TaskState};
 
 use super::replicated_job::{of_current_run, stop_earlier_runs};
 use super::{ModeRules, NodeEligibility, node_eligibility};

@@ -10,17 +10,16 @@ mod replicated;
 mod replicated_job;
 mod scheduled_job;
 
-pub use global::may_run_global_task;
-pub(super) use global::{NodeEligibility, node_eligibility};
-pub(super) use scheduled_job::follow_policy;
-
 use std::collections::BTreeSet;
 
-use common::object::{Service, ServiceMode, TaskSlot, TaskState};
+use model::object::{Service, ServiceMode, TaskSlot, TaskState};
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;
 use super::slot;
+pub use global::may_run_global_task;
+pub(super) use global::{NodeEligibility, node_eligibility};
+pub(super) use scheduled_job::follow_policy;
 
 /// Rules of one service mode.
 pub(super) trait ModeRules: Sync {

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot};
+use model::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::{ModeProgress, ModeRules};
 use crate::decide::context::ServiceContext;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::{ServiceMode, Task, TaskSlot, TaskState};
+use model::object::{ServiceMode, Task, TaskSlot, TaskState};
 
 use super::replicated::{by_slot, slots};
 use super::{ModeProgress, ModeRules};

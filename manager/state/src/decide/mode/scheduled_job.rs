@@ -9,9 +9,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::job_run::{JobRun, JobRunState};
-use common::object::{ClusterSpec, Service, ServiceMode, Task, TaskSlot, TaskState};
-use common::policy::job::{JobPolicy, OverlapPolicy};
+use model::object::job_run::{JobRun, JobRunState};
+use model::object::{ClusterSpec, Service, ServiceMode, Task, TaskSlot, TaskState};
+use model::policy::job::{JobPolicy, OverlapPolicy};
 
 use super::{ModeProgress, ModeRules, NodeEligibility, node_eligibility};
 use crate::decide::context::ServiceContext;

@@ -1,8 +1,8 @@
 //! Assigns tasks with local data: each slot runs on a node that has its data, or waits for this node.
 
-use common::object::task_error::{TaskCause, TaskError};
-use common::object::{LocalData, NodeId, NodeState, Service, ServiceSpec};
-use common::policy::data::WRITERS_LABEL;
+use model::object::task_error::{TaskCause, TaskError};
+use model::object::{LocalData, NodeId, NodeState, Service, ServiceSpec};
+use model::policy::data::WRITERS_LABEL;
 
 use super::PlacementState;
 use super::copies::Exclusion;

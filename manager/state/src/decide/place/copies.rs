@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
-use common::policy::data::LostDataPolicy;
+use model::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
+use model::policy::data::LostDataPolicy;
 
 use super::data::DataUser;
 use super::task_data::policy_of;

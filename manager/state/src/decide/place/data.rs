@@ -6,10 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use common::object::replica_data::{declared_as_shared, exclusive_data};
-use common::object::volume::{local_data, local_data_of_slot};
-use common::object::{LocalData, NodeId, Service, ServiceId, ServiceMode, ServiceSpec, TaskId};
-use common::policy::data::LostDataPolicy;
+use model::object::replica_data::{declared_as_shared, exclusive_data};
+use model::object::volume::{local_data, local_data_of_slot};
+use model::object::{LocalData, NodeId, Service, ServiceId, ServiceMode, ServiceSpec, TaskId};
+use model::policy::data::LostDataPolicy;
 
 use super::copies::{CopySearch, Exclusion};
 use super::fits;

@@ -1,7 +1,7 @@
 //! Explains why a task has no node: a summary in Docker's words, and a more detailed reason for each node.
 
-use common::object::task_error::{TaskCause, TaskError};
-use common::object::{NodeId, Service};
+use model::object::task_error::{TaskCause, TaskError};
+use model::object::{NodeId, Service};
 
 use super::PlacementState;
 use super::filter::{self, FilterFailure, NodeFilter};

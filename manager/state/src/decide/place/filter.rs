@@ -6,9 +6,9 @@
 
 use std::fmt;
 
-use common::object::node::NodeProblemKind;
-use common::object::service::RuntimeKind;
-use common::object::{Node, NodeAvailability, NodeState};
+use model::object::node::NodeProblemKind;
+use model::object::service::RuntimeKind;
+use model::object::{Node, NodeAvailability, NodeState};
 
 use super::needs::{Needs, RequiredPlugin};
 use super::nodes::NodeEntry;

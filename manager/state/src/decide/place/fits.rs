@@ -1,6 +1,6 @@
 //! Finds the tasks that must leave their node because the node or their service has changed.
 
-use common::object::{Node, NodeAvailability, ServiceSpec, Task, TaskId, TaskState};
+use model::object::{Node, NodeAvailability, ServiceSpec, Task, TaskId, TaskState};
 
 use super::filter::{FilterFailure, NodeFilter, failure_detail, unfit};
 use super::needs::Needs;
@@ -61,7 +61,7 @@ impl NodeEntry {
     fn keeps(
         &self,
         needs: &Needs,
-        granted: &[common::object::resources::GenericGrant],
+        granted: &[model::object::resources::GenericGrant],
     ) -> Result<(), FilterFailure> {
         let amounts = Needs { generic: Vec::new(), ..needs.clone() };
         let detail =

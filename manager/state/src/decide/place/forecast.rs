@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use common::object::{Node, NodeId, Service, ServiceMode, ServiceSpec};
+use model::object::{Node, NodeId, Service, ServiceMode, ServiceSpec};
 
 use super::explain::describe_rejection;
 use super::filter::{NodeFilter, explain_failure, first_failure, static_failure, unfit};

@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use common::object::task_error::TaskError;
-use common::object::{NodeId, ServiceId, ServiceSpec, TaskId};
-use common::time::Timestamp;
+use model::object::task_error::TaskError;
+use model::object::{NodeId, ServiceId, ServiceSpec, TaskId};
+use model::time::Timestamp;
 use slab::Slab;
 
 use super::needs::Needs;
 use super::nodes::NodeIndex;
-use std::time::Duration;
 
 /// How long the scheduler remembers that a task has failed on a node. In this time, it prefers other nodes for tasks
 /// with the same service and spec.

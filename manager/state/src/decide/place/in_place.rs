@@ -2,14 +2,13 @@
 //!
 //! Pure. The node prepares such a task while the predecessor runs, and starts it after the predecessor has ended.
 
-use common::object::{Service, Task, TaskSlot, TaskState};
+use model::object::{Service, Task, TaskSlot, TaskState};
 
-use super::TaskPlacement;
 use super::data::{DataLocation, DataUsers};
 use super::filter::{first_failure, static_failure};
-use super::has_data;
 use super::needs::Needs;
 use super::nodes::NodeEntry;
+use super::{TaskPlacement, has_data};
 use crate::store::Tables;
 
 /// Returns the placement of `new` on the node of `old`, or `None` if it does not even fit there without `old`.

@@ -38,11 +38,12 @@ pub mod state;
 mod task_data;
 mod turn;
 
-use common::object::resources::GenericGrant;
-use common::object::task_error::TaskError;
-use common::object::{NodeId, TaskId};
-use common::time::Timestamp;
+use model::object::resources::GenericGrant;
+use model::object::task_error::TaskError;
+use model::object::{NodeId, TaskId};
+use model::time::Timestamp;
 
+use crate::store::Tables;
 pub use bound::{awaited_data_text, split_groups};
 pub use explain::{NodeSuitability, explain};
 pub use filter::{FilterFailure, NodeFilter};
@@ -57,8 +58,6 @@ pub use task_data::{
     assigned_data, awaited_data, bound_data, data_of_slot, data_of_task, has_anonymous_volumes, has_data,
     is_elsewhere, policy_of,
 };
-
-use crate::store::Tables;
 
 /// Result of one placement pass. A waiting task can only fit after a change in the cluster, never just because time has
 /// passed. The result therefore contains no time for the next pass.

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use common::object::AccessRole;
-use common::object::container::MountKind;
-use common::object::node::{Platform, image_architecture};
-use common::object::placement::{Constraint, LabelKey};
-use common::object::ports::{PortProtocol, PublishMode};
-use common::object::resources::GenericRequest;
-use common::object::service::RuntimeKind;
-use common::object::{FeatureLevel, ServiceSpec};
+use model::object::container::MountKind;
+use model::object::node::{Platform, image_architecture};
+use model::object::placement::{Constraint, LabelKey};
+use model::object::ports::{PortProtocol, PublishMode};
+use model::object::resources::GenericRequest;
+use model::object::service::RuntimeKind;
+use model::object::{AccessRole, FeatureLevel, ServiceSpec};
 
 /// What a task requires of its node. Specs with equal requirements share cached rankings of nodes (module `index`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use common::object::resources::{GenericGrant, GenericStock};
-use common::object::{Node, NodeId, TaskId};
+use model::object::resources::{GenericGrant, GenericStock};
+use model::object::{Node, NodeId, TaskId};
 
 use super::ids::ById;
 use super::needs::{HostPort, Needs};

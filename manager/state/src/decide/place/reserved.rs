@@ -1,7 +1,7 @@
 //! Sums up what the tasks of a node have reserved, for users. The result is the same as in the placement state, which
 //! is expensive to build.
 
-use common::object::{Service, Task};
+use model::object::{Service, Task};
 
 /// Sums of the CPU time and memory that tasks have reserved. The integers are wide enough for any number of tasks with
 /// any reservation that users can enter.

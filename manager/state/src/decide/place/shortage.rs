@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::{Node, NodeId, Service};
+use model::object::{Node, NodeId, Service};
 
 use super::filter::{first_failure, static_failure};
 use super::needs::Needs;

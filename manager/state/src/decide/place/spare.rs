@@ -6,9 +6,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use common::object::volume::local_data;
-use common::object::{NodeId, ServiceMode};
-use common::time::Timestamp;
+use model::object::volume::local_data;
+use model::object::{NodeId, ServiceMode};
+use model::time::Timestamp;
 
 use super::filter::static_failure;
 use super::needs::Needs;

@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use common::object::placement::LabelKey;
+use model::object::placement::LabelKey;
 
 use super::index::{NodeRanking, RankingInput};
 use super::nodes::NodeIndex;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use common::object::resources::GenericGrant;
-use common::object::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
+use model::object::resources::GenericGrant;
+use model::object::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
 use slab::Slab;
 
 use super::data::{DataUsers, spec_with_data};

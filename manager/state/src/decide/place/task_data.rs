@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 
-use common::object::data_stamp::{AssignedData, DataRequirement, ExpectedData};
-use common::object::replica_data::exclusive_data;
-use common::object::volume::{local_data, local_data_of_slot};
-use common::object::{
+use model::object::data_stamp::{AssignedData, DataRequirement, ExpectedData};
+use model::object::replica_data::exclusive_data;
+use model::object::volume::{local_data, local_data_of_slot};
+use model::object::{
     LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, Task, TaskSlot, VolumeCopy,
 };
-use common::policy::data::{LostDataPolicy, discards_anonymous_volumes, lost_data_policy};
+use model::policy::data::{LostDataPolicy, discards_anonymous_volumes, lost_data_policy};
 
 use super::data::{DataLocation, DataUsers};
 use crate::store::Tables;

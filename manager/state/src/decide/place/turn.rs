@@ -2,20 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use common::object::TaskId;
-use common::object::task_error::TaskError;
-use common::time::Timestamp;
+use model::object::TaskId;
+use model::object::task_error::TaskError;
+use model::time::Timestamp;
 use slab::Slab;
 
 use super::explain::{cause_of, describe_rejection, no_suitable_node};
-use super::filter;
 use super::groups::{GroupKey, QueuedTask, ServiceEntry, SharedNeeds, TaskQueue};
-use super::has_anonymous_volumes;
 use super::index::{NodeRanking, RankingInput};
 use super::nodes::{NodeIndex, NodeTable};
 use super::rank::FAILURES_THAT_COUNT;
 use super::spread::SpreadTree;
-use super::{PlacementResult, PlacementState, TaskPlacement};
+use super::{PlacementResult, PlacementState, TaskPlacement, filter, has_anonymous_volumes};
 use crate::store::Tables;
 
 /// Assignment of the waiting tasks of one group.

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::backup_name::BackupName;
-use common::object::backup_target::{BackupLocation, BackupTarget};
-use common::object::volume::local_data_of_slot;
-use common::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, NodeId, Service, TaskState, VolumeCopy, VolumeJobId};
-use common::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
-use common::time::Timestamp;
-use common::wire::backups::TaskCommand;
+use model::object::backup_name::BackupName;
+use model::object::backup_target::{BackupLocation, BackupTarget};
+use model::object::volume::local_data_of_slot;
+use model::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, NodeId, Service, TaskState, VolumeCopy, VolumeJobId};
+use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
+use model::time::Timestamp;
+use model::wire::backups::TaskCommand;
 
 use super::group::{group, tasks_using};
 use super::rules::reachable;

@@ -3,16 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::backup_name::BackupName;
-use common::object::backup_target::{BackupLocation, BackupTarget};
-use common::object::container::Mount;
-use common::object::service::JobStatus;
-use common::object::volume_job::{RestoreJob, VolumeJobPhase};
-use common::object::{
+use model::object::backup_name::BackupName;
+use model::object::backup_target::{BackupLocation, BackupTarget};
+use model::object::container::Mount;
+use model::object::service::JobStatus;
+use model::object::volume_job::{RestoreJob, VolumeJobPhase};
+use model::object::{
     LocalData, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, VolumeCopy,
     VolumeCopyId, VolumeJobId,
 };
-use common::random::SeededRandom;
+use model::random::SeededRandom;
 
 use super::{JobStep, StoredJob, advance, backup, restore};
 use crate::problems::testing::{NOW, TestView, ago};

@@ -1,7 +1,7 @@
 //! When the leader starts a scheduled backup or a standby copy, so that it never has to poll.
 
-use common::object::{Node, Service, VolumeJobId};
-use common::time::Timestamp;
+use model::object::{Node, Service, VolumeJobId};
+use model::time::Timestamp;
 
 use super::{backup, standby};
 use crate::store::{AppliedChange, ProposedChange, Tables};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use common::object::volume::local_data_of_slot;
-use common::object::{LocalData, NodeId, Service, ServiceSpec, Task, VolumeCopy};
+use model::object::volume::local_data_of_slot;
+use model::object::{LocalData, NodeId, Service, ServiceSpec, Task, VolumeCopy};
 
 use crate::store::Tables;
 

@@ -22,21 +22,20 @@ mod standby;
 mod steps;
 mod stop;
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::limits::PROPOSAL_CHANGES_MAX;
+use model::object::volume_job::{VolumeJob, VolumeJobKind};
+use model::object::{LocalData, NodeId, VolumeCopy, VolumeJobId};
+
+use crate::store::{ObjectWrite, ProposedChange, Tables};
 pub use due::{can_make_due, next_start, start_next};
 pub use group::{CopyUser, tasks_using, users};
 pub use rules::check;
 pub use stamps::restored_stamp;
 pub use steps::{JobRequest, JobStep, advance, start};
 pub(super) use stop::{replace_task, stop_tasks};
-
-use std::collections::BTreeSet;
-use std::sync::Arc;
-
-use common::limits::PROPOSAL_CHANGES_MAX;
-use common::object::volume_job::{VolumeJob, VolumeJobKind};
-use common::object::{LocalData, NodeId, VolumeCopy, VolumeJobId};
-
-use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// A job with the copies that it reads. All of them are on the same node.
 #[derive(Clone, Debug)]

@@ -3,12 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use common::object::backup_name::BackupName;
-use common::object::volume::REPLACED_INFIX;
-use common::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
-use common::random::Random;
-use common::time::Timestamp;
+use model::object::backup_name::BackupName;
+use model::object::volume::REPLACED_INFIX;
+use model::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
+use model::random::Random;
+use model::time::Timestamp;
 
 use super::StoredJob;
 use super::backup::{self, uses_command};

@@ -1,10 +1,10 @@
 //! Whether a job is safe. The rules are checked before each step, because services and nodes change during a job.
 
-use common::object::container::MountKind;
-use common::object::service::RuntimeKind;
-use common::object::volume::{is_volume_name, local_data};
-use common::object::volume_job::VolumeJobKind;
-use common::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, VolumeCopy};
+use model::object::container::MountKind;
+use model::object::service::RuntimeKind;
+use model::object::volume::{is_volume_name, local_data};
+use model::object::volume_job::VolumeJobKind;
+use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, VolumeCopy};
 
 use super::group::{CopyUser, group, tasks_using, users};
 use super::stop::can_stop_tasks;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use common::object::VolumeCopy;
-use common::object::data_stamp::{DataStamp, ExpectedData, StampChange};
-use common::object::volume_job::{VolumeJob, VolumeJobKind};
-use common::time::Timestamp;
+use model::object::VolumeCopy;
+use model::object::data_stamp::{DataStamp, ExpectedData, StampChange};
+use model::object::volume_job::{VolumeJob, VolumeJobKind};
+use model::time::Timestamp;
 
 use super::StoredJob;
 use super::backup::uses_command;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::object::volume_job::{JobFailure, VolumeJobKind, VolumeJobPhase};
-use common::object::{LocalData, VolumeCopy, VolumeJobId};
-use common::policy::data::copy_interval;
-use common::time::Timestamp;
+use model::object::volume_job::{JobFailure, VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, VolumeCopy, VolumeJobId};
+use model::policy::data::copy_interval;
+use model::time::Timestamp;
 
 use super::group::group;
 use super::steps::{JobRequest, create_job, new_job, start};

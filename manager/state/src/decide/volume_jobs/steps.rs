@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use common::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
-use common::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
-use common::random::Random;
-use common::time::Timestamp;
+use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
+use model::random::Random;
+use model::time::Timestamp;
 
 use super::group::{group, tasks_using, users};
 use super::rules::check;

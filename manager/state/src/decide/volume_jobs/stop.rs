@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use common::object::volume_job::{VolumeJob, VolumeJobPhase};
-use common::object::{Service, ServiceId, ServiceMode, Task, TaskSlot};
+use model::object::volume_job::{VolumeJob, VolumeJobPhase};
+use model::object::{Service, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::StoredJob;
 use super::group::tasks_using;

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bollard::models::ContainerInspectResponse;
-use common::limits::ENGINE_CALL_TIME_MAX;
+use model::limits::ENGINE_CALL_TIME_MAX;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tracing::warn;

@@ -5,10 +5,11 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use common::object::Cidr;
+use model::object::Cidr;
 use serde::Deserialize;
+use traffic::caller;
 
-use crate::mesh::redirect::{caller, nft};
+use crate::machine::nft;
 use crate::runtime::ClusterAddress;
 
 /// The connection of a container to the node's bridge, as the engine has configured it.

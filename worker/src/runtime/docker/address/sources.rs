@@ -10,11 +10,11 @@ use std::net::Ipv4Addr;
 use serde::Deserialize;
 use tokio::process::Command;
 use tokio::sync::Mutex;
+use traffic::bridges::is_interface_of_node;
 
 use super::process::ContainerProcess;
 use super::scripts::BridgeLink;
-use crate::mesh::redirect::{nft, program};
-use crate::runtime::docker::bridge::is_interface_of_node;
+use crate::machine::{nft, program};
 
 const ALIAS_PREFIX: &str = "swarm ";
 

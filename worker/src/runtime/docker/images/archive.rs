@@ -16,8 +16,8 @@
 //! manifest, so that the image has another ID on this node. If the archive has an `index.json`, this engine uses it
 //! instead. The file is therefore only kept if it refers to the manifest that the manager has pinned.
 
-use common::object::image::{ImageDigest, parse_digest, parse_hex};
 use common::tar::{ArchiveError, TarEntry, TarEntryKind};
+use model::object::image::{ImageDigest, parse_digest, parse_hex};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -188,7 +188,7 @@ fn parse<'a, T: Deserialize<'a>>(name: &str, content: &'a [u8]) -> Result<T, Arc
 
 #[cfg(test)]
 mod tests {
-    use common::object::image::format_digest;
+    use model::object::image::format_digest;
 
     use super::*;
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use common::object::image::{ImageContent, ImageDigest};
 use common::tar::{ArchiveError, BLOCK_BYTES, TarEntry, TarEntryKind};
+use model::object::image::{ImageContent, ImageDigest};
 
 use super::archive::linked_layer;
 use super::unpacked::{SizeBudget, UnpackedFile, spend};

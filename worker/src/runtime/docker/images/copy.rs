@@ -7,9 +7,9 @@ use std::future::Future;
 use std::io;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use common::limits::{IMAGE_COPY_BUFFER_BYTES, IMAGE_METADATA_BYTES_MAX, IMAGE_STALL_MAX};
-use common::object::image::ImageContent;
 use common::tar::{self, ArchiveError, BLOCK_BYTES, TAR_END, TarEntry, TarEntryKind, padding};
+use model::limits::{IMAGE_COPY_BUFFER_BYTES, IMAGE_METADATA_BYTES_MAX, IMAGE_STALL_MAX};
+use model::object::image::ImageContent;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 

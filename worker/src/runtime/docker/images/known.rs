@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use bollard::models::ImageInspect;
 use bollard::query_parameters::ListImagesOptions;
-use common::limits::ENGINE_CALL_TIME_MAX;
-use common::object::image::{ImageDigest, parse_digest};
-use common::object::registry::without_tag;
+use model::limits::ENGINE_CALL_TIME_MAX;
+use model::object::image::{ImageDigest, parse_digest};
+use model::object::registry::without_tag;
 
 use super::layers::chain_ids;
 use super::reference::find_image;

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use common::object::image::{ImageDigest, format_digest};
+use model::object::image::{ImageDigest, format_digest};
 
 /// Configuration of a container without any settings, as engines before Docker 25 encode it. The names of layers in
 /// their archives are digests that include this text.
@@ -93,7 +93,7 @@ fn sha256(text: &str) -> ImageDigest {
 
 #[cfg(test)]
 mod tests {
-    use common::object::image::parse_hex;
+    use model::object::image::parse_hex;
 
     use super::*;
 

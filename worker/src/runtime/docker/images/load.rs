@@ -10,19 +10,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bollard::query_parameters::{ImportImageOptions, RemoveImageOptions, TagImageOptionsBuilder};
 use bytes::{Bytes, BytesMut};
-use common::limits::{
+use common::tar::ArchiveError;
+use futures_util::{Stream, StreamExt, stream};
+use model::limits::{
     ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX, IMAGE_COPY_BUFFER_BYTES, IMAGE_SEND_TIME_MAX, IMAGE_STALL_MAX,
 };
-use common::metrics::{Counter, MetricsPage};
-use common::object::NodeId;
-use common::object::image::{ImageContent, parse_digest};
-use common::tar::ArchiveError;
-use common::transport::TransportStream;
-use common::wire::images::ImageTransferStart;
-use futures_util::{Stream, StreamExt, stream};
+use model::metrics::{Counter, MetricsPage};
+use model::object::NodeId;
+use model::object::image::{ImageContent, parse_digest};
+use model::wire::images::ImageTransferStart;
 use tokio::io::{AsyncReadExt, DuplexStream};
 use tokio::time::timeout;
 use tracing::warn;
+use transport::TransportStream;
 
 use super::ImageProgress;
 use super::check::ArchiveCheck;

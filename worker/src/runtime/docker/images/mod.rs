@@ -23,13 +23,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use common::limits::IMAGE_SENDS_PER_NODE_MAX;
-use common::object::NodeId;
-use common::object::image::{ImageDigest, parse_digest};
 use common::permits::PermitPool;
-use common::time::Monotonic;
-use common::transport::Peer;
+use model::limits::IMAGE_SENDS_PER_NODE_MAX;
+use model::object::NodeId;
+use model::object::image::{ImageDigest, parse_digest};
+use model::time::Monotonic;
 use tokio::sync::{Semaphore, mpsc};
+use transport::{Peer, PeerLookup, StreamOpener};
 
 pub use self::load::write_metrics;
 pub use self::pull::ImagePuller;
@@ -37,8 +37,6 @@ pub use self::reference::LocalImage;
 use self::reference::find_image;
 pub use self::request::FetchError;
 use super::engine::{EngineCallError, EngineClient};
-use crate::mesh::PeerLookup;
-use crate::session::StreamOpener;
 pub use request::DISK_FULL;
 
 /// Maximum number of incoming image transfers on a node whose first message has not arrived yet. Further transfers are

@@ -3,13 +3,15 @@
 //! A transfer continues as long as at least one task waits for it, even if this is not the task that started it.
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::ENGINE_PULLS_MAX;
-use common::object::sensitive::Sensitive;
-use common::object::task_error::{TaskCause, TaskError};
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
-use common::time::{Clock, SystemClock};
+use model::error_chain::Report;
+use model::limits::ENGINE_PULLS_MAX;
+use model::object::sensitive::Sensitive;
+use model::object::task_error::{TaskCause, TaskError};
+use model::time::Clock;
 use tokio::sync::{Semaphore, watch};
 use tracing::warn;
 
@@ -18,7 +20,6 @@ use super::request::DISK_FULL;
 use super::{FetchError, ImageExchange, registry};
 use crate::runtime::docker::engine::{EngineCallError, EngineClient, NOT_FOUND};
 use crate::runtime::{ProgressCallback, RunError};
-use std::time::Duration;
 
 /// After an image did not fit on the disk of a node, the node does not receive it again for this time.
 const IMAGE_DISK_FULL_PAUSE: Duration = Duration::from_secs(60);
@@ -260,7 +261,7 @@ async fn provide(exchange: &ImageExchange, pull: &ImagePull) -> Result<String, E
 
 #[cfg(test)]
 mod tests {
-    use common::limits::ENGINE_REGISTRY_SILENCE_MAX;
+    use model::limits::ENGINE_REGISTRY_SILENCE_MAX;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
     use tokio::time::timeout;

@@ -1,8 +1,8 @@
 //! Image references, and the names under which the engine knows an image.
 
 use bollard::models::ImageInspect;
-use common::limits::ENGINE_CALL_TIME_MAX;
-use common::object::image::{ImageDigest, parse_digest, parse_hex};
+use model::limits::ENGINE_CALL_TIME_MAX;
+use model::object::image::{ImageDigest, parse_digest, parse_hex};
 
 use crate::runtime::docker::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 

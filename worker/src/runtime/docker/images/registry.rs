@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::time::Duration;
 
 use bollard::models::CreateImageInfo;
 use bollard::query_parameters::CreateImageOptionsBuilder;
-use common::limits::ENGINE_REGISTRY_SILENCE_MAX;
-use common::object::sensitive::Sensitive;
 use futures_util::StreamExt;
+use model::limits::ENGINE_REGISTRY_SILENCE_MAX;
+use model::object::sensitive::Sensitive;
 use tokio::time::timeout;
 
 use super::reference::{find_image, is_name_only};
 use crate::runtime::ProgressCallback;
 use crate::runtime::docker::engine::{EngineCallError, EngineClient};
-use std::time::Duration;
 
 /// How long an image pull can make no progress before it fails.
 const ENGINE_PULL_STALL_MAX: Duration = Duration::from_secs(300);

@@ -7,20 +7,20 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use common::error_chain::Report;
-use common::limits::{FRAME_BYTES_MAX, IMAGE_DIGESTS_MAX, IMAGE_MESSAGE_WAIT, IMAGE_SEND_FAILURES_MAX};
-use common::object::NodeId;
-use common::object::image::{ImageContent, ImageDigest, format_digest};
-use common::random::{Random, SystemRandom};
+use common::frame::{MessageError, expect_message, write_message};
 use common::tar::ArchiveError;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::frame::{MessageError, expect_message, write_message};
-use common::wire::images::{ImageRequest, ImageResponse, ImageTransferStart};
 use futures_util::stream::{self, BoxStream, StreamExt};
+use model::error_chain::Report;
+use model::limits::{FRAME_BYTES_MAX, IMAGE_DIGESTS_MAX, IMAGE_MESSAGE_WAIT, IMAGE_SEND_FAILURES_MAX};
+use model::object::NodeId;
+use model::object::image::{ImageContent, ImageDigest, format_digest};
+use model::random::{Random, SystemRandom};
+use model::wire::images::{ImageRequest, ImageResponse, ImageTransferStart};
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tracing::{debug, warn};
+use transport::{StreamKind, TransportStream};
 
 use super::known::known_layers;
 use super::load::{IncomingTransfer, load, name_image};

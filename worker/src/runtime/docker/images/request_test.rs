@@ -5,21 +5,21 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
-use common::limits::FRAME_BYTES_MAX;
-use common::object::NodeId;
-use common::object::image::{ImageContent, format_digest};
+use common::frame::{read_message, write_message};
 use common::shutdown::BackgroundTasks;
-use common::transport::{Peer, StreamKind, TransportStream};
-use common::wire::frame::{read_message, write_message};
-use common::wire::images::{ImageRequest, ImageResponse, ImageTransferStart};
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use model::limits::FRAME_BYTES_MAX;
+use model::object::NodeId;
+use model::object::image::{ImageContent, format_digest};
+use model::wire::images::{ImageRequest, ImageResponse, ImageTransferStart};
 use serde_json::json;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
+use transport::{Peer, StreamKind, TransportStream};
 
 use super::test_archive::{archive, config, gzip, hex, sha256};
 use super::{FetchError, ImageExchange, ImageNodes};

@@ -1,15 +1,15 @@
 //! Sends an image of this node to another node, when a manager orders it.
 
 use common::chunk_reader::ChunkReader;
-use common::error_chain::Report;
-use common::limits::{FRAME_BYTES_MAX, IMAGE_MESSAGE_WAIT, IMAGE_SEND_TIME_MAX};
-use common::object::image::format_digest;
-use common::transport::{StreamKind, TransportStream};
-use common::wire::frame::{expect_message, write_message};
-use common::wire::images::{ImageSendOrder, ImageSendResult, ImageTransferStart};
+use common::frame::{expect_message, write_message};
+use model::error_chain::Report;
+use model::limits::{FRAME_BYTES_MAX, IMAGE_MESSAGE_WAIT, IMAGE_SEND_TIME_MAX};
+use model::object::image::format_digest;
+use model::wire::images::{ImageSendOrder, ImageSendResult, ImageTransferStart};
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 use tracing::info;
+use transport::{StreamKind, TransportStream};
 
 use super::ImageExchange;
 use super::copy::ArchiveCopy;

@@ -3,10 +3,10 @@
 use std::io::Write;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use common::object::image::{ImageDigest, format_digest};
 use common::tar::{BLOCK_BYTES, TAR_END, TarEntry, TarEntryKind, header};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use model::object::image::{ImageDigest, format_digest};
 
 /// Returns a tar archive with these files.
 pub fn archive(files: &[(&str, &[u8])]) -> Vec<u8> {

@@ -6,10 +6,10 @@
 use std::io::{self, Write};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use common::limits::TAR_EXTENSION_BYTES_MAX;
-use common::object::image::ImageDigest;
 use common::tar::{ArchiveError, BLOCK_BYTES, KIND, ReplacedFields, TarBlock, padding, parse_header};
 use flate2::write::MultiGzDecoder;
+use model::limits::TAR_EXTENSION_BYTES_MAX;
+use model::object::image::ImageDigest;
 
 /// First byte of all data that is compressed with gzip.
 const GZIP: u8 = 0x1f;

@@ -4,8 +4,8 @@
 //! F marks a full line. P marks a partial line: either the rest of the line follows in the next entry, or the task
 //! ended without a line break.
 
-use common::time::Timestamp;
-use common::wire::logs::LogStream;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 
 /// A line of a task's log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use common::time::Timestamp;
-use common::wire::logs::LogStream;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 
 use super::format::{self, ProcessLogLine};
 use super::{name, numbers};
@@ -315,7 +315,7 @@ mod tests {
 
     #[test]
     fn long_and_incomplete_lines_are_split() {
-        use common::limits::PROCESS_LOG_LINE_BYTES_MAX as MAX;
+        use model::limits::PROCESS_LOG_LINE_BYTES_MAX as MAX;
         let folder = tempfile::tempdir().unwrap();
         let mut writer = writer(folder.path(), 10 << 20, 2);
         let out = LogStream::Stdout;

@@ -8,9 +8,9 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 
-use common::limits::PROCESS_LOG_LINE_BYTES_MAX;
-use common::time::Timestamp;
-use common::wire::logs::LogStream;
+use model::limits::PROCESS_LOG_LINE_BYTES_MAX;
+use model::time::Timestamp;
+use model::wire::logs::LogStream;
 
 use super::{LogBounds, format, name, numbers};
 

@@ -1,10 +1,10 @@
 //! Tests of the filters: which nodes they reject, and the resulting messages.
 
-use common::object::container::{DriverConfig, Mount, MountKind, VolumeOptions};
-use common::object::network::NetworkSpec;
-use common::object::node::{NodeProblem, NodeProblemKind, Platform};
-use common::object::ports::{EndpointSpec, PortConfig, PortProtocol, PublishMode};
-use common::object::service::NetworkAttachment;
+use model::object::container::{DriverConfig, Mount, MountKind, VolumeOptions};
+use model::object::network::NetworkSpec;
+use model::object::node::{NodeProblem, NodeProblemKind, Platform};
+use model::object::ports::{EndpointSpec, PortConfig, PortProtocol, PublishMode};
+use model::object::service::NetworkAttachment;
 
 use super::*;
 

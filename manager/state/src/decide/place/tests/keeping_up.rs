@@ -1,8 +1,10 @@
 //! Tests that the placement state follows the tables, and that a pass checks only what has changed.
 
-use super::*;
-use common::object::task_error::{TaskCause, TaskError};
 use std::collections::BTreeSet;
+
+use model::object::task_error::{TaskCause, TaskError};
+
+use super::*;
 
 #[test]
 fn a_pass_with_nothing_new_does_nothing() {

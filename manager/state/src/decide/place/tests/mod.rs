@@ -9,11 +9,11 @@ mod staying;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::object::node::NodeDescription;
-use common::object::resources::{GenericRequest, GenericStock};
-use common::object::service::RuntimeKind;
-use common::object::*;
-use common::time::Timestamp;
+use model::object::node::NodeDescription;
+use model::object::resources::{GenericRequest, GenericStock};
+use model::object::service::RuntimeKind;
+use model::object::*;
+use model::time::Timestamp;
 
 use super::*;
 use crate::store::apply::apply;

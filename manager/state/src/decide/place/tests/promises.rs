@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use common::object::ports::PublishMode;
+use model::object::ports::PublishMode;
 use proptest::prelude::*;
 
 use super::filters::ports;

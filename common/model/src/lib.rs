@@ -1,0 +1,25 @@
+//! The objects of a cluster, their rules, and their formats. This crate has no I/O, and depends on no network library.
+//!
+//! - `object`: the objects that the cluster stores. `engine_api`: their JSON form in Docker's API.
+//! - `policy`: the `swarm.*` labels of these objects, as types.
+//! - `wire`: messages between nodes. `member_state`: the result of gossip. `identity`: keys and certificates.
+//! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `size`: parses sizes.
+//! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
+//! - `time`, `random`, `error_chain`: times, random numbers and the text of errors.
+
+pub mod engine_api;
+pub mod error_chain;
+pub mod identity;
+pub mod limits;
+#[cfg(any(test, feature = "testing"))]
+pub mod manual_clock;
+pub mod member_state;
+pub mod metrics;
+pub mod object;
+pub mod policy;
+pub mod program;
+pub mod random;
+pub mod rate_limit;
+pub mod size;
+pub mod time;
+pub mod wire;

@@ -1,0 +1,215 @@
+//! The identity and the generation of data, and whether a task may start with the data that its node has found. Pure.
+//!
+//! A node stores a `DataStamp` with each volume and folder, and the cluster stores `ExpectedData` in the record of the
+//! copy. Managers issue all generations. They are times, so they also grow after an old backup of the cluster was restored.
+//!
+//! Not here: how a node stores the stamp (`worker/src/folder/stamp.rs`).
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::LocalData;
+use crate::time::Timestamp;
+use crate::wire::codec::is_default;
+
+/// Names of the anonymous volumes of a task, by their path in the container.
+pub type AnonymousVolumes = BTreeMap<String, String>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataStamp {
+    /// Random number from the first use of the data. All copies have the same one.
+    pub identity: u64,
+    /// Grows whenever the data is copied, restored or recovered.
+    pub generation: u64,
+    /// `true` if the data has continued on another node: this copy is a standby copy, or the source of a move.
+    pub is_retired: bool,
+}
+
+/// The part of a stamp that a job changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StampChange {
+    pub generation: u64,
+    pub is_retired: bool,
+}
+
+/// What the cluster knows about the stamp of one copy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExpectedData {
+    /// `None` until the node has reported it, and if the node cannot store a stamp.
+    pub identity: Option<u64>,
+    /// Data with a lower generation lacks changes.
+    pub generation: u64,
+    /// No copy has received a higher generation from this cluster. A copy that was retired up to this generation is
+    /// current nevertheless, because its move has failed or a user has recovered it.
+    pub issued: u64,
+}
+
+/// What a node has found in the place of a volume or folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FoundData {
+    /// The volume or folder does not exist, or has neither content nor a stamp.
+    Missing,
+    /// No task has used the content yet.
+    Unstamped,
+    Stamped(DataStamp),
+    /// The data exists, but the daemon has no access to it, or its file system cannot store a stamp.
+    Unverifiable,
+}
+
+/// Why a task must not start with the data on its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DataFault {
+    #[error("is missing")]
+    Missing,
+    #[error("contains other data than the service has used")]
+    Different,
+    #[error("is older than the data that the service has used")]
+    Older,
+    #[error("is outdated, because the data has continued on another node")]
+    Superseded,
+}
+
+/// A volume or folder of a task, as its node receives it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AssignedData {
+    pub data: LocalData,
+    pub requirement: DataRequirement,
+    /// `true` if the task must not run while another replica of its service writes to the data.
+    pub is_exclusive: bool,
+    /// The volumes that `LocalData::Anonymous` stands for.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub anonymous: AnonymousVolumes,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DataRequirement {
+    /// The task may start with any data or without data, for example because it is a cache.
+    Any,
+    /// The node must have this data. At the first use, this is the default value, which accepts existing data.
+    Expected(ExpectedData),
+    /// The data of the task is on another node, so the task must not start.
+    Elsewhere,
+}
+
+/// The data with which a task has started.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskData {
+    pub stamps: BTreeMap<LocalData, DataStamp>,
+    pub anonymous: AnonymousVolumes,
+}
+
+/// The stamps of the volumes on a node, including volumes that the cluster does not know.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataInventory {
+    pub volumes: BTreeMap<String, DataStamp>,
+    /// `false` if the node has not listed its volumes yet, or has too many.
+    pub is_complete: bool,
+}
+
+impl ExpectedData {
+    /// Returns an error if the data on the node is not the expected data.
+    pub fn check(&self, found: FoundData) -> Result<(), DataFault> {
+        match (self.identity, found) {
+            (_, FoundData::Unverifiable) | (None, FoundData::Missing | FoundData::Unstamped) => Ok(()),
+            (Some(_), FoundData::Missing) => Err(DataFault::Missing),
+            (Some(_), FoundData::Unstamped) => Err(DataFault::Different),
+            (Some(identity), FoundData::Stamped(stamp)) if stamp.identity != identity => {
+                Err(DataFault::Different)
+            }
+            (_, FoundData::Stamped(stamp)) if stamp.generation < self.generation => Err(DataFault::Older),
+            (_, FoundData::Stamped(stamp)) if stamp.is_retired && stamp.generation > self.issued => {
+                Err(DataFault::Superseded)
+            }
+            (_, FoundData::Stamped(_)) => Ok(()),
+        }
+    }
+
+    /// Returns the stamp of accepted data that is about to be used. Its generation then exceeds those of all copies that
+    /// failed jobs have left. Data without a stamp gets `new_identity`.
+    pub fn stamp_for_use(&self, found: FoundData, new_identity: u64) -> DataStamp {
+        let (identity, generation) = match found {
+            FoundData::Stamped(stamp) => (stamp.identity, stamp.generation),
+            FoundData::Missing | FoundData::Unstamped | FoundData::Unverifiable => (new_identity, 0),
+        };
+        DataStamp { identity, generation: generation.max(self.issued), is_retired: false }
+    }
+
+    /// Returns a generation that is higher than all known ones, also if the clock is behind.
+    pub fn next_generation(&self, now: Timestamp) -> u64 {
+        now.0.max(self.issued.max(self.generation).saturating_add(1))
+    }
+
+    /// Returns `true` if the stamp belongs to a later state of this data that the cluster does not know. This happens
+    /// after an old backup of the cluster was restored.
+    pub fn is_superseded_by(&self, stamp: &DataStamp) -> bool {
+        self.identity == Some(stamp.identity)
+            && !stamp.is_retired
+            && stamp.generation > self.issued.max(self.generation)
+    }
+}
+
+impl From<DataStamp> for ExpectedData {
+    fn from(stamp: DataStamp) -> Self {
+        Self { identity: Some(stamp.identity), generation: stamp.generation, issued: stamp.generation }
+    }
+}
+
+impl DataStamp {
+    /// Returns `true` if data with this stamp may replace a copy with the stamp `copy`.
+    pub fn is_later_state_of(&self, copy: &DataStamp) -> bool {
+        self.identity == copy.identity && self.generation > copy.generation
+    }
+}
+
+impl StampChange {
+    pub fn of(self, identity: u64) -> DataStamp {
+        DataStamp { identity, generation: self.generation, is_retired: self.is_retired }
+    }
+}
+
+impl DataInventory {
+    pub fn stamp_of(&self, data: &LocalData) -> Option<&DataStamp> {
+        self.volumes.get(data.name()).filter(|_| matches!(data, LocalData::Volume(_)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stamped(identity: u64, generation: u64, is_retired: bool) -> FoundData {
+        FoundData::Stamped(DataStamp { identity, generation, is_retired })
+    }
+
+    #[test]
+    fn only_the_expected_data_or_a_later_state_is_accepted() {
+        use DataFault::{Different, Missing, Older, Superseded};
+        let known = ExpectedData { identity: Some(7), generation: 10, issued: 20 };
+        #[rustfmt::skip]
+        let cases = [ // found, fault of known data, fault at the first use
+            (FoundData::Missing,      Some(Missing),    None),
+            (FoundData::Unstamped,    Some(Different),  None),
+            (FoundData::Unverifiable, None,             None),
+            (stamped(8, 10, false),   Some(Different),  None),
+            (stamped(7, 9, false),    Some(Older),      None),
+            (stamped(7, 10, false),   None,             None),
+            (stamped(7, 30, false),   None,             None),
+            (stamped(7, 20, true),    None,             Some(Superseded)), // the cluster knows that the move has failed
+            (stamped(7, 21, true),    Some(Superseded), Some(Superseded)),
+        ];
+        for (found, of_known, at_first_use) in cases {
+            assert_eq!(known.check(found).err(), of_known, "{found:?}");
+            assert_eq!(ExpectedData::default().check(found).err(), at_first_use, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn data_that_continues_after_a_failed_move_is_newer_than_the_unused_copy() {
+        let expected = ExpectedData { identity: Some(7), generation: 10, issued: 22 };
+        let unused = DataStamp { identity: 7, generation: 21, is_retired: false };
+        let continued = expected.stamp_for_use(stamped(7, 20, true), 0);
+        assert!(!expected.is_superseded_by(&unused));
+        assert!(continued.is_later_state_of(&unused) && !continued.is_retired);
+    }
+}

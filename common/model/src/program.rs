@@ -1,0 +1,29 @@
+//! The version of this program, and the highest feature level that it supports.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::object::FeatureLevel;
+
+static SIMULATES_NEXT_VERSION: AtomicBool = AtomicBool::new(false);
+
+/// Makes this process act as the next version of the program (`object::trial`). Must be called before a node starts.
+/// It has no effect in a release build.
+pub fn simulate_next_version() {
+    SIMULATES_NEXT_VERSION.store(true, Ordering::Relaxed);
+}
+
+pub fn simulates_next_version() -> bool {
+    cfg!(feature = "testing") && SIMULATES_NEXT_VERSION.load(Ordering::Relaxed)
+}
+
+pub fn level_max() -> FeatureLevel {
+    if simulates_next_version() { FeatureLevel::TRIAL } else { FeatureLevel::NEWEST }
+}
+
+pub fn version() -> &'static str {
+    if simulates_next_version() {
+        concat!(env!("CARGO_PKG_VERSION"), "+next")
+    } else {
+        env!("CARGO_PKG_VERSION")
+    }
+}

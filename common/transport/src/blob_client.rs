@@ -1,0 +1,97 @@
+//! Sends requests about blobs to managers.
+
+use std::collections::BTreeSet;
+
+use common::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
+use model::error_chain::Report;
+use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, sha256};
+use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
+
+use crate::TransportStream;
+
+/// Reads and verifies a blob from the first manager that has it. Moves managers that fail to the end of the list, so that
+/// they do not delay the following blobs. The error contains the reason of each manager.
+pub async fn fetch_blob<M: Copy, F: Future<Output = Result<TransportStream, String>>>(
+    managers: &mut [M],
+    open: impl Fn(M) -> F,
+    digest: BlobDigest,
+) -> Result<Vec<u8>, String> {
+    let mut reasons = BTreeSet::new();
+    for _ in 0..managers.len() {
+        let reason = match exchange(open(managers[0]), &BlobRequest::Read { digest }, None).await {
+            Ok((_, Some(blob))) if sha256(&blob) == digest => return Ok(blob),
+            Ok(_) => "a manager has sent other data".into(),
+            Err(reason) => reason,
+        };
+        reasons.insert(reason);
+        managers.rotate_left(1);
+    }
+    Err(if reasons.is_empty() {
+        "no manager is available".into()
+    } else {
+        Vec::from_iter(reasons).join("; ")
+    })
+}
+
+/// Sends a `Store` request with its blob, or a `Keep` request. Returns the blobs of the request that the manager stores.
+pub async fn request_blobs(
+    open: impl Future<Output = Result<TransportStream, String>>,
+    request: &BlobRequest,
+    blob: Option<&[u8]>,
+) -> Result<BTreeSet<BlobDigest>, String> {
+    match exchange(open, request, blob).await? {
+        (BlobResponse::Stored { digests }, _) => Ok(digests),
+        (BlobResponse::Found | BlobResponse::Failed { .. }, _) => Err("unexpected response type".into()),
+    }
+}
+
+async fn exchange(
+    open: impl Future<Output = Result<TransportStream, String>>,
+    request: &BlobRequest,
+    blob: Option<&[u8]>,
+) -> Result<(BlobResponse, Option<Vec<u8>>), String> {
+    let exchange = async {
+        let mut stream = open.await?;
+        let text = |error: MessageError| Report(&error).to_string();
+        write_message(&mut stream.send, request).await.map_err(text)?;
+        if let Some(blob) = blob {
+            write_frame(&mut stream.send, blob).await.map_err(text)?;
+        }
+        match expect_message(&mut stream.recv, BLOB_MESSAGE_BYTES_MAX).await.map_err(text)? {
+            BlobResponse::Failed { reason } => Err(reason),
+            stored @ BlobResponse::Stored { .. } => Ok((stored, None)),
+            BlobResponse::Found => {
+                Ok((BlobResponse::Found, read_frame(&mut stream.recv, BLOB_BYTES_MAX).await.map_err(text)?))
+            }
+        }
+    };
+    let late = |_| Err(format!("a manager did not respond within {} s", BLOB_REQUEST_TIME_MAX.as_secs()));
+    tokio::time::timeout(BLOB_REQUEST_TIME_MAX, exchange).await.unwrap_or_else(late)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Cursor;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn managers_that_fail_hang_or_send_other_data_are_skipped() {
+        let open = |manager: &'static str| async move {
+            match manager {
+                "down" => return Err("unreachable".to_owned()),
+                "hangs" => std::future::pending().await,
+                _ => {}
+            }
+            let mut response = Vec::new();
+            write_message(&mut response, &BlobResponse::Found).await.unwrap();
+            write_frame(&mut response, manager.as_bytes()).await.unwrap();
+            Ok(TransportStream { send: Box::new(tokio::io::sink()), recv: Box::new(Cursor::new(response)) })
+        };
+        let mut managers = ["down", "hangs", "other", "blob"];
+        assert_eq!(fetch_blob(&mut managers, open, sha256(b"blob")).await.unwrap(), b"blob");
+        assert_eq!(managers[0], "blob");
+        let reasons = fetch_blob(&mut managers, open, sha256(b"lost")).await.unwrap_err();
+        assert_eq!(reasons.split("; ").count(), 3, "{reasons}");
+    }
+}

@@ -1,0 +1,317 @@
+//! Requests a certificate from an external CA, with a single request of CFSSL's API over HTTPS with mutual TLS.
+//!
+//! The request uses HTTP 1.0, so that the response is complete when the connection ends. This is the simplest solution
+//! for a small response.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use model::identity::certificate::{AUTHORITY_NAME, NodeCertificate, certificates_from_pem, role_unit};
+use model::identity::node::{NodeIdentity, check_chain};
+use model::object::{ClusterId, NodeId, NodeRole};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
+use serde::Deserialize;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::prelude::FromDer;
+
+use crate::crypto::{provider, root_store};
+
+/// Maximum time that an external CA can take to sign a certificate.
+const EXTERNAL_CA_WAIT: Duration = Duration::from_secs(5);
+/// Maximum size of the response of an external CA.
+const EXTERNAL_CA_ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// Port of an `https` URL that does not contain a port.
+const HTTPS_PORT: u16 = 443;
+
+/// A request to an external CA for a node certificate.
+#[derive(Clone, Debug)]
+pub struct ExternalCaRequest {
+    pub url: String,
+    /// Fields that are added without changes to the JSON body of the request to the external CA.
+    pub options: BTreeMap<String, String>,
+    /// Root certificate to which the new certificate must chain.
+    pub root_pem: String,
+    /// Certificate signing request in DER format.
+    pub csr: Vec<u8>,
+    pub node: NodeId,
+    pub cluster: ClusterId,
+    pub role: NodeRole,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("external CA {url}: {reason}")]
+pub struct ExternalError {
+    pub url: String,
+    pub reason: String,
+}
+
+/// Requests a certificate from an external CA and returns it in PEM format. Checks that the certificate matches the
+/// request and chains to its root certificate. Closes the connection and fails if the response takes longer than
+/// `EXTERNAL_CA_WAIT`.
+pub async fn sign(me: &NodeIdentity, request: ExternalCaRequest) -> Result<String, ExternalError> {
+    let outcome = match tokio::time::timeout(EXTERNAL_CA_WAIT, exchange(me, &request)).await {
+        Ok(answer) => answer.and_then(|answer| check(&request, answer)),
+        Err(_) => Err(format!("no response within {} s", EXTERNAL_CA_WAIT.as_secs())),
+    };
+    outcome.map_err(|reason| ExternalError { url: request.url, reason })
+}
+
+/// Response of CFSSL to a `sign` request.
+#[derive(Deserialize)]
+struct CfsslResponse {
+    success: bool,
+    #[serde(default)]
+    result: Option<CfsslResult>,
+    #[serde(default)]
+    errors: Vec<CfsslError>,
+}
+
+#[derive(Deserialize)]
+struct CfsslResult {
+    certificate: String,
+}
+
+#[derive(Deserialize)]
+struct CfsslError {
+    #[serde(default)]
+    message: String,
+}
+
+fn body(request: &ExternalCaRequest) -> Vec<u8> {
+    let (unit, id) = (role_unit(request.role), request.node.to_string());
+    let mut hosts = vec![unit.to_string(), id.clone()];
+    if request.role == NodeRole::Manager {
+        hosts.push(AUTHORITY_NAME.into());
+    }
+    let mut body = serde_json::Map::new();
+    for (key, value) in &request.options {
+        body.insert(key.clone(), value.clone().into());
+    }
+    let subject = serde_json::json!({
+        "CN": id,
+        "names": [{ "OU": unit, "O": request.cluster.to_string() }],
+    });
+    body.insert("request".into(), request_pem(&request.csr).into());
+    body.insert("hosts".into(), hosts.into());
+    body.insert("subject".into(), subject);
+    serde_json::to_vec(&body).expect("the request contains only JSON values")
+}
+
+fn request_pem(der: &[u8]) -> String {
+    let text = BASE64.encode(der);
+    let lines = text.as_bytes().chunks(64).map(|line| String::from_utf8_lossy(line) + "\n");
+    let lines: String = lines.collect();
+    format!("-----BEGIN CERTIFICATE REQUEST-----\n{lines}-----END CERTIFICATE REQUEST-----\n")
+}
+
+/// Splits an `https` URL into host, port and path.
+fn split_url(url: &str) -> Result<(&str, u16, &str), String> {
+    let rest = url.strip_prefix("https://").ok_or("the URL must begin with https://")?;
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if !port.ends_with(']') => {
+            (host, port.parse().map_err(|_| format!("invalid port {port}"))?)
+        }
+        _ => (authority, HTTPS_PORT),
+    };
+    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let plain = url.bytes().all(|byte| byte.is_ascii_graphic());
+    if host.is_empty() || !plain || host.contains('@') {
+        return Err("the URL has no valid host".into());
+    }
+    Ok((host, port, if path.is_empty() { "/" } else { path }))
+}
+
+/// Returns the value of the header `Host`. As in URLs, an IPv6 address has brackets, and the default port is omitted.
+fn host_header(host: &str, port: u16) -> String {
+    let host = if host.contains(':') { format!("[{host}]") } else { host.into() };
+    if port == HTTPS_PORT { host } else { format!("{host}:{port}") }
+}
+
+async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Vec<u8>, String> {
+    let (host, port, path) = split_url(&request.url)?;
+    let mut roots = root_store(me.roots());
+    roots.add_parsable_certificates(certificates_from_pem(&request.root_pem).map_err(to_text)?);
+    let mut config = ClientConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(to_text)?
+        .with_root_certificates(roots)
+        .with_client_auth_cert(me.chain().to_vec(), me.key().to_tls())
+        .map_err(to_text)?;
+    config.resumption = Resumption::disabled();
+    let name = ServerName::try_from(host.to_string()).map_err(to_text)?;
+    let socket = TcpStream::connect((host, port)).await.map_err(to_text)?;
+    let mut stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await.map_err(to_text)?;
+    let body = body(request);
+    let head = format!(
+        "POST {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
+        host_header(host, port),
+        body.len()
+    );
+    stream.write_all(&[head.as_bytes(), &body].concat()).await.map_err(to_text)?;
+    stream.flush().await.map_err(to_text)?;
+    let mut answer = Vec::new();
+    let limit = EXTERNAL_CA_ANSWER_BYTES_MAX as u64 + 1;
+    match (&mut stream).take(limit).read_to_end(&mut answer).await {
+        Ok(_) => {}
+        // Some servers close the connection without the final TLS message (`close_notify`). Parsing the response shows
+        // whether it is complete.
+        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {}
+        Err(error) => return Err(to_text(error)),
+    }
+    if answer.len() > EXTERNAL_CA_ANSWER_BYTES_MAX {
+        return Err("the response is too large".into());
+    }
+    Ok(answer)
+}
+
+fn to_text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+/// Parses the HTTP response and returns its certificate in PEM format. Fails if the certificate does not match the
+/// node, role, cluster, key or root certificate of the request.
+fn check(request: &ExternalCaRequest, answer: Vec<u8>) -> Result<String, String> {
+    let leaf = parse_response(&answer)?;
+    let wrong = |error: &dyn std::fmt::Display| format!("the returned certificate is invalid: {error}");
+    let chain = certificates_from_pem(&leaf).map_err(|error| wrong(&error))?;
+    let roots = certificates_from_pem(&request.root_pem).map_err(|error| wrong(&error))?;
+    let facts = NodeCertificate::from_der(&chain[0]).map_err(|error| wrong(&error))?;
+    if (facts.node, facts.cluster, facts.role) != (request.node, request.cluster, request.role) {
+        return Err(wrong(&"it is for another node, cluster or role"));
+    }
+    let (_, csr) = X509CertificationRequest::from_der(&request.csr).map_err(|error| wrong(&error))?;
+    if csr.certification_request_info.subject_pki.subject_public_key.data != facts.public_key {
+        return Err(wrong(&"it is for another key"));
+    }
+    check_chain(&facts, &chain, &roots).map_err(|reason| wrong(&reason))?;
+    debug_assert!(!root_store(&roots).is_empty());
+    Ok(leaf)
+}
+
+/// Parses an HTTP response of CFSSL and returns the certificate in PEM format.
+pub fn parse_response(answer: &[u8]) -> Result<String, String> {
+    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("the response is incomplete")?;
+    let head = String::from_utf8_lossy(&answer[..end]);
+    let status = head.lines().next().unwrap_or_default().split(' ').nth(1).unwrap_or_default().to_string();
+    let body: Result<CfsslResponse, _> = serde_json::from_slice(&answer[end + 4..]);
+    match body {
+        Ok(CfsslResponse { success: true, result: Some(signed), .. }) => Ok(signed.certificate),
+        Ok(CfsslResponse { errors, .. }) => {
+            let messages: Vec<String> = errors.into_iter().map(|error| printable(&error.message)).collect();
+            Err(format!("the request was rejected (HTTP {}): {}", printable(&status), messages.join("; ")))
+        }
+        Err(_) => Err(format!("the response is not in CFSSL's format (HTTP {})", printable(&status))),
+    }
+}
+
+fn printable(text: &str) -> String {
+    text.chars().filter(|c| !c.is_control()).take(200).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_identities::issue;
+    use common::clock::SystemClock;
+    use model::identity::RootAuthority;
+    use model::time::Clock;
+    use proptest::prelude::*;
+    use tokio::net::TcpListener;
+
+    #[test]
+    fn addresses() {
+        #[rustfmt::skip]
+        let cases = [
+            ("https://ca.example:8888/api/v1/cfssl/sign", Ok(("ca.example", 8888, "/api/v1/cfssl/sign"))),
+            ("https://ca",                                Ok(("ca", 443, "/"))),
+            ("https://[fd00::1]:1/x",                     Ok(("fd00::1", 1, "/x"))),
+            ("https://[fd00::1]/x",                       Ok(("fd00::1", 443, "/x"))),
+            ("http://ca/x",                               Err("the URL must begin with https://".into())),
+            ("https:///x",                                Err("the URL has no valid host".into())),
+            ("https://user@ca/x",                         Err("the URL has no valid host".into())),
+            ("https://ca/x HTTP/1.1\r\nEvil: 1",          Err("the URL has no valid host".into())),
+            ("https://ca:x/",                             Err("invalid port x".to_string())),
+        ];
+        for (url, expected) in cases {
+            assert_eq!(split_url(url), expected, "{url}");
+        }
+    }
+
+    #[test]
+    fn host_header_contains_port_and_brackets() {
+        #[rustfmt::skip]
+        let cases = [
+            ("https://ca.example:8888/x", "ca.example:8888"),
+            ("https://ca.example/x",      "ca.example"),
+            ("https://[fd00::1]:8888/x",  "[fd00::1]:8888"),
+            ("https://[fd00::1]/x",       "[fd00::1]"),
+        ];
+        for (url, expected) in cases {
+            let (host, port, _) = split_url(url).expect(url);
+            assert_eq!(host_header(host, port), expected, "{url}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_server_is_disconnected_at_the_time_limit() {
+        let root = RootAuthority::generate(SystemClock.now()).expect("root CA");
+        let me = issue(&root, 1, 2, NodeRole::Manager);
+        let server = TcpListener::bind("127.0.0.1:0").await.expect("listen");
+        let request = ExternalCaRequest {
+            url: format!("https://{}/sign", server.local_addr().expect("address")),
+            options: BTreeMap::new(),
+            root_pem: root.certificate_pem().into(),
+            csr: Vec::new(),
+            node: NodeId(2),
+            cluster: ClusterId(1),
+            role: NodeRole::Manager,
+        };
+        // Simulates a CA that never completes its response: it announces a long TLS record, and sends one byte at a
+        // time.
+        let serve = async {
+            let (mut socket, _) = server.accept().await.expect("accept a connection");
+            let mut sent = socket.write_all(&[22, 3, 3, 0x40, 0]).await;
+            while sent.is_ok() {
+                tokio::time::sleep(EXTERNAL_CA_WAIT / 4).await;
+                sent = socket.write_all(&[0]).await;
+            }
+        };
+        let started = tokio::time::Instant::now();
+        let (outcome, ()) = tokio::join!(sign(&me, request), serve);
+        assert_eq!(outcome.expect_err("no certificate").reason, "no response within 5 s");
+        assert!(started.elapsed() < 2 * EXTERNAL_CA_WAIT, "{:?}", started.elapsed());
+    }
+
+    #[test]
+    fn answers() {
+        #[rustfmt::skip]
+        let cases = [
+            ("HTTP/1.0 200 OK\r\nA: b\r\n\r\n{\"success\":true,\"result\":{\"certificate\":\"PEM\"},\"errors\":[]}", Ok("PEM")),
+            ("HTTP/1.0 400 Bad\r\n\r\n{\"success\":false,\"errors\":[{\"code\":1,\"message\":\"no\\u001b[2J\"}]}", Err("the request was rejected (HTTP 400): no[2J")),
+            ("HTTP/1.0 500 Oops\r\n\r\nhtml", Err("the response is not in CFSSL's format (HTTP 500)")),
+            ("HTTP/1.0 200 OK\r\n", Err("the response is incomplete")),
+            ("", Err("the response is incomplete")),
+        ];
+        for (answer, expected) in cases {
+            let found = parse_response(answer.as_bytes());
+            assert_eq!(found.as_deref().map_err(String::as_str), expected, "{answer}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_answer_panics(head in ".{0,40}", body: Vec<u8>) {
+            let _ = parse_response(&[head.as_bytes(), b"\r\n\r\n", &body].concat());
+        }
+    }
+}

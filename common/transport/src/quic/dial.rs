@@ -1,0 +1,111 @@
+//! Opens a connection to a peer. A connection is established when the peer has proved its identity and has accepted
+//! this node.
+//!
+//! With TLS 1.3, the handshake completes on the client side before the server has verified the client's certificate.
+//! The server therefore opens a stream and sends one byte if it accepts the client. Otherwise, it closes the connection
+//! with a reason.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use model::object::NodeRole;
+use tokio::io::AsyncReadExt;
+use tokio::time::{Instant, sleep_until};
+
+use super::close::{CloseReason, ConnectFailure, explain};
+use super::link::PeerLink;
+use super::peers::unreachable;
+use super::proof::{self, VerifiedPeer};
+use super::{QuicShared, tls};
+use crate::{Lane, Peer, TransportError};
+
+/// Byte with which a node confirms to a client that its connection is accepted.
+pub(super) const WELCOME: u8 = 1;
+
+/// Delay before another connection attempt is started in parallel to the earlier ones. QUIC repeats an unanswered first
+/// packet at increasing intervals, so a new attempt reaches a peer that has just become available sooner.
+const NEXT_ATTEMPT: Duration = Duration::from_millis(350);
+/// Maximum number of concurrent attempts to connect to a peer.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// Connects to a peer. Starts further attempts in parallel if the peer does not respond. Returns the result of the
+/// attempt that ends first, even if it is an error.
+pub(super) async fn dial(
+    shared: &Arc<QuicShared>,
+    peer: Peer,
+    lane: Lane,
+) -> Result<Arc<PeerLink>, TransportError> {
+    let start = Instant::now();
+    let give_up = start + shared.settings.handshake_time_max;
+    let mut attempts = FuturesUnordered::new();
+    let mut begun = 0;
+    loop {
+        if begun == 0 {
+            attempts.push(attempt(shared, peer, lane));
+            begun += 1;
+        }
+        let next = start + NEXT_ATTEMPT * begun;
+        tokio::select! {
+            Some(result) = attempts.next() => match result {
+                Ok(link) => return Ok(Arc::new(link)),
+                Err(lost) => return Err(lost.into_error(peer)),
+            },
+            () = sleep_until(next), if begun < ATTEMPTS_MAX && next < give_up => {
+                attempts.push(attempt(shared, peer, lane));
+                begun += 1;
+            }
+            () = sleep_until(give_up) => return Err(unreachable(peer, "no answer")),
+        }
+    }
+}
+
+async fn attempt(shared: &Arc<QuicShared>, peer: Peer, lane: Lane) -> Result<PeerLink, ConnectFailure> {
+    let config = shared.current.read().expect("no holder panics").configs.client(lane);
+    let (connection, VerifiedPeer { identity, proved }) = call(shared, peer, config).await?;
+    Ok(PeerLink::new(connection, identity, lane, true, proved, shared.clock.clone()))
+}
+
+/// Performs one handshake with a peer. Returns the connection after the peer has proved its identity and has accepted
+/// this node.
+pub(super) async fn call(
+    shared: &Arc<QuicShared>,
+    peer: Peer,
+    config: quinn::ClientConfig,
+) -> Result<(quinn::Connection, VerifiedPeer), ConnectFailure> {
+    let unreachable = |error: &dyn std::fmt::Display| ConnectFailure::Unreachable(error.to_string());
+    let connection = shared
+        .endpoint
+        .connect_with(config, peer.addr, &tls::server_name(peer.node))
+        .map_err(|error| unreachable(&error))?
+        .await
+        // The peer's certificate, and thus its role, is unknown at this point. Treat the peer as a worker, because only
+        // a manager is trusted to report that this node was removed.
+        .map_err(|error| explain(&error).reported_by(NodeRole::Worker))?;
+    let seen = match proof::verify_peer(shared, &connection) {
+        Ok(seen) => seen,
+        Err(close) => {
+            close.apply(&connection);
+            return Err(unreachable(&close.text()));
+        }
+    };
+    // The TLS verification has already compared the IDs. The check is repeated here, because all other code relies on
+    // the node ID.
+    if seen.identity.node != peer.node {
+        return Err(ConnectFailure::WrongNode(seen.identity.node));
+    }
+    let explain = |error: &quinn::ConnectionError| explain(error).reported_by(seen.identity.role);
+    let mut welcome = connection.accept_uni().await.map_err(|error| explain(&error))?;
+    match welcome.read_u8().await {
+        Ok(WELCOME) => Ok((connection, seen)),
+        Ok(_) => {
+            CloseReason::Protocol.apply(&connection);
+            Err(unreachable(&CloseReason::Protocol.text()))
+        }
+        Err(error) => Err(match connection.close_reason() {
+            Some(reason) => explain(&reason),
+            None => unreachable(&error),
+        }),
+    }
+}

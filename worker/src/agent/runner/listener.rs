@@ -1,0 +1,68 @@
+//! Detects when a container opens the ports that routes and published ports lead to. Until then, its predecessor keeps
+//! running.
+//!
+//! Reads the socket table of the container instead of connecting, so that the program notices nothing.
+
+use std::time::Duration;
+
+use model::object::TaskState;
+use traffic::socket_table;
+
+use super::TaskRunner;
+use crate::runtime::docker::container_processes;
+use crate::runtime::first_checks::first_pause;
+
+/// Maximum pause between two checks. Some programs never open their ports.
+const CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct OpenPorts {
+    pub count: u16,
+    pub is_complete: bool,
+}
+
+impl TaskRunner {
+    /// Returns when the task listens on further ports. Never returns if all ports are open, or if the task has none.
+    pub(super) fn wait_for_listener(&self) -> impl Future<Output = OpenPorts> + use<> {
+        let (status, spec) = (&self.status, &self.desired.spec);
+        let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
+        let container = status.container.clone().filter(|_| is_due);
+        let published = spec.ports.iter().filter(|port| port.is_ingress_tcp());
+        let published: Vec<u16> = published.map(|port| port.target).collect();
+        let (service, since, known) = (self.desired.assigned.service, self.running_since, status.open_ports);
+        let mut http = self.shared.http.subscribe();
+        async move {
+            let Some(container) = container else { return std::future::pending().await };
+            loop {
+                let mut ports = published.clone();
+                let table = http.borrow_and_update().clone();
+                ports.extend(
+                    table.routes.iter().filter(|route| route.service == service).map(|route| route.port),
+                );
+                if ports.is_empty() {
+                    // A service can get a route without new tasks.
+                    if http.changed().await.is_err() {
+                        return std::future::pending().await;
+                    }
+                    continue;
+                }
+                ports.sort_unstable();
+                ports.dedup();
+                let (id, pid, wanted) = (container.id.clone(), container.pid, ports.len());
+                let check = tokio::task::spawn_blocking(move || {
+                    let processes = container_processes(&id, Some(pid));
+                    processes
+                        .first()
+                        .map_or(0, |process| socket_table::count_listeners((*process).into(), &ports))
+                });
+                let count = check.await.unwrap_or_default();
+                if count > known.into() || count == wanted {
+                    return OpenPorts {
+                        count: count.try_into().unwrap_or(u16::MAX),
+                        is_complete: count == wanted,
+                    };
+                }
+                tokio::time::sleep(first_pause(since.elapsed()).min(CHECK_PAUSE_MAX)).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Delays the start of a task while another task may write to the same data.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::limits::LOOK_TIME_MAX;
+use model::object::TaskState;
+use model::object::lease::leased_data;
+use model::object::task_error::{TaskCause, TaskError};
+use model::wire::lease::LEASE_TIME;
+use tracing::info;
+
+use super::{TaskRunner, with_timeout};
+use crate::lease::{Leases, RENEWAL_PAUSE};
+use crate::runtime::{RunError, TaskRuntime, TaskSetup};
+use crate::task::next_step::StatusChange;
+use crate::task::order::intent_changed;
+use crate::task::writers::OtherWriter;
+
+impl TaskRunner {
+    /// Waits until another task has stopped that must not write to the same local data at the same time. Two databases on
+    /// the same files would destroy them. Returns `false` without waiting if there is no such task.
+    pub(super) async fn waited_for_writer(&mut self) -> bool {
+        let Some(OtherWriter { status: mut other, reason }) = self.shared.claim_data(self.task) else {
+            // The lease reports its own reason with this cause.
+            if !self.needs_lease() {
+                self.clear_error(TaskCause::WaitingForData);
+            }
+            return false;
+        };
+        info!(task.id = %self.task, "waiting until another task has stopped writing to the same data");
+        self.set_error(TaskError::new(TaskCause::WaitingForData, reason));
+        let intent = self.desired.intent();
+        tokio::select! {
+            _ = other.wait_for(|status| status.state.is_final()) => {}
+            () = intent_changed(&mut self.desired_updates, intent) => {}
+        }
+        true
+    }
+
+    /// Requests the lease of the task's data. If the task does not get it, reports the reason, waits before the next
+    /// attempt and returns `true`.
+    pub(super) async fn waited_for_lease(&mut self, runtime: &dyn TaskRuntime) -> Result<bool, RunError> {
+        if !self.needs_lease() {
+            return Ok(false);
+        }
+        let leases = self.leases().ok_or_else(|| RunError::Temporary("the node is starting".into()))?;
+        let group = with_timeout(LOOK_TIME_MAX, "look", runtime.process_group(self.task)).await?;
+        let Err(reason) = leases.acquire(self.task, &group).await else {
+            self.clear_error(TaskCause::WaitingForData);
+            return Ok(false);
+        };
+        self.wait_with_error(TaskError::new(TaskCause::WaitingForData, reason), RENEWAL_PAUSE).await;
+        Ok(true)
+    }
+
+    /// Starts the task, unless its lease was not renewed while the task was waiting for its turn.
+    pub(super) async fn start_with_lease(
+        &self,
+        runtime: &dyn TaskRuntime,
+        setup: &TaskSetup,
+    ) -> Result<(), RunError> {
+        if self.leases().is_some_and(|leases| leases.expires_within(self.task, LEASE_TIME / 2)) {
+            return Err(RunError::Temporary("the lease of its data was not renewed".into()));
+        }
+        runtime.start(setup).await
+    }
+
+    /// Returns the error of a change. Adds the reason if the task was killed because of its lease.
+    pub(super) fn with_expired_lease(&self, change: &StatusChange) -> TaskError {
+        let error = change.error.clone();
+        match change.state == TaskState::Failed
+            && self.leases().is_some_and(|leases| leases.expires_within(self.task, Duration::ZERO))
+        {
+            true => error.describe(|text| {
+                format!("{text}: killed, because the node could not renew the lease of its data")
+            }),
+            false => error,
+        }
+    }
+
+    /// Returns the leases of the node if the task needs one.
+    pub(super) fn leases(&self) -> Option<Arc<Leases>> {
+        self.shared.leases.get().filter(|_| self.needs_lease()).cloned()
+    }
+
+    fn needs_lease(&self) -> bool {
+        !leased_data(&self.desired.spec.task.container, &self.desired.spec.service_labels).is_empty()
+    }
+}

@@ -1,0 +1,194 @@
+//! Counts the open connections of each task on this node, and rejects new ones once the task is about to stop. The task
+//! is stopped when its connections have ended or the time is up.
+//!
+//! A connection must pass the gate before the task is dialed. When the gate closes, every later connection is therefore
+//! rejected, and every earlier one is counted.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use model::object::TaskId;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Before a task is stopped, the routing mesh closes its connections on which no request is in progress. These are
+/// connections on which the task was the last to send data, and which have then been idle for 1/`MESH_QUIET_SHARE` of
+/// the time that is left until the task is stopped.
+const MESH_QUIET_SHARE: u32 = 8;
+/// Minimum idle time after which the routing mesh closes a connection to a task that is about to stop.
+/// `MESH_QUIET_SHARE` defines the actual time.
+const MESH_QUIET_MIN: Duration = Duration::from_millis(20);
+
+/// The gates of the tasks on this node. A gate counts the open connections to its task, and rejects new ones once the
+/// task is about to stop. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct TaskGates(Arc<Mutex<BTreeMap<TaskId, watch::Sender<TaskGate>>>>);
+
+#[derive(Clone, Copy, Debug, Default)]
+struct TaskGate {
+    /// Number of open connections to the task.
+    open: usize,
+    /// Set when the task is about to stop and accepts no new connections: the time at which it is stopped even if
+    /// connections are still open.
+    ends: Option<Instant>,
+}
+
+/// Permission for one connection to a task. The connection counts as open until this value is dropped.
+#[derive(Debug)]
+pub struct GatePass {
+    gates: TaskGates,
+    task: TaskId,
+    gate: watch::Receiver<TaskGate>,
+}
+
+impl TaskGates {
+    /// Registers a new connection to the task. Returns `None` if the task is about to stop and accepts no more
+    /// connections.
+    pub fn enter(&self, task: TaskId) -> Option<GatePass> {
+        let mut gates = self.lock();
+        let gate = gates.entry(task).or_default();
+        if gate.borrow().ends.is_some() {
+            return None;
+        }
+        // Each open connection waits for the gate to close. A notification would wake all of them.
+        gate.send_if_modified(|gate| {
+            gate.open += 1;
+            false
+        });
+        Some(GatePass { gates: self.clone(), task, gate: gate.subscribe() })
+    }
+
+    /// Rejects new connections to the task from now on. Open connections have `time` to finish. If the gate is already
+    /// closed, its deadline does not change.
+    pub fn close(&self, task: TaskId, time: Duration) {
+        let ends = Instant::now() + time;
+        self.lock()
+            .entry(task)
+            .or_default()
+            .send_if_modified(|gate| gate.ends.replace(gate.ends.unwrap_or(ends)).is_none());
+    }
+
+    /// Rejects new connections to the task, and waits until all open ones have ended or the time is up. Returns the
+    /// number of connections that are still open.
+    pub async fn drain(&self, task: TaskId, time: Duration) -> usize {
+        self.close(task, time);
+        let Some(mut gate) = self.lock().get(&task).map(watch::Sender::subscribe) else { return 0 };
+        let ends = gate.borrow().ends.unwrap_or_else(Instant::now);
+        let empty = gate.wait_for(|gate| gate.open == 0);
+        match tokio::time::timeout_at(ends, empty).await {
+            Ok(_) => 0,
+            Err(_) => self.open(task),
+        }
+    }
+
+    /// Deletes the closed gate of a task that has ended. An open gate is deleted with its last connection, which can
+    /// still have a response to deliver.
+    pub fn forget(&self, task: TaskId) {
+        let mut gates = self.lock();
+        if gates.get(&task).is_some_and(|gate| gate.borrow().ends.is_some()) {
+            gates.remove(&task);
+        }
+    }
+
+    /// Returns the number of open connections to a task.
+    pub fn open(&self, task: TaskId) -> usize {
+        self.lock().get(&task).map_or(0, |gate| gate.borrow().open)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TaskId, watch::Sender<TaskGate>>> {
+        self.0.lock().expect("no holder panics")
+    }
+}
+
+impl GatePass {
+    /// Waits until the task is about to stop. Returns the time at which it is stopped even if connections are still
+    /// open.
+    pub async fn closed(&self) -> Instant {
+        let mut gate = self.gate.clone();
+        match gate.wait_for(|gate| gate.ends.is_some()).await.map(|gate| gate.ends) {
+            Ok(Some(ends)) => ends,
+            Ok(None) | Err(_) => Instant::now(), // the task no longer exists
+        }
+    }
+}
+
+impl Drop for GatePass {
+    fn drop(&mut self) {
+        let mut gates = self.gates.lock();
+        let Some(gate) = gates.get(&self.task) else { return };
+        gate.send_if_modified(|gate| {
+            gate.open = gate.open.saturating_sub(1);
+            gate.open == 0
+        });
+        let left = *gate.borrow();
+        // A closed gate must stay, because a new gate would accept connections again.
+        if left.open == 0 && left.ends.is_none() {
+            gates.remove(&self.task);
+        }
+    }
+}
+
+/// Returns how long a connection to a stopping task must be idle before it is closed. `left` is the time until the task
+/// is stopped, which interrupts all remaining connections, possibly during a response. The less time is left, the
+/// sooner idle connections are therefore closed.
+pub fn quiet_time(left: Duration) -> Duration {
+    (left / MESH_QUIET_SHARE).max(MESH_QUIET_MIN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TASK: TaskId = TaskId(1);
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn closed_gate_rejects_new_connections_and_waits_for_open_ones() {
+        let gates = TaskGates::default();
+        let (first, second) = (gates.enter(TASK).unwrap(), gates.enter(TASK).unwrap());
+        assert_eq!(gates.open(TASK), 2);
+        drop(second);
+        gates.close(TASK, 10 * SECOND);
+        assert!(gates.enter(TASK).is_none());
+        assert!(gates.enter(TaskId(2)).is_some(), "other tasks still accept connections");
+        let started = Instant::now();
+        let leave = async {
+            let ends = first.closed().await;
+            assert_eq!(ends - started, 10 * SECOND);
+            tokio::time::sleep(3 * SECOND).await;
+            drop(first);
+        };
+        let (open, ()) = tokio::join!(gates.drain(TASK, 99 * SECOND), leave);
+        assert_eq!((open, started.elapsed()), (0, 3 * SECOND));
+        assert!(gates.enter(TASK).is_none(), "the gate stays closed");
+        gates.forget(TASK);
+        assert!(gates.lock().is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn drain_ends_at_the_deadline() {
+        let gates = TaskGates::default();
+        let _stays = gates.enter(TASK).unwrap();
+        let started = Instant::now();
+        assert_eq!(gates.drain(TASK, 2 * SECOND).await, 1);
+        assert_eq!(started.elapsed(), 2 * SECOND);
+        // A task without connections can stop immediately.
+        assert_eq!(gates.drain(TaskId(2), SECOND).await, 0);
+        assert_eq!(started.elapsed(), 2 * SECOND);
+    }
+
+    #[test]
+    fn new_and_ending_connections_wake_no_other_connection() {
+        let gates = TaskGates::default();
+        let open = gates.enter(TASK).unwrap();
+        drop(gates.enter(TASK).unwrap());
+        assert!(!open.gate.has_changed().unwrap());
+    }
+
+    #[test]
+    fn quiet_time_becomes_shorter_towards_the_deadline() {
+        assert_eq!(quiet_time(8 * SECOND), SECOND);
+        assert_eq!(quiet_time(Duration::ZERO), MESH_QUIET_MIN);
+    }
+}

@@ -1,0 +1,75 @@
+//! Serves HTTP and HTTPS for the domains of services.
+//!
+//! ```text
+//! client ── server: TLS, limits ── request: route, checks ── task: connection through the mesh ──▶ task
+//! ```
+//!
+//! - `routes`: the routes and certificates of this node. `server`: one connection of a client.
+//! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`, `apr1`: basic
+//!   authentication.
+//! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
+//! - `body`: limits of bodies. `quota`: limits of clients. `stats`: counts responses.
+//!
+//! Not here: labels, owners of domains and certificate orders, which are the leader's work.
+
+mod apr1;
+mod body;
+pub mod head;
+pub mod password;
+mod pool;
+mod quota;
+mod request;
+mod routes;
+mod server;
+pub mod stats;
+mod task;
+
+use std::sync::{Arc, OnceLock};
+
+use common::permits::PermitPool;
+use model::object::ServiceId;
+use model::wire::http::HttpTable;
+use tokio::sync::{Semaphore, watch};
+use transport::domain_tls::DomainTls;
+
+use self::pool::ConnectionPool;
+use self::quota::ClientQuota;
+use self::routes::RouteIndex;
+pub(super) use self::server::serve;
+use self::stats::HttpStats;
+
+pub(super) struct HttpServer {
+    pub(super) routes: watch::Sender<Arc<RouteIndex>>,
+    pub(super) pool: ConnectionPool,
+    pub(super) stats: HttpStats,
+    /// Permits one password check at a time, so that hashing uses at most one processor.
+    hashing: Arc<Semaphore>,
+    connections: ClientQuota,
+    requests: ClientQuota,
+    service_requests: Arc<PermitPool<ServiceId>>,
+    /// Requests that wait for a challenge.
+    challenges: ClientQuota,
+    untrusted: OnceLock<Option<DomainTls>>,
+}
+
+impl HttpServer {
+    pub fn new() -> Self {
+        let (routes, pool, stats, connections, requests, challenges, untrusted) = Default::default();
+        Self {
+            routes,
+            pool,
+            stats,
+            hashing: Arc::new(Semaphore::new(1)),
+            connections,
+            requests,
+            service_requests: PermitPool::new(usize::MAX, server::SERVICE_REQUESTS_MAX),
+            challenges,
+            untrusted,
+        }
+    }
+
+    pub fn set_table(&self, table: Arc<HttpTable>) {
+        let index = RouteIndex::new(table, &self.routes.borrow());
+        self.routes.send_replace(Arc::new(index));
+    }
+}

@@ -1,0 +1,93 @@
+//! The routes and certificates of this node, by domain. Unchanged routes keep their state when the table changes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use common::clock::SystemClock;
+use model::object::ServiceId;
+use model::policy::http_syntax::wildcard_of;
+use model::rate_limit::{RateLimiter, client_network};
+use model::time::Clock;
+use model::wire::http::{HttpRoute, HttpTable};
+use transport::domain_tls::DomainTls;
+
+use super::password::PasswordCheck;
+
+/// Number of clients whose requests a route counts. At the limit, the client that was idle longest is forgotten.
+const RATE_CLIENTS_MAX: usize = 4_096;
+
+#[derive(Default)]
+pub struct RouteIndex {
+    pub table: Arc<HttpTable>,
+    routes: HashMap<String, Vec<Arc<ServedRoute>>>,
+    certificates: HashMap<String, DomainTls>,
+    ports: BTreeSet<(ServiceId, u16)>,
+}
+
+pub struct ServedRoute {
+    pub route: HttpRoute,
+    pub passwords: PasswordCheck,
+    rate: Option<Mutex<RateLimiter<IpAddr>>>,
+}
+
+impl RouteIndex {
+    pub fn new(table: Arc<HttpTable>, before: &Self) -> Self {
+        let mut routes: HashMap<String, Vec<Arc<ServedRoute>>> = HashMap::new();
+        for route in &table.routes {
+            let known =
+                before.routes.get(&route.host).into_iter().flatten().find(|known| known.route == *route);
+            let served = known.cloned().unwrap_or_else(|| Arc::new(ServedRoute::new(route.clone())));
+            routes.entry(route.host.clone()).or_default().push(served);
+        }
+        let certificates = table.certificates.iter().filter_map(|(host, pem)| {
+            let known =
+                before.certificates.get(host).filter(|_| before.table.certificates.get(host) == Some(pem));
+            Some((host.clone(), known.cloned().or_else(|| DomainTls::from_pem(pem.reveal()))?))
+        });
+        let open = table.routes.iter().filter(|route| !route.is_closed);
+        let (certificates, ports) =
+            (certificates.collect(), open.map(|route| (route.service, route.port)).collect());
+        Self { table, routes, certificates, ports }
+    }
+
+    /// Returns the first route that matches. A wildcard only applies to domains without routes of their own.
+    pub fn find(&self, host: &str, is_https: bool, path: &str) -> Option<&Arc<ServedRoute>> {
+        let routes = self.routes.get(host).or_else(|| self.routes.get(&wildcard_of(host)?))?;
+        routes.iter().find(|served| served.route.matches(is_https, path))
+    }
+
+    pub fn certificate(&self, domain: &str) -> Option<DomainTls> {
+        self.certificates.get(domain).or_else(|| self.certificates.get(&wildcard_of(domain)?)).cloned()
+    }
+
+    /// Returns `true` if a route leads to this port of the service, so that other nodes may connect to it.
+    pub fn leads_to(&self, service: ServiceId, port: u16) -> bool {
+        self.ports.contains(&(service, port))
+    }
+
+    /// Returns `Some(true)` for the port of HTTPS, and `Some(false)` for the port of HTTP.
+    pub fn is_https_port(&self, port: u16) -> Option<bool> {
+        let is_https = self.table.https_port == Some(port);
+        (is_https || self.table.http_port == Some(port)).then_some(is_https)
+    }
+}
+
+impl ServedRoute {
+    fn new(route: HttpRoute) -> Self {
+        let rate = route.rate.map(|rate| {
+            let per_second = f64::from(rate.requests.max(1)) / rate.period.as_secs_f64().max(1e-3);
+            Mutex::new(RateLimiter::new(per_second, rate.burst, RATE_CLIENTS_MAX))
+        });
+        Self { route, passwords: PasswordCheck::default(), rate }
+    }
+
+    /// Counts a request. Returns `false` if the client has exceeded its rate.
+    pub fn admits(&self, client: IpAddr) -> bool {
+        self.rate.as_ref().is_none_or(|rate| {
+            rate.lock()
+                .expect("no holder panics")
+                .try_acquire(&client_network(client), SystemClock.monotonic())
+        })
+    }
+}

@@ -1,0 +1,187 @@
+//! The traffic process: forwards the connections of the routing mesh and answers the DNS queries of tasks. It has no
+//! privileges, and continues with its last orders while the daemon is stopped, killed or upgraded.
+//!
+//! ```text
+//! client ── port of any node ── listen ── connect ──┬── serve::dial ──▶ task on this node
+//!                                                   └── links ──▶ serve on the task's node ── dial ──▶ task
+//! ```
+//!
+//! - `process`: start and end of the process. `orders`: messages between it and the daemon. `channel`: transfers them
+//!   with open files. `control`: carries out the orders. `daemon`: questions that only the daemon can answer.
+//! - `listen`: accepts connections. `inlet`: determines the service that a connection is for. `connect`: finds a task
+//!   that accepts the connection. `links`, `links_in`: shared connections to and from other nodes.
+//! - `serve`: runs on the task's node: decides whether a connection to the task is allowed, and responds before the
+//!   first byte. `locations`: where tasks listen. `gate`: lets a stopping task finish its connections.
+//! - `forward`, `udp`: forward bytes and datagrams; `splice`: lets the kernel move the bytes. `proxy`: PROXY protocol.
+//! - `http`: serves HTTP and HTTPS for the domains of services.
+//! - `table`: the known services and endpoints; selects the task for a connection. `task_port`: connects to a task.
+//! - `socket_table`, `conntrack`, `bridges`: query the kernel. `marks`, `caller`: sockets and addresses for kernel rules.
+//! - `dns`: the DNS server for tasks. `names`: resolves service names. `resolver`: sends DNS queries to servers in the cluster.
+//! - `shares`: divides the sockets among services and clients. `stats`: counts connections and bytes.
+//!   `load`: the numbers for the load reports.
+//!
+//! The task's node accepts or refuses a connection before any data is sent. A node with outdated information therefore
+//! only has to try another task.
+//!
+//! Not here: decisions, privileged sockets and kernel rules (`worker::mesh`). This crate cannot import them.
+//! `common/design/traffic.md` gives the reasons.
+
+pub mod bridges;
+pub mod caller;
+pub mod channel;
+mod connect;
+pub mod conntrack;
+mod control;
+mod daemon;
+pub mod dns;
+mod forward;
+mod gate;
+pub mod http;
+mod inlet;
+mod links;
+mod links_in;
+mod listen;
+pub mod load;
+mod locations;
+pub mod marks;
+mod name_parts;
+mod name_scope;
+pub mod names;
+pub mod orders;
+pub mod process;
+mod proxy;
+mod resolver;
+mod serve;
+mod shares;
+pub mod socket_table;
+mod splice;
+pub mod stats;
+pub mod table;
+pub mod task_port;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
+mod udp;
+mod wake;
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
+
+use common::shutdown::BackgroundTasks;
+use model::object::{NodeId, TaskId};
+use model::random::Random;
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use self::daemon::DaemonLink;
+use self::gate::TaskGates;
+use self::links::NodeLinks;
+use self::locations::TaskLocations;
+use self::orders::{ListenerId, LocalTask};
+use self::shares::SocketBudget;
+use self::stats::MeshStats;
+use crate::dns::TaskDirectory;
+use crate::names::Zone;
+use crate::table::MeshTable;
+
+/// Parameters of [`run`].
+pub struct TrafficSettings {
+    pub node: NodeId,
+    /// Identifies the program. A daemon replaces a traffic process that runs another program.
+    pub program: String,
+    /// User of the daemon. Connections of other users to the control socket are closed.
+    pub daemon_user: u32,
+    /// Number of threads that forward connections.
+    pub threads: usize,
+    /// Maximum number of sockets for connections to services.
+    pub sockets_max: usize,
+    /// The kernel's table of tracked connections, which only root can open.
+    pub tracked_connections: Option<File>,
+    /// Makes the log use the given pipe.
+    pub redirect_log: fn(OwnedFd),
+    pub random: Box<dyn Random>,
+}
+
+struct TrafficState {
+    node: NodeId,
+    program: String,
+    daemon_user: u32,
+    redirect_log: fn(OwnedFd),
+    tracked_connections: Option<Arc<Mutex<File>>>,
+    random: Mutex<Box<dyn Random>>,
+    tasks: BackgroundTasks,
+    daemon: DaemonLink,
+    table: watch::Sender<Arc<MeshTable>>,
+    /// The services and endpoints in `table`, indexed by name and address.
+    zone: Arc<RwLock<Zone>>,
+    local_tasks: RwLock<HashMap<TaskId, Arc<LocalTask>>>,
+    containers: TaskDirectory,
+    /// Changes after `local_tasks` or `containers` has changed.
+    callers_changed: watch::Sender<u64>,
+    locations: TaskLocations,
+    listeners: Mutex<BTreeMap<ListenerId, OpenListener>>,
+    links: NodeLinks,
+    /// Number of open connections from this node to each task. New connections prefer tasks with fewer open
+    /// connections.
+    open_connections: Mutex<BTreeMap<TaskId, usize>>,
+    /// Nodes that recently did not respond. Until the given time, tasks on other nodes are preferred.
+    unresponsive_nodes: Mutex<BTreeMap<NodeId, Instant>>,
+    wakes: wake::RecentWakes,
+    gates: TaskGates,
+    shares: SocketBudget,
+    stats: MeshStats,
+    http: http::HttpServer,
+    /// The file of the control socket. The process ends when this file is deleted.
+    socket_file: OnceLock<File>,
+    /// Time at which a newer process has taken over the listeners.
+    retired_at: OnceLock<Instant>,
+}
+
+struct OpenListener {
+    /// Copies of the sockets, for the next daemon.
+    files: Arc<Vec<OwnedFd>>,
+    tasks: BackgroundTasks,
+}
+
+impl TrafficState {
+    fn local_task(&self, task: TaskId) -> Option<Arc<LocalTask>> {
+        self.local_tasks.read().expect("no holder panics").get(&task).cloned()
+    }
+}
+
+/// Serves the daemon at the other end of `daemon`, and later daemons. Returns when the process is no longer needed.
+pub async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: BackgroundTasks) {
+    let link = DaemonLink::default();
+    let inner = Arc::new(TrafficState {
+        node: settings.node,
+        program: settings.program,
+        daemon_user: settings.daemon_user,
+        redirect_log: settings.redirect_log,
+        tracked_connections: settings.tracked_connections.map(|file| Arc::new(Mutex::new(file))),
+        random: Mutex::new(settings.random),
+        tasks: tasks.clone(),
+        locations: TaskLocations::new(link.clone()),
+        daemon: link,
+        table: watch::Sender::default(),
+        zone: Arc::default(),
+        local_tasks: RwLock::default(),
+        containers: TaskDirectory::default(),
+        callers_changed: watch::Sender::default(),
+        listeners: Mutex::default(),
+        links: NodeLinks::new(settings.threads),
+        open_connections: Mutex::default(),
+        unresponsive_nodes: Mutex::default(),
+        wakes: wake::RecentWakes::default(),
+        gates: TaskGates::default(),
+        shares: SocketBudget::new(settings.sockets_max),
+        stats: MeshStats::default(),
+        http: http::HttpServer::new(),
+        socket_file: OnceLock::new(),
+        retired_at: OnceLock::new(),
+    });
+    let first_daemon = tasks.spawn_until_stopped(control::serve_daemon(inner.clone(), daemon));
+    process::wait_until_unneeded(&inner, &first_daemon).await;
+    tasks.stop().await;
+}
