@@ -20,6 +20,7 @@ use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use model::backoff::Backoff;
 use model::engine_api::convert::secret_value_from_api;
 use model::engine_api::secret_provider::{GET_SECRET, PLUGIN_MEDIA_TYPE, SecretAnswer, SecretRequest};
 use model::limits::WITHHELD_REASON_CHARS_MAX;
@@ -133,7 +134,7 @@ impl SecretDrivers {
     ) {
         let ProviderQuery { driver, request } = &query;
         let (secret, task) = (&request.secret_name, &request.task_id);
-        let mut pause = SECRET_DRIVER_RETRY_MIN;
+        let mut backoff = Backoff::new(SECRET_DRIVER_RETRY_MIN, SECRET_DRIVER_RETRY_MAX);
         loop {
             let failed = match self.request_value(driver, request).await {
                 Ok(value) => {
@@ -143,15 +144,14 @@ impl SecretDrivers {
                 }
                 Err(error) => error,
             };
-            if pause == SECRET_DRIVER_RETRY_MIN {
+            if backoff.is_first() {
                 warn!(secret, driver, task.id = task, error = %failed, "secret driver returned no value, retrying");
             }
             let why = shown(&format!("secret {secret}: driver {driver}: {failed}"));
             if responses.send((key, Err(why))).await.is_err() {
                 return;
             }
-            tokio::time::sleep(pause).await;
-            pause = pause.saturating_mul(2).min(SECRET_DRIVER_RETRY_MAX);
+            tokio::time::sleep(backoff.next_pause()).await;
         }
     }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use common::frame::{MessageError, expect_message, write_message};
 use common::session_frame::{read_known_message, send_trial_message};
 use futures_util::future::BoxFuture;
+use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::identity::{ValueDecryptionKey, ValueEncryptionError, ValueEncryptionKey};
 use model::limits::{
@@ -114,7 +115,7 @@ impl LeaderSession {
     pub async fn run(mut self) {
         let mut hint: Option<Peer> = None;
         let mut turn = 0usize;
-        let mut pause = SESSION_RETRY_MIN;
+        let mut backoff = Backoff::new(SESSION_RETRY_MIN, SESSION_RETRY_MAX);
         // The leader that gossip reports may be unreachable or outdated. If it cannot be reached, every second attempt
         // therefore goes to the next known manager instead.
         let mut skips_leader = false;
@@ -130,7 +131,7 @@ impl LeaderSession {
                 (!managers.is_empty()).then(|| managers[turn % managers.len()])
             });
             let end = match target {
-                Some(target) => self.run_once(target, &mut pause).await,
+                Some(target) => self.run_once(target, &mut backoff).await,
                 None => SessionEnd::Lost("no manager is known".into()),
             };
             let was_established = self.state.send_if_modified(|state| state.leader.take().is_some());
@@ -150,15 +151,14 @@ impl LeaderSession {
                 SessionEnd::Redirected(leader) => hint = leader,
                 SessionEnd::Lost(reason) => debug!(manager = ?target, reason, "session lost"),
             }
-            self.wait(&mut pause).await;
+            self.wait(&mut backoff).await;
         }
     }
 
     /// Waits before the next attempt. The pause grows with each attempt and is randomized, so that nodes do not
     /// reconnect at the same time. A change of the leader ends the pause early.
-    async fn wait(&mut self, pause: &mut Duration) {
-        let uneven = pause.mul_f64(0.5 + self.random.fraction());
-        *pause = (*pause * 2).min(SESSION_RETRY_MAX);
+    async fn wait(&mut self, backoff: &mut Backoff) {
+        let uneven = backoff.next_pause().mul_f64(0.5 + self.random.fraction());
         tokio::select! {
             () = tokio::time::sleep(uneven) => {}
             _ = self.leader.changed() => {}
@@ -167,7 +167,7 @@ impl LeaderSession {
     }
 
     /// Establishes a session with `target` and runs it until it ends.
-    async fn run_once(&mut self, target: Peer, pause: &mut Duration) -> SessionEnd {
+    async fn run_once(&mut self, target: Peer, backoff: &mut Backoff) -> SessionEnd {
         let about = self.announcement.borrow_and_update().clone();
         let key = ValueDecryptionKey::generate(&mut *self.random);
         let seal = key.public();
@@ -180,7 +180,7 @@ impl LeaderSession {
             // Gossip reports another leader. Do not wait for `target` any longer, because it may never respond.
             leader = wait_for_other_leader(&mut self.leader, target) => return SessionEnd::Redirected(Some(leader)),
         };
-        *pause = SESSION_RETRY_MIN;
+        backoff.reset();
         self.state.send_modify(|state| (state.leader, state.unknown) = (Some(target.node), false));
         let TransportStream { mut send, mut recv } = stream;
         let state = self.state.clone();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use manager::manager::ManagerHandle;
+use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::identity::{DataKey, DataKeys};
 use model::limits::{RENEW_RETRY_MAX, RENEW_RETRY_MIN};
@@ -23,7 +24,7 @@ use super::running::RunningNode;
 /// Applies changes of the encryption settings to this manager until the node stops.
 pub async fn manage_encryption_keys(running: Arc<RunningNode>) {
     let mut managers = running.watch_manager();
-    let mut retry = RENEW_RETRY_MIN;
+    let mut backoff = Backoff::new(RENEW_RETRY_MIN, RENEW_RETRY_MAX);
     loop {
         let manager = managers.borrow_and_update().clone();
         let mut wanted = manager.as_ref().map(ManagerHandle::at_rest);
@@ -36,13 +37,12 @@ pub async fn manage_encryption_keys(running: Arc<RunningNode>) {
         };
         let failed = settled.is_err();
         match settled {
-            Ok(()) => retry = RENEW_RETRY_MIN,
+            Ok(()) => backoff.reset(),
             Err(error) => {
                 warn!(
                     error = format!("{error:#}"),
                     "could not change the encryption keys of this manager, retrying"
                 );
-                retry = (retry * 2).min(RENEW_RETRY_MAX);
             }
         }
         let changed = async {
@@ -58,7 +58,7 @@ pub async fn manage_encryption_keys(running: Arc<RunningNode>) {
             changed = managers.changed() => if changed.is_err() {
                 return;
             },
-            () = tokio::time::sleep(retry), if failed => {}
+            () = tokio::time::sleep(backoff.next_pause()), if failed => {}
         }
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use gossip::{GossipEvent, GossipUpdate};
 use manager::raft::StopReason;
+use model::backoff::Backoff;
 use model::identity::NodeIdentity;
 use model::limits::{DESCRIBE_PERIOD, RENEW_RETRY_MAX, RENEW_RETRY_MIN};
 use model::object::{NodeId, NodeRole};
@@ -51,7 +52,7 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
     let mut engine = running.setup.describer.engine_state();
     let mut describe = tokio::time::interval(DESCRIBE_PERIOD);
     describe.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut retry = RENEW_RETRY_MIN;
+    let mut backoff = Backoff::new(RENEW_RETRY_MIN, RENEW_RETRY_MAX);
     let mut renew_at = match running.stored_identity().key_was_unencrypted {
         true => Timestamp(0), // the key was on disk unencrypted, and its replacement was interrupted
         false => running.identity().renew_at(&mut SystemRandom),
@@ -86,7 +87,7 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
         }
         let wait = match settled {
             Ok(()) => {
-                retry = RENEW_RETRY_MIN;
+                backoff.reset();
                 renew_at = renewal_after(renew_at, &running.identity(), now);
                 // Checks again after at most 10 minutes, so that a temporarily wrong system clock cannot delay the
                 // renewal for long.
@@ -94,8 +95,7 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
             }
             Err(error) => {
                 warn!(error = format!("{error:#}"), "cannot apply cluster membership, retrying");
-                retry = (retry * 2).min(RENEW_RETRY_MAX);
-                retry
+                backoff.next_pause()
             }
         };
         let wait = if try_in.is_zero() { wait } else { wait.min(try_in) };
@@ -149,11 +149,13 @@ pub async fn supervise(running: Arc<RunningNode>, stop_orders: mpsc::Sender<Node
 struct SessionOutage {
     since: Monotonic,
     pause: Duration,
+    backoff: Backoff,
 }
 
 impl SessionOutage {
     fn new(now: Monotonic) -> Self {
-        Self { since: now, pause: RENEW_WITHOUT_SESSION }
+        let mut backoff = Backoff::new(RENEW_WITHOUT_SESSION, RENEW_WITHOUT_SESSION_MAX);
+        Self { since: now, pause: backoff.next_pause(), backoff }
     }
 
     /// Returns the time until the next certificate request, or zero if the request is due. The interval doubles after
@@ -167,7 +169,8 @@ impl SessionOutage {
         if waited < self.pause {
             return self.pause - waited;
         }
-        *self = Self { since: now, pause: (self.pause * 2).min(RENEW_WITHOUT_SESSION_MAX) };
+        self.since = now;
+        self.pause = self.backoff.next_pause();
         Duration::ZERO
     }
 }

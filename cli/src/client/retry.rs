@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use common::clock::SystemClock;
+use model::backoff::Backoff;
 use model::time::{Clock, Monotonic};
 use serde::de::DeserializeOwned;
 
@@ -21,12 +22,12 @@ const STREAM_RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 pub struct Reconnection {
     /// Time of the first error after the last response. `None` while the daemon responds.
     lost_at: Option<Monotonic>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Default for Reconnection {
     fn default() -> Self {
-        Self { lost_at: None, pause: STREAM_RETRY_MIN }
+        Self { lost_at: None, backoff: Backoff::new(STREAM_RETRY_MIN, STREAM_RETRY_MAX) }
     }
 }
 
@@ -49,8 +50,7 @@ impl Reconnection {
 
     /// Waits before the next attempt if the daemon has closed a stream without an error.
     pub async fn pause(&mut self) {
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(STREAM_RETRY_MAX);
+        tokio::time::sleep(self.backoff.next_pause()).await;
     }
 
     fn is_expired(&mut self, now: Monotonic) -> bool {

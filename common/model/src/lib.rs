@@ -3,10 +3,12 @@
 //! - `object`: the objects that the cluster stores. `engine_api`: their JSON form in Docker's API.
 //! - `policy`: the `swarm.*` labels of these objects, as types.
 //! - `wire`: messages between nodes. `member_state`: the result of gossip. `identity`: keys and certificates.
-//! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `size`: parses sizes.
+//! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
+//! - `size`: parses sizes.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
 //! - `time`, `random`, `error_chain`: times, random numbers and the text of errors.
 
+pub mod backoff;
 pub mod engine_api;
 pub mod error_chain;
 pub mod identity;

@@ -329,10 +329,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         // retry is therefore early.
         let first = self.network.timing.heartbeat / 8;
         let longest = self.network.timing.election_max;
-        Some(Backoff::new(
-            std::iter::successors(Some(first), |wait| Some(wait.saturating_mul(2)))
-                .map(move |wait| wait.min(longest)),
-        ))
+        let mut pauses = model::backoff::Backoff::new(first, longest);
+        Some(Backoff::new(std::iter::repeat_with(move || pauses.next_pause())))
     }
 }
 

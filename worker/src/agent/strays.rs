@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use model::backoff::Backoff;
 use model::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STEP_RETRY_MAX, STEP_RETRY_MIN};
 use tracing::info;
 
@@ -16,7 +17,7 @@ pub async fn remove(shared: Arc<AgentState>, runtime: Arc<dyn TaskRuntime>) {
     let mut whole_sets = shared.whole_sets.subscribe();
     let slots = shared.slots(runtime.kind());
     while whole_sets.changed().await.is_ok() {
-        let mut pause = STEP_RETRY_MIN;
+        let mut backoff = Backoff::new(STEP_RETRY_MIN, STEP_RETRY_MAX);
         loop {
             let present = tokio::time::timeout(LOOK_TIME_MAX, runtime.existing_tasks()).await;
             let mut is_done = false;
@@ -38,8 +39,7 @@ pub async fn remove(shared: Arc<AgentState>, runtime: Arc<dyn TaskRuntime>) {
             if is_done {
                 break;
             }
-            tokio::time::sleep(shared.with_jitter(pause)).await;
-            pause = (pause * 2).min(STEP_RETRY_MAX);
+            tokio::time::sleep(shared.with_jitter(backoff.next_pause())).await;
         }
     }
 }

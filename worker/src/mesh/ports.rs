@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
+use model::backoff::Backoff;
 use model::object::ports::PortProtocol;
 use model::policy::connections::HOST_IP_LABEL;
 use model::wire::http::HttpTable;
@@ -97,7 +98,7 @@ async fn open_published(
         }
     };
     let (id, key) = (ListenerId::Published(opening), (protocol, port));
-    let mut pause = MESH_LISTEN_RETRY_MIN;
+    let mut backoff = Backoff::new(MESH_LISTEN_RETRY_MIN, MESH_LISTEN_RETRY_MAX);
     let problem = loop {
         if let Some(holder) = foreign.holder(key, &users).filter(|_| !inner.listeners.is_open(id)) {
             break Some(explain_holder(&inner, opening, &holder, &users));
@@ -118,7 +119,7 @@ async fn open_published(
         } else {
             inner.problems.set_port(opening, None);
         }
-        wait_for_retry(&mut pause).await;
+        tokio::time::sleep(backoff.next_pause()).await;
     };
     inner.problems.set_port(opening, problem);
 }
@@ -126,22 +127,16 @@ async fn open_published(
 /// Opens the port on which the traffic process accepts links from other nodes.
 pub(super) async fn open_node_port(inner: Arc<MeshState>, address: SocketAddr) {
     inner.listeners.retain(|id| !matches!(id, ListenerId::Nodes(other) if *other != address));
-    let mut pause = MESH_LISTEN_RETRY_MIN;
+    let mut backoff = Backoff::new(MESH_LISTEN_RETRY_MIN, MESH_LISTEN_RETRY_MAX);
     while let Err(error) = inner.listeners.open(ListenerId::Nodes(address), || Ok(vec![bind_tcp(address)?])) {
         let problem = format!(
             "cannot listen on TCP address {address}: {error}. Connections from other nodes are slower, and end when a \
              daemon stops. Stop the program that uses the port"
         );
         inner.problems.set_traffic(TrafficProblem::NotListening, Some(problem));
-        wait_for_retry(&mut pause).await;
+        tokio::time::sleep(backoff.next_pause()).await;
     }
     inner.problems.set_traffic(TrafficProblem::NotListening, None);
-}
-
-/// Waits before the next attempt, because there is no notification when a port becomes free.
-async fn wait_for_retry(pause: &mut Duration) {
-    tokio::time::sleep(*pause).await;
-    *pause = (*pause * 2).min(MESH_LISTEN_RETRY_MAX);
 }
 
 /// Binds to the given address. Without one, binds to all IPv6 and IPv4 addresses of the machine, or only to the IPv4

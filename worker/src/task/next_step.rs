@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use model::backoff::Backoff;
 use model::limits::{STEP_RETRY_MAX, STEP_RETRY_MIN};
 use model::object::task::ContainerStatus;
 use model::object::task_error::TaskError;
@@ -335,8 +336,7 @@ pub fn after_failure(step: &TaskStep, error: RunError, facts: &StepInput<'_>) ->
 
 /// Returns the delay before the next retry, after `failures` consecutive failures.
 pub fn retry_pause(failures: u32) -> Duration {
-    let doubled = 2u32.saturating_pow(failures.saturating_sub(1).min(16));
-    STEP_RETRY_MIN.saturating_mul(doubled).min(STEP_RETRY_MAX)
+    Backoff::new(STEP_RETRY_MIN, STEP_RETRY_MAX).pause_after(failures.saturating_sub(1))
 }
 
 impl TaskStep {

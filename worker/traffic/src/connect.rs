@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::frame::{MessageError, expect_message, write_message};
+use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT, MESH_ENDPOINT_WAIT};
 use model::object::{NodeId, TaskId};
@@ -137,7 +138,7 @@ impl TrafficState {
         let started = Instant::now();
         let mut deadline = started + MESH_ENDPOINT_WAIT;
         let mut table = self.table.subscribe();
-        let mut pause = MESH_ROUND_PAUSE_MIN;
+        let mut backoff = Backoff::new(MESH_ROUND_PAUSE_MIN, MESH_ROUND_PAUSE_MAX);
         loop {
             let mut tried = BTreeSet::new();
             table.mark_unchanged();
@@ -175,8 +176,7 @@ impl TrafficState {
             if let Some(wake_time) = self.wake(way.service).await {
                 deadline = started + wake_time;
             }
-            let next_round = (Instant::now() + pause).min(deadline);
-            pause = (pause * 2).min(MESH_ROUND_PAUSE_MAX);
+            let next_round = (Instant::now() + backoff.next_pause()).min(deadline);
             let _ = timeout_at(next_round, table.changed()).await;
             if Instant::now() >= deadline {
                 return None;

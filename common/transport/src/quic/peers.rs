@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use model::backoff::Backoff;
 use model::object::NodeId;
 use model::time::{Monotonic, Timestamp};
 use tokio::sync::watch;
@@ -80,6 +81,7 @@ struct DialFailure {
     at: Monotonic,
     /// How long further attempts to the same address fail immediately.
     pause: Duration,
+    backoff: Backoff,
 }
 
 /// Result of a connection attempt, for callers that wait for it.
@@ -203,8 +205,10 @@ impl Peers {
         if slot.preferred().is_some() {
             return; // the peer has connected to this node in the meantime
         }
-        let pause = slot.failure.as_ref().map_or(PAUSE_MIN, |last| (last.pause * 2).min(PAUSE_MAX));
-        slot.failure = Some(DialFailure { addr: peer.addr, error: error.clone(), at: now, pause });
+        let mut backoff =
+            slot.failure.as_ref().map_or(Backoff::new(PAUSE_MIN, PAUSE_MAX), |last| last.backoff);
+        let pause = backoff.next_pause();
+        slot.failure = Some(DialFailure { addr: peer.addr, error: error.clone(), at: now, pause, backoff });
         slot.waiting.clear();
         slot.state.send_replace(DialState::Failed(error));
     }

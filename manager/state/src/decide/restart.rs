@@ -10,6 +10,7 @@
 
 use std::time::Duration;
 
+use model::backoff::Backoff;
 use model::limits::RESTART_DELAY_RESET;
 use model::object::lifecycle::{RestartCondition, RestartPolicy};
 use model::object::task::{FailureSeries, RestartHistory};
@@ -179,8 +180,7 @@ fn pause(policy: &RestartPolicy, in_a_row: u32, ends_at_once: bool) -> Duration 
         // A task that succeeds within a short time must not restart in a tight loop either.
         return if ends_at_once { policy.delay().max(RESTART_PAUSE_MIN) } else { policy.delay() };
     }
-    let doublings = (in_a_row - 1).min(30);
-    policy.delay().max(RESTART_PAUSE_MIN).saturating_mul(1 << doublings).min(policy.delay_max())
+    Backoff::new(policy.delay().max(RESTART_PAUSE_MIN), policy.delay_max()).pause_after(in_a_row - 1)
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ use bollard::models::ContainerInspectResponse;
 use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use model::backoff::Backoff;
 use model::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
 use model::object::data_stamp::TaskData;
 use model::object::project::ChangedFiles;
@@ -370,12 +371,12 @@ impl TaskRuntime for DockerRuntime {
     ) -> BoxFuture<'a, Result<ObservedTask, RunError>> {
         Box::pin(async move {
             let mut waiter = self.containers.known.waiter(task);
-            let mut pause = ENGINE_RETRY_MIN;
+            let mut backoff = Backoff::new(ENGINE_RETRY_MIN, ENGINE_RETRY_MAX);
             loop {
                 match self.look(task).await {
                     Ok(seen) if seen != *before => return Ok(seen),
                     Ok(_) => {
-                        pause = ENGINE_RETRY_MIN;
+                        backoff.reset();
                         tokio::select! {
                             () = waiter.changed() => {}
                             () = early_exit::wait(before) => {}
@@ -383,9 +384,8 @@ impl TaskRuntime for DockerRuntime {
                     }
                     Err(RunError::Temporary(_)) => {
                         // If the engine was unavailable, the waiter is notified as soon as the engine is available
-                        // again. After other errors, try again after `pause`.
-                        let _ = timeout(pause, waiter.changed()).await;
-                        pause = pause.saturating_mul(2).min(ENGINE_RETRY_MAX);
+                        // again. After other errors, try again after a pause.
+                        let _ = timeout(backoff.next_pause(), waiter.changed()).await;
                     }
                     Err(error @ RunError::Fatal(_)) => return Err(error),
                 }

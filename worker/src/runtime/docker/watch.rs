@@ -12,6 +12,7 @@ use bollard::models::{ContainerSummary, EventMessage};
 use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
 use common::clock::SystemClock;
 use futures_util::StreamExt;
+use model::backoff::Backoff;
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
 use model::object::{NodeId, TaskId};
 use model::time::{Clock, Monotonic};
@@ -125,7 +126,7 @@ impl Drop for ContainerWaiter {
 
 /// Follows the events of the engine until the node stops, and reconnects after errors.
 pub async fn follow(engine: Arc<EngineClient>, known: Arc<KnownContainers>) {
-    let mut pause = ENGINE_RETRY_MIN;
+    let mut backoff = Backoff::new(ENGINE_RETRY_MIN, ENGINE_RETRY_MAX);
     let mut last = EventStreamState { last_contact: None, survey: HashMap::new() };
     loop {
         let begun = SystemClock.monotonic();
@@ -136,13 +137,12 @@ pub async fn follow(engine: Arc<EngineClient>, known: Arc<KnownContainers>) {
         engine.reset_client();
         let lasted = SystemClock.monotonic().since(begun);
         if lasted > ENGINE_RETRY_MAX {
-            pause = ENGINE_RETRY_MIN;
+            backoff.reset();
         }
-        if pause == ENGINE_RETRY_MIN {
+        if backoff.is_first() {
             warn!(socket = engine.socket(), %error, "lost connection to docker engine");
         }
-        sleep(pause).await;
-        pause = pause.saturating_mul(2).min(ENGINE_RETRY_MAX);
+        sleep(backoff.next_pause()).await;
     }
 }
 
