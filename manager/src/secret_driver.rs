@@ -23,6 +23,7 @@ use hyper_util::rt::TokioIo;
 use model::backoff::Backoff;
 use model::engine_api::convert::secret_value_from_api;
 use model::engine_api::secret_provider::{GET_SECRET, PLUGIN_MEDIA_TYPE, SecretAnswer, SecretRequest};
+use model::foreign_text;
 use model::limits::WITHHELD_REASON_CHARS_MAX;
 use model::object::PayloadKind;
 use model::object::sensitive::SensitiveBytes;
@@ -147,7 +148,10 @@ impl SecretDrivers {
             if backoff.is_first() {
                 warn!(secret, driver, task.id = task, error = %failed, "secret driver returned no value, retrying");
             }
-            let why = shown(&format!("secret {secret}: driver {driver}: {failed}"));
+            let why = foreign_text::clean(
+                &format!("secret {secret}: driver {driver}: {failed}"),
+                WITHHELD_REASON_CHARS_MAX,
+            );
             if responses.send((key, Err(why))).await.is_err() {
                 return;
             }
@@ -237,12 +241,6 @@ fn value(status: StatusCode, body: &[u8]) -> Result<SensitiveBytes, DriverError>
     let value = value.unwrap_or_else(|| SensitiveBytes::new(Vec::new()));
     check_data(PayloadKind::Secret, &value).map_err(|error| refused(&error))?;
     Ok(value)
-}
-
-/// Replaces line breaks and other control characters with spaces, and limits the length of the text for display.
-fn shown(text: &str) -> String {
-    let plain = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    plain.take(WITHHELD_REASON_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

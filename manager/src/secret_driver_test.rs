@@ -49,12 +49,6 @@ fn provider_responses_are_parsed() {
     }
 }
 
-#[test]
-fn a_reason_is_one_line_of_bounded_length() {
-    assert_eq!(shown("a\nb\u{1b}[1m"), "a b [1m");
-    assert_eq!(shown(&"ä".repeat(9_999)).chars().count(), WITHHELD_REASON_CHARS_MAX);
-}
-
 /// Starts a provider that answers every request with `answer`, until the returned tasks are stopped.
 fn provide(
     socket: &Path,

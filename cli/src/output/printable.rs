@@ -5,6 +5,7 @@
 
 use std::fmt::Write;
 
+use model::foreign_text::is_misleading;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -39,7 +40,7 @@ pub fn lines(text: &str) -> String {
 fn escape(text: &str, is_kept: impl Fn(char) -> bool) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {
-        if (letter.is_control() || changes_direction(letter)) && !is_kept(letter) {
+        if is_misleading(letter) && !is_kept(letter) {
             // Writing to a `String` cannot fail.
             let _ = write!(escaped, "{}", letter.escape_default());
         } else {
@@ -47,11 +48,6 @@ fn escape(text: &str, is_kept: impl Fn(char) -> bool) -> String {
         }
     }
     escaped
-}
-
-/// Returns `true` for characters that reverse the order of the following text.
-fn changes_direction(letter: char) -> bool {
-    matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 use dashboard::cluster_options::ClusterOptions;
 use model::engine_api::problem::Problem;
+use model::foreign_text;
 
 /// Removes control characters from all texts of a problem, and adds `options` to its commands, so that the commands also
 /// reach this cluster from a new terminal.
@@ -38,9 +39,5 @@ pub fn details(Problem { object, effect, output, command, .. }: &Problem) -> Str
 /// Removes control characters, and replaces line breaks with spaces. Nodes and tasks choose parts of the texts, and could
 /// otherwise control the terminal.
 pub fn printable(text: &str) -> String {
-    let letters = text.trim().chars();
-    letters
-        .filter(|letter| !letter.is_control() || *letter == '\n')
-        .map(|letter| if letter == '\n' { ' ' } else { letter })
-        .collect()
+    foreign_text::clean(text.trim(), usize::MAX)
 }

@@ -2,6 +2,8 @@
 
 use std::io::{IsTerminal, Stderr, Write};
 
+use model::foreign_text;
+
 /// Line of the progress display: a name and a text, such as `1/3: running`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProgressLine {
@@ -124,7 +126,7 @@ fn on_terminal(line: &ProgressLine, width: usize) -> String {
             text = format!("{text} [{}>{}]", "=".repeat(done), " ".repeat(left));
         }
     }
-    text.chars().filter(|letter| !letter.is_control()).take(width.saturating_sub(1)).collect()
+    foreign_text::clean(&text, width.saturating_sub(1))
 }
 
 #[cfg(test)]

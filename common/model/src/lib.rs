@@ -4,13 +4,14 @@
 //! - `policy`: the `swarm.*` labels of these objects, as types.
 //! - `wire`: messages between nodes. `member_state`: the result of gossip. `identity`: keys and certificates.
 //! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
-//! - `size`: parses sizes.
+//! - `size`: parses sizes. `foreign_text`: cleans texts from other programs.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
 //! - `time`, `random`, `error_chain`: times, random numbers and the text of errors.
 
 pub mod backoff;
 pub mod engine_api;
 pub mod error_chain;
+pub mod foreign_text;
 pub mod identity;
 pub mod limits;
 #[cfg(any(test, feature = "testing"))]

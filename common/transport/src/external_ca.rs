@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use model::foreign_text;
 use model::identity::certificate::{AUTHORITY_NAME, NodeCertificate, certificates_from_pem, role_unit};
 use model::identity::node::{NodeIdentity, check_chain};
 use model::object::{ClusterId, NodeId, NodeRole};
@@ -215,7 +216,7 @@ pub fn parse_response(answer: &[u8]) -> Result<String, String> {
 }
 
 fn printable(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(200).collect()
+    foreign_text::clean(text, 200)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::{Request, Uri, header};
+use model::foreign_text;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -62,7 +63,7 @@ pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, Str
 /// An empty result is an error instead of zero, because a stopped exporter must not stop a service.
 fn number(document: &Value) -> Result<f64, String> {
     if let Some(message) = document["error"].as_str() {
-        return Err(message.chars().filter(|letter| !letter.is_control()).take(MESSAGE_CHARS_MAX).collect());
+        return Err(foreign_text::clean(message, MESSAGE_CHARS_MAX));
     }
     let result = &document["data"]["result"];
     let sample = match (document["data"]["resultType"].as_str(), result.as_array().map(Vec::as_slice)) {

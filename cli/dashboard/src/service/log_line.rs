@@ -1,6 +1,7 @@
 //! Converts log lines into HTML. Tasks can write anything: HTML, terminal sequences, binary data and endless lines.
 
 use askama::Template;
+use model::foreign_text::is_misleading;
 use model::time::Timestamp;
 
 use crate::component::{Mark, Shape, Tone};
@@ -100,7 +101,7 @@ fn displayable(line: &[u8]) -> String {
                 TerminalSequence::None
             }
             (TerminalSequence::None, char) => {
-                if char == '\t' || !char.is_control() && !changes_direction(char) {
+                if char == '\t' || !is_misleading(char) {
                     text.push(char);
                 }
                 TerminalSequence::None
@@ -111,11 +112,6 @@ fn displayable(line: &[u8]) -> String {
         text.push_str(&format!(" … {} bytes more", line.len() - end));
     }
     text
-}
-
-/// Returns `true` for characters that change the writing direction. With them, a line could look like a different text.
-fn changes_direction(char: char) -> bool {
-    matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 const CALM_LEVELS: [&str; 6] = ["trace", "debug", "info", "information", "notice", "verbose"];

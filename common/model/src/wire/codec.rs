@@ -14,6 +14,7 @@ use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
 use super::element_count::ElementBudget;
+use crate::foreign_text;
 
 /// First byte of each encoded value. New fields, variants and types do not change it.
 pub const FORMAT: u8 = 2;
@@ -116,7 +117,7 @@ fn invalid_content(error: MessagePackError) -> DecodeError {
 }
 
 fn printable(text: &str) -> String {
-    text.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect()
+    foreign_text::clean(text, REASON_CHARS_MAX)
 }
 
 struct ByteCounter(usize);

@@ -1,5 +1,6 @@
 //! Reasons for closing a connection: codes and texts that both peers understand.
 
+use model::foreign_text;
 use model::object::{NodeId, NodeRole};
 use quinn::{ConnectionError, TransportErrorCode, VarInt};
 
@@ -211,7 +212,7 @@ fn found_node(reason: &str) -> Option<NodeId> {
 /// control characters are removed, because they could manipulate a terminal.
 fn printable(reason: &[u8]) -> String {
     let reason = &reason[..reason.len().min(CLOSE_REASON_BYTES_MAX)];
-    let text: String = String::from_utf8_lossy(reason).chars().filter(|c| !c.is_control()).collect();
+    let text = foreign_text::clean(&String::from_utf8_lossy(reason), CLOSE_REASON_BYTES_MAX);
     if text.is_empty() { "the peer closed the connection".into() } else { text }
 }
 

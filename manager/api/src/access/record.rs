@@ -6,6 +6,7 @@ use cluster_state::store::Tables;
 use common::clock::SystemClock;
 use hyper::StatusCode;
 use model::engine_api::access::{AuditObject, AuditRecord};
+use model::foreign_text;
 use model::object::PayloadKind;
 use model::time::{Clock, Monotonic};
 
@@ -232,8 +233,7 @@ fn find_object(kind: &str, given: &str, tables: Option<&Tables>) -> AuditObject 
 
 /// Makes text of a client safe for the audit log: removes control characters and secrets, and limits the length.
 fn sanitize(text: &str) -> String {
-    let shown =
-        text.chars().filter(|letter| !letter.is_control()).take(AUDIT_NAME_CHARS_MAX).collect::<String>();
+    let shown = foreign_text::clean(text, AUDIT_NAME_CHARS_MAX);
     redact::text(&shown)
 }
 

@@ -1,6 +1,8 @@
 //! Removes secrets from error texts before they are recorded. Errors can repeat parts of a request, such as tokens,
 //! keys and values. Pure.
 
+use model::foreign_text;
+
 use crate::http::error::{ApiError, ApiErrorKind};
 
 /// Length to which an error message is cut in an audit record.
@@ -34,7 +36,7 @@ pub fn text(text: &str) -> String {
         rest = &after[end..];
     }
     kept.push_str(rest);
-    kept.chars().filter(|letter| !letter.is_control()).take(AUDIT_ERROR_CHARS_MAX).collect()
+    foreign_text::clean(&kept, AUDIT_ERROR_CHARS_MAX)
 }
 
 fn first_secret(text: &str) -> Option<(usize, &'static str)> {

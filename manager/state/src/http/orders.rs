@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::foreign_text;
 use model::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
 use model::time::Timestamp;
 
@@ -94,8 +95,7 @@ pub fn finish(
             managed.retry_at = now.plus(pause(0));
         }
         Err(OrderFailure { reason, retry_after }) => {
-            managed.problem =
-                reason.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS_MAX).collect();
+            managed.problem = foreign_text::clean(reason, PROBLEM_CHARS_MAX);
             managed.retry_at = now.plus(pause(managed.attempts).max(RETRY_AFTER_MAX.min(*retry_after)));
         }
     }

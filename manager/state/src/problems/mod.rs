@@ -36,6 +36,7 @@ mod writers;
 
 use model::engine_api::problem::Problem;
 use model::engine_api::system::RaftStatus;
+use model::foreign_text;
 use model::object::NodeId;
 use model::time::Timestamp;
 
@@ -85,8 +86,5 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
 /// Replaces control characters, and limits the length. Nodes and tasks choose parts of the texts. With a line break, a
 /// compromised node could imitate the next line of `swarm doctor`, which contains a command.
 fn make_printable(text: &mut String) {
-    if text.len() > PROBLEM_TEXT_CHARS_MAX || text.contains(char::is_control) {
-        let letters = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-        *text = letters.take(PROBLEM_TEXT_CHARS_MAX).collect();
-    }
+    *text = foreign_text::clean(text, PROBLEM_TEXT_CHARS_MAX);
 }

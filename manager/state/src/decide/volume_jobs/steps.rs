@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::foreign_text;
 use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
 use model::random::Random;
@@ -142,8 +143,7 @@ pub fn advance(
             backup::record_result(tables, &mut stored, copied_at);
         }
         JobStep::Fail(reason) => {
-            let mut reason: String =
-                reason.chars().filter(|letter| !letter.is_control()).take(REASON_CHARS_MAX).collect();
+            let mut reason: String = foreign_text::clean(&reason, REASON_CHARS_MAX);
             reason.push_str(restore::state_after_failure(job));
             if matches!(job.kind, VolumeJobKind::Restore(_))
                 && stored.copies.iter().all(|copy| copy.users.is_empty())
