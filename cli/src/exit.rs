@@ -21,6 +21,7 @@ Exit codes:
   5    this node is not a manager, or the managers have no quorum
   6    conflict: the object already exists or was changed by another client
   125  invalid usage: unknown flag, invalid value or invalid template
+  130  Ctrl-C has ended a wait; the operation continues
 
 Files:
   /run/swarm/swarm.sock, /var/lib/swarm                        socket and state of root's daemon
@@ -36,6 +37,7 @@ pub enum ExitReason {
     NoManager,
     Conflict,
     Usage,
+    Interrupted,
 }
 
 impl ExitReason {
@@ -49,6 +51,7 @@ impl ExitReason {
             Self::NoManager => 5,
             Self::Conflict => 6,
             Self::Usage => 125,
+            Self::Interrupted => 130,
         }
     }
 

@@ -22,6 +22,7 @@ mod load_view;
 mod output;
 mod overview;
 mod parse;
+mod polling;
 mod progress;
 mod prompt;
 mod service_spec;

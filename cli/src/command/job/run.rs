@@ -11,10 +11,10 @@ use super::{lists, path};
 use crate::client::{ApiClient, ClientError, escape};
 use crate::command::service::convergence_check::print_last_lines;
 use crate::command::service::flags::wait::WaitFlags;
-use crate::command::service::polling::StatePolling;
 use crate::command::service::{explain, wait_until_converged};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::{note, print_line, problem};
+use crate::polling::{StatePolling, unless_interrupted};
 use crate::progress::WaitPurpose;
 
 /// Run a job now
@@ -51,13 +51,11 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let name = &service.spec.name;
-    let continues = |exit| {
-        CommandFailure::new(exit, format!("run {number} continues. Check it with `swarm job history {name}`"))
-    };
-    let run = tokio::select! {
-        run = wait(client, &args.wait, &service, number) => run?.ok_or_else(|| continues(ExitReason::TimedOut))?,
-        _ = tokio::signal::ctrl_c() => return Err(continues(ExitReason::Failed).into()),
-    };
+    let check = format!("swarm job history {name}");
+    let run = unless_interrupted(wait(client, &args.wait, &service, number), &check).await??;
+    let run = run.ok_or_else(|| {
+        CommandFailure::new(ExitReason::TimedOut, format!("run {number} continues. Check it with `{check}`"))
+    })?;
     if !args.wait.quiet && !run.task_id.is_empty() {
         print_last_lines(client, &service, &run.task_id).await;
     }

@@ -4,16 +4,13 @@ use std::time::Duration;
 
 use common::clock::SystemClock;
 use model::engine_api::task::Task;
-use model::limits::{
-    CONVERGE_BLOCKED_MAX, CONVERGE_POLL_MAX, CONVERGE_POLL_MIN, CONVERGE_STALLED_MAX,
-    CONVERGE_UNREACHABLE_MAX,
-};
+use model::limits::{CONVERGE_BLOCKED_MAX, CONVERGE_STALLED_MAX};
 use model::time::Clock;
 
 use crate::client::{ApiClient, ClientError};
 use crate::exit::{CommandFailure, ExitReason};
-use crate::output::note;
 use crate::parse::filter::{FilterOption, with_filters};
+use crate::polling::{StatePolling, unless_interrupted};
 use crate::progress::drain::{DrainTracker, SlotMove, SlotMoves, lines, unfinished_message};
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 
@@ -28,36 +25,28 @@ pub struct DrainWait<'a> {
 }
 
 pub async fn wait(client: &ApiClient, wait: DrainWait<'_>) -> anyhow::Result<()> {
-    tokio::select! {
-        outcome = poll(client, &wait) => outcome,
-        _ = tokio::signal::ctrl_c() => {
-            note("Operation continuing in background.");
-            note(&format!("Use `swarm node ps {}` to check progress.", wait.node));
-            Ok(())
-        }
-    }
+    unless_interrupted(poll(client, &wait), &format!("swarm node ps {}", wait.node)).await?
 }
 
 async fn poll(client: &ApiClient, wait: &DrainWait<'_>) -> anyhow::Result<()> {
-    let started = SystemClock.monotonic();
-    let (mut last_response, mut changed) = (started, started);
+    let mut polling = StatePolling::new(wait.timeout);
+    let mut changed = SystemClock.monotonic();
     let mut drain = DrainTracker::new(wait.id);
     let mut moves = None;
     let mut display = ProgressDisplay::on_stderr();
-    let mut pause = CONVERGE_POLL_MIN;
     loop {
         let look = request_moves(client, &mut drain).await;
         let now = SystemClock.monotonic();
         let shown = match look {
             Ok(look) => {
-                last_response = now;
+                polling.note_response();
                 let shown = lines(&look);
                 if moves.as_ref() != Some(&look) {
                     (moves, changed) = (Some(look), now);
                 }
                 shown
             }
-            Err(error) if error.is_transient() && now.since(last_response) < CONVERGE_UNREACHABLE_MAX => {
+            Err(error) if polling.tolerates(&error) => {
                 vec![ProgressLine::new("waiting", "no manager responds")]
             }
             Err(error) => return Err(error.into()),
@@ -65,7 +54,7 @@ async fn poll(client: &ApiClient, wait: &DrainWait<'_>) -> anyhow::Result<()> {
         if !wait.quiet {
             display.show(shown);
         }
-        let left = wait.timeout.map(|timeout| timeout.saturating_sub(now.since(started)));
+        let left = polling.time_left();
         if let Some(moves) = &moves {
             match end(moves, now.since(changed), left) {
                 Some(ExitReason::Done) => return Ok(()),
@@ -77,8 +66,7 @@ async fn poll(client: &ApiClient, wait: &DrainWait<'_>) -> anyhow::Result<()> {
         } else if left.is_some_and(|left| left.is_zero()) {
             return Err(CommandFailure::new(ExitReason::TimedOut, "no manager responded in time").into());
         }
-        tokio::time::sleep(left.map_or(pause, |left| pause.min(left))).await;
-        pause = (pause * 2).min(CONVERGE_POLL_MAX);
+        polling.sleep(Duration::MAX).await;
     }
 }
 

@@ -29,9 +29,9 @@ use crate::command::exec::{self, SessionMode, streams};
 use crate::command::service::frames::{LogOutput, LogStreamDecoder};
 use crate::command::service::log_reader::LogTarget;
 use crate::command::service::logs::{LogFlags, print_all_logs};
-use crate::command::service::polling::StatePolling;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::note;
+use crate::polling::StatePolling;
 
 /// After the task has ended, `swarm run -i` exits when there was no output for this time. The end of the connection is
 /// not sufficient: the connection stays open if the task ended before the connection was established.

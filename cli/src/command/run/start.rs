@@ -9,9 +9,9 @@ use super::OneOffService;
 use crate::client::{ApiClient, ClientError};
 use crate::command::service::convergence_check::{ConvergenceCheck, ServiceObservation};
 use crate::command::service::observe;
-use crate::command::service::polling::StatePolling;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::parse::filter::{FilterOption, with_filters};
+use crate::polling::StatePolling;
 use crate::progress::show::{ProgressDisplay, ProgressLine, shorten_error};
 use crate::progress::{WaitPurpose, state};
 

@@ -12,10 +12,10 @@ use model::limits::CONVERGE_POLL_MIN;
 use super::convergence_check::{ConvergenceCheck, ServiceObservation};
 use super::explain;
 use super::flags::wait::WaitFlags;
-use super::polling::StatePolling;
 use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::CommandFailure;
 use crate::output::{note, problem};
+use crate::polling::{StatePolling, unless_interrupted};
 use crate::progress::service::{lines, result_lines};
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 use crate::progress::{ROWS_MAX, WaitPurpose};
@@ -33,14 +33,7 @@ pub async fn wait(
         return Ok(());
     }
     let mut waiting = ConvergenceWait::new(client, flags, id, purpose);
-    let interrupted = tokio::signal::ctrl_c();
-    tokio::select! {
-        outcome = waiting.run() => outcome,
-        _ = interrupted => {
-            waiting.interrupted();
-            Ok(())
-        }
-    }
+    unless_interrupted(waiting.run(), &format!("swarm service ps {id}")).await?
 }
 
 /// State of the wait for one service.
@@ -127,13 +120,6 @@ impl<'a> ConvergenceWait<'a> {
     fn show_lines(&mut self, lines: Vec<ProgressLine>) {
         if !self.flags.quiet {
             self.display.show(lines);
-        }
-    }
-
-    fn interrupted(&mut self) {
-        if !self.verifying {
-            note("Operation continuing in background.");
-            note(&format!("Use `swarm service ps {}` to check progress.", self.id));
         }
     }
 }

@@ -14,7 +14,6 @@ pub mod log_reader;
 pub mod logs;
 pub mod lookups;
 pub mod ls;
-pub mod polling;
 mod pretty;
 mod ps;
 mod rebalance;

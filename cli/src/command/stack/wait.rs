@@ -14,9 +14,9 @@ use crate::client::ApiClient;
 use crate::command::service::convergence_check::{ConvergenceCheck, ConvergenceFailure, ServiceObservation};
 use crate::command::service::flags::wait::WaitFlags;
 use crate::command::service::observe;
-use crate::command::service::polling::StatePolling;
 use crate::exit::{CommandFailure, ExitReason, join_errors};
 use crate::output::note;
+use crate::polling::{StatePolling, unless_interrupted};
 use crate::progress::WaitPurpose;
 use crate::progress::service::{one_line, wait_reason, waits_for_service};
 use crate::progress::show::{ProgressDisplay, ProgressLine};
@@ -65,14 +65,7 @@ pub async fn wait_with_advice(
         return Ok(());
     }
     let mut waiting = StackWait::new(client, flags, stack, services);
-    let outcome = tokio::select! {
-        outcome = waiting.run() => outcome,
-        _ = tokio::signal::ctrl_c() => {
-            note("Operation continuing in background.");
-            note(&format!("Use `swarm stack ps {stack}` to check progress."));
-            return Ok(());
-        }
-    };
+    let outcome = unless_interrupted(waiting.run(), &format!("swarm stack ps {stack}")).await?;
     match outcome {
         // Prints this error, such as a timeout, only as a note: the errors of the failed services explain more, and are
         // reported below.

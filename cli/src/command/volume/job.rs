@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use common::clock::SystemClock;
 use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
-use model::limits::{
-    CONVERGE_BLOCKED_MAX, CONVERGE_POLL_MAX, CONVERGE_STALLED_MAX, CONVERGE_UNREACHABLE_MAX,
-};
+use model::limits::{CONVERGE_BLOCKED_MAX, CONVERGE_STALLED_MAX};
 use model::time::Clock;
 
 use super::PATH;
@@ -15,6 +13,7 @@ use crate::exit::{CommandFailure, ExitReason};
 use crate::load_view::rows::bytes;
 use crate::output::note;
 use crate::output::problem::printable;
+use crate::polling::{StatePolling, unless_interrupted};
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 
 /// Starts a job. `action` is `move`, `clone`, `backup` or `restore`.
@@ -25,20 +24,14 @@ pub async fn start(client: &ApiClient, action: &str, request: &VolumeRequest) ->
 
 /// Waits until a job is complete and its tasks are running, and returns the names of its volumes.
 pub async fn wait(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
-    tokio::select! {
-        outcome = poll(client, id, quiet) => outcome,
-        _ = tokio::signal::ctrl_c() => {
-            note("Operation continuing in background.");
-            let text = "use `swarm volume ls` to check the progress, and `swarm volume cancel` to cancel the operation";
-            Err(CommandFailure::new(ExitReason::Failed, text).into())
-        }
-    }
+    unless_interrupted(poll(client, id, quiet), "swarm volume ls").await?
 }
 
 async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
     let mut display = ProgressDisplay::on_stderr();
     let mut known = VolumeJobStatus::default();
-    let (mut responded, mut changed) = (SystemClock.monotonic(), SystemClock.monotonic());
+    let mut polling = StatePolling::new(None);
+    let mut changed = SystemClock.monotonic();
     loop {
         let response = client.get::<VolumeJobStatus>(&format!("{PATH}/jobs/{id}")).await;
         let now = SystemClock.monotonic();
@@ -47,7 +40,8 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
                 if (&status.phase, status.sent_bytes) != (&known.phase, known.sent_bytes) {
                     changed = now;
                 }
-                (known, responded) = (status, now);
+                known = status;
+                polling.note_response();
                 if !quiet {
                     display.show(vec![ProgressLine::new(known.volumes.join(", "), describe(&known))]);
                 }
@@ -60,10 +54,10 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
                     return Ok(end.map(|()| known.volumes)?);
                 }
             }
-            Err(error) if error.is_transient() && now.since(responded) < CONVERGE_UNREACHABLE_MAX => {}
+            Err(error) if polling.tolerates(&error) => {}
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(CONVERGE_POLL_MAX).await;
+        polling.sleep(Duration::MAX).await;
     }
 }
 

@@ -37,13 +37,13 @@ use super::{changes, member_filter, path, wait};
 use crate::client::{ApiClient, escape};
 use crate::command::service::flags::health::non_negative_duration;
 use crate::command::service::flags::wait::WaitFlags;
-use crate::command::service::polling::StatePolling;
 use crate::context::endpoint::DaemonEndpoint;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::note;
 use crate::parse::duration::Nanoseconds;
 use crate::parse::filter::with_filters;
 use crate::parse::members::member_or_null;
+use crate::polling::StatePolling;
 use crate::progress::WaitPurpose;
 
 /// How long the tasks of a failed import can take to end.
@@ -236,7 +236,7 @@ impl<'a> StackImport<'a> {
         let flags = WaitFlags { timeout, ..WaitFlags::default() };
         let next_step = "Returning to the containers of Docker Compose.";
         tokio::select! {
-            // The wait also receives Ctrl-C, and would then report a success.
+            // The wait also receives Ctrl-C, and would then report that the operation continues.
             biased;
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}

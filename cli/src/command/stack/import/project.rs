@@ -10,11 +10,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, ClientError, escape};
-use crate::command::service::polling::StatePolling;
 use crate::command::stack::files::FileFlags;
 use crate::exit::{CommandFailure, ExitReason, join_errors};
 use crate::output::note;
 use crate::parse::filter::{FilterOption, with_filters};
+use crate::polling::StatePolling;
 
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 pub const SERVICE_LABEL: &str = "com.docker.compose.service";
