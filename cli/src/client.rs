@@ -16,12 +16,11 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use bytes::Bytes;
+use common::http_client::{self, HttpError, ResponseBody};
 use common::paths::{self, DaemonSocket};
 use dashboard::cluster_options::ClusterOptions;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::{Body as _, Incoming};
-use hyper::{Method, Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
+use hyper::{Method, Request, Response, StatusCode, header};
 use model::engine_api::{ApiErrorKind, ErrorBody};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
@@ -284,17 +283,8 @@ impl ApiClient {
         let request = request(&method, path, body, registry_auth).map_err(|error| broken(error.into()))?;
 
         let stream = self.connect().await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|error| broken(error.into()))?;
-        let answer = async {
-            let response = sender.send_request(request).await.map_err(|error| broken(error.into()))?;
-            Ok::<_, ClientError>((response.status(), read_body(response.into_body(), &method, path).await?))
-        };
-        // `connection` transfers the bytes between the socket and `answer`. Its own result is not needed: if the
-        // connection fails, `answer` returns the error.
-        let (status, body) = drive(answer, connection).await?;
-        if status.is_success() { Ok(body) } else { Err(error_from_response(status, &body)) }
+        let response = http_client::send(stream, request).await.map_err(|error| broken(error.into()))?;
+        read_response(response, &method, path).await
     }
 
     async fn connect(&self) -> Result<Box<dyn TlsIo>, ClientError> {
@@ -342,18 +332,18 @@ fn request(
     request.body(Full::new(Bytes::from(body.unwrap_or_default())))
 }
 
-/// Reads the body of a response. Returns an error if it is larger than `CLIENT_BODY_BYTES_MAX`.
-async fn read_body(body: Incoming, method: &Method, path: &str) -> Result<Bytes, ClientError> {
-    let too_large = || ClientError::TooLarge { method: method.clone(), path: path.into() };
-    if body.size_hint().lower() > CLIENT_BODY_BYTES_MAX as u64 {
-        return Err(too_large());
-    }
-    match Limited::new(body, CLIENT_BODY_BYTES_MAX).collect().await {
-        Ok(body) => Ok(body.to_bytes()),
-        Err(error) if error.is::<LengthLimitError>() => Err(too_large()),
-        Err(source) => {
-            Err(ClientError::ConnectionFailed { method: method.clone(), path: path.into(), source })
-        }
+/// Returns the body of a successful response, or the error that the response contains.
+async fn read_response(
+    response: Response<ResponseBody>,
+    method: &Method,
+    path: &str,
+) -> Result<Bytes, ClientError> {
+    let (method, path) = (method.clone(), path.to_owned());
+    match http_client::receive(response, CLIENT_BODY_BYTES_MAX).await {
+        Ok(response) if response.status().is_success() => Ok(response.into_body()),
+        Ok(response) => Err(error_from_response(response.status(), response.body())),
+        Err(HttpError::TooLarge) => Err(ClientError::TooLarge { method, path }),
+        Err(HttpError::Connection(source)) => Err(ClientError::ConnectionFailed { method, path, source }),
     }
 }
 
@@ -363,16 +353,6 @@ pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Res
     let result = runtime.block_on(work);
     runtime.shutdown_background(); // does not wait for a blocked write to standard output
     result
-}
-
-/// Waits for `answer`, and returns its result. Also polls `connection`, because `answer` makes no progress otherwise.
-async fn drive<T>(answer: impl Future<Output = T>, connection: impl Future) -> T {
-    let mut answer = std::pin::pin!(answer);
-    tokio::select! {
-        answer = &mut answer => return answer,
-        _ = connection => {}
-    }
-    answer.await
 }
 
 fn parse<T: DeserializeOwned>(method: Method, path: &str, body: &[u8]) -> Result<T, ClientError> {

@@ -3,6 +3,7 @@
 //! - `disk`, `journal`: state files. `paths`: default locations of a daemon's socket and files.
 //! - `backup`: the formats of encrypted backups. `blob`: stores the encrypted parts of large project files.
 //! - `frame`, `session_frame`: messages on a stream. `tar`: headers of tar archives. `chunk_reader`: reads a body.
+//! - `http_client`: sends HTTP requests.
 //! - `process_tasks`: interface between the API and the process tasks of a node.
 //! - `permits`, `handshakes`, `open_files`: enforce limits. `confine`: restricts a child process.
 //! - `keyed_locks`: one lock per key, such as a task or a port.
@@ -18,6 +19,7 @@ pub mod confine;
 pub mod disk;
 pub mod frame;
 pub mod handshakes;
+pub mod http_client;
 pub mod journal;
 pub mod keyed_locks;
 pub mod open_files;

@@ -10,16 +10,14 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use common::http_client::{self, HttpError};
 use futures_util::future::{AbortHandle, abortable, pending};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::client::conn::http1;
+use http_body_util::Full;
 use hyper::{Method, Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
 use model::backoff::Backoff;
 use model::engine_api::convert::secret_value_from_api;
 use model::engine_api::secret_provider::{GET_SECRET, PLUGIN_MEDIA_TYPE, SecretAnswer, SecretRequest};
@@ -195,8 +193,6 @@ async fn exchange(
     let stream = UnixStream::connect(socket)
         .await
         .map_err(|source| DriverError::Connect { socket: socket.to_path_buf(), source })?;
-    let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| broke_off(&error))?;
     let body = serde_json::to_vec(request).map_err(|error| broke_off(&error))?;
     let request = Request::builder()
         .method(Method::POST)
@@ -206,22 +202,12 @@ async fn exchange(
         .header(header::CONTENT_TYPE, PLUGIN_MEDIA_TYPE)
         .body(Full::new(bytes::Bytes::from(body)))
         .map_err(|error| broke_off(&error))?;
-    let mut response = pin!(async {
-        let response = sender.send_request(request).await.map_err(|error| broke_off(&error))?;
-        let status = response.status();
-        let body = Limited::new(response.into_body(), SECRET_DRIVER_ANSWER_BYTES_MAX).collect().await;
-        let body = body.map_err(|error| match error.downcast_ref::<LengthLimitError>() {
-            Some(_) => DriverError::TooLarge,
-            None => broke_off(&error),
-        })?;
-        Ok((status, Zeroizing::new(Vec::from(body.to_bytes()))))
-    });
-    tokio::select! {
-        answer = &mut response => return answer,
-        // The provider can close the connection before its response has been read. Continue to wait for the response.
-        _ = connection => {}
+    let response = http_client::send(stream, request).await.map_err(|error| broke_off(&error))?;
+    match http_client::receive(response, SECRET_DRIVER_ANSWER_BYTES_MAX).await {
+        Ok(response) => Ok((response.status(), Zeroizing::new(Vec::from(response.into_body())))),
+        Err(HttpError::TooLarge) => Err(DriverError::TooLarge),
+        Err(HttpError::Connection(error)) => Err(broke_off(&error)),
     }
-    response.await
 }
 
 /// Returns the value from a provider's response, if the value is valid for a secret.

@@ -4,9 +4,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::{Response, server};
+use hyper_util::rt::TokioIo;
 use model::object::PayloadId;
 use tokio::net::UnixListener;
 

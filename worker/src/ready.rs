@@ -6,10 +6,12 @@
 
 use std::time::Duration;
 
+use common::http_client;
+use http_body_util::Empty;
+use hyper::{Request, header};
 use model::error_chain::Report;
 use model::object::TaskId;
 use model::object::container::{ReadyCheck, ReadyProbe};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use traffic::task_port;
 
@@ -22,8 +24,6 @@ const READY_PERIOD_DEFAULT: Duration = Duration::from_secs(1);
 /// Minimum interval and timeout of a task's readiness checks. If the spec of the task sets a shorter time, this minimum
 /// is used instead.
 const READY_PERIOD_MIN: Duration = Duration::from_millis(10);
-/// Maximum number of bytes that are read from the response to an HTTP readiness check.
-const READY_ANSWER_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the pause until the next readiness check of a task that has been running for `age`.
 ///
@@ -83,38 +83,27 @@ async fn connect(
     connected.map_err(|error| Report(&error).to_string())
 }
 
-async fn http(mut stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
+async fn http(stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
     if path.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
         return Err("the path of the check contains spaces or control characters".into());
     }
     let path = if path.starts_with('/') { path.to_string() } else { format!("/{path}") };
-    let failed = |error: std::io::Error| format!("GET {path} on port {port}: {error}");
-    let host = stream.peer_addr().map_err(failed)?;
-    let request = format!(
-        "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: swarm-ready\r\nAccept: */*\r\nConnection: close\r\n\r\n"
-    );
-    stream.write_all(request.as_bytes()).await.map_err(failed)?;
-    let mut answer = [0; READY_ANSWER_BYTES_MAX];
-    let mut filled = 0;
-    while filled < answer.len() && !answer[..filled].contains(&b'\n') {
-        match stream.read(&mut answer[filled..]).await.map_err(failed)? {
-            0 => break,
-            read => filled += read,
+    let failed = |error: &dyn std::error::Error| format!("GET {path} on port {port}: {}", Report(error));
+    let request = Request::get(&path)
+        .header(header::HOST, stream.peer_addr().map_err(|error| failed(&error))?.to_string())
+        .header(header::USER_AGENT, "swarm-ready")
+        .header(header::ACCEPT, "*/*")
+        .header(header::CONNECTION, "close")
+        .body(Empty::new())
+        .map_err(|error| failed(&error))?;
+    match http_client::send(stream, request).await.map(|response| response.status().as_u16()) {
+        Ok(..400) => Ok(()),
+        Ok(status) => Err(format!("GET {path} on port {port} returned status {status}")),
+        Err(error) if error.is_parse() || error.is_incomplete_message() => {
+            Err(format!("GET {path} on port {port} did not return an HTTP response"))
         }
+        Err(error) => Err(failed(&error)),
     }
-    match status_of(&answer[..filled]) {
-        Some(status) if (100..400).contains(&status) => Ok(()),
-        Some(status) => Err(format!("GET {path} on port {port} returned status {status}")),
-        None => Err(format!("GET {path} on port {port} did not return an HTTP response")),
-    }
-}
-
-/// Parses the status code of an HTTP response, such as 204 from `HTTP/1.1 204 No Content`.
-fn status_of(answer: &[u8]) -> Option<u16> {
-    let line = answer.split(|byte| *byte == b'\n').next()?;
-    let mut words = std::str::from_utf8(line).ok()?.split_whitespace();
-    words.next().filter(|version| version.starts_with("HTTP/"))?;
-    words.next().filter(|status| status.len() == 3)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -124,25 +113,9 @@ mod tests {
     use common::clock::SystemClock;
     use std::net::Ipv4Addr;
     use std::sync::Arc;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
     use traffic::task_port::TaskAddresses;
-
-    #[test]
-    fn a_status_is_read_from_any_first_line() {
-        #[rustfmt::skip]
-        let cases = [ // answer, status
-            (&b"HTTP/1.1 200 OK\r\nServer: x\r\n"[..], Some(200)),
-            (b"HTTP/1.0 503\n",                        Some(503)),
-            (b"HTTP/1.1 2000 OK\r\n",                  None),
-            (b"SSH-2.0-OpenSSH\r\n",                   None),
-            (b"HTTP/1.1",                              None),
-            (b"\xff\xfe",                              None),
-            (b"",                                      None),
-        ];
-        for (answer, status) in cases {
-            assert_eq!(status_of(answer), status, "{answer:?}");
-        }
-    }
 
     #[test]
     fn a_task_is_checked_more_often_until_its_first_success() {

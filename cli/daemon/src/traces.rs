@@ -3,15 +3,16 @@
 //! Spans wait in memory, and a separate thread sends them, so that a slow collector does not delay any request. Spans
 //! that do not fit into the buffer are dropped.
 
+use std::time::Duration;
+
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
+use common::http_client;
 use common::traces::TRACED;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
+use http_body_util::Full;
 use hyper::header::{HOST, HeaderValue};
 use hyper::{Request, Response, Uri};
-use hyper_util::rt::TokioIo;
 use nix::unistd::gethostname;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider;
@@ -19,7 +20,6 @@ use opentelemetry_http::{HttpClient, HttpError};
 use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithHttpConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
-use std::time::Duration;
 use tokio::net::TcpStream;
 use tracing::{Level, Subscriber, warn};
 use tracing_subscriber::Layer;
@@ -91,24 +91,11 @@ impl Collector {
 
     async fn send(&self, request: Request<Bytes>) -> anyhow::Result<Response<Bytes>> {
         let stream = TcpStream::connect(&self.authority).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let (mut parts, body) = request.into_parts();
         parts.headers.insert(HOST, HeaderValue::from_str(&self.authority)?);
         parts.uri = parts.uri.path().parse()?;
-        let exchange = async {
-            let (parts, body) =
-                sender.send_request(Request::from_parts(parts, Full::new(body))).await?.into_parts();
-            let body =
-                Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(anyhow::Error::from_boxed)?;
-            anyhow::Ok(Response::from_parts(parts, body.to_bytes()))
-        };
-        tokio::select! {
-            answer = exchange => answer,
-            ended = connection => {
-                ended?;
-                anyhow::bail!("the collector closed the connection")
-            }
-        }
+        let response = http_client::send(stream, Request::from_parts(parts, Full::new(body))).await?;
+        Ok(http_client::receive(response, ANSWER_BYTES_MAX).await?)
     }
 }
 

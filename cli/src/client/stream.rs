@@ -1,29 +1,18 @@
 //! Streaming responses such as events and logs. The client returns each chunk as soon as it arrives.
 
-use std::pin::Pin;
-
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use common::http_client::{self, ResponseBody};
 use hyper::Method;
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
-use hyper_util::rt::TokioIo;
-use transport::tls::TlsIo;
 
-use super::{ApiClient, ClientError, drive, error_from_response, request};
-
-type Connection = http1::Connection<TokioIo<Box<dyn TlsIo>>, Full<Bytes>>;
+use super::{ApiClient, ClientError, error_from_response, read_response, request};
 
 /// Body of a response that is still arriving.
 pub struct ResponseStream {
     method: Method,
     path: String,
     headers: HeaderMap,
-    body: Incoming,
-    /// Connection that transfers the body, or `None` after the connection was closed. Data that was received before is
-    /// still available in `body`.
-    connection: Option<Pin<Box<Connection>>>,
+    body: ResponseBody,
 }
 
 impl ApiClient {
@@ -72,27 +61,14 @@ impl ApiClient {
             request.headers_mut().insert(name, value);
         }
         let stream = self.connect().await?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(method, path, error))?;
-        let mut connection = Box::pin(connection);
-        let response = drive(sender.send_request(request), connection.as_mut()).await;
-        let response = response.map_err(|error| broken(method, path, error))?;
-        if !response.status().is_success() {
-            let status = response.status();
-            let body = drive(response.into_body().collect(), connection).await;
-            return Err(error_from_response(
-                status,
-                &body.map_err(|error| broken(method, path, error))?.to_bytes(),
-            ));
+        let response =
+            http_client::send(stream, request).await.map_err(|error| broken(method, path, error))?;
+        let status = response.status();
+        if !status.is_success() {
+            return Err(error_from_response(status, &read_response(response, method, path).await?));
         }
         let (head, body) = response.into_parts();
-        Ok(ResponseStream {
-            method: method.clone(),
-            path: path.into(),
-            headers: head.headers,
-            body,
-            connection: Some(connection),
-        })
+        Ok(ResponseStream { method: method.clone(), path: path.into(), headers: head.headers, body })
     }
 }
 
@@ -105,29 +81,7 @@ impl ResponseStream {
     /// Returns the next bytes of the response body, or `None` at its end. Cancel safe: no data is lost if the caller
     /// drops the future.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, ClientError> {
-        loop {
-            let frame = match self.connection.as_mut() {
-                None => self.body.frame().await,
-                Some(connection) => {
-                    tokio::select! {
-                        frame = self.body.frame() => frame,
-                        _ = connection => {
-                            self.connection = None;
-                            continue;
-                        }
-                    }
-                }
-            };
-            match frame {
-                None => return Ok(None),
-                Some(Err(error)) => return Err(broken(&self.method, &self.path, error)),
-                Some(Ok(frame)) => {
-                    if let Ok(bytes) = frame.into_data() {
-                        return Ok(Some(bytes));
-                    }
-                }
-            }
-        }
+        self.body.chunk().await.map_err(|error| broken(&self.method, &self.path, error))
     }
 }
 

@@ -4,17 +4,16 @@ use std::fs::File;
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use common::http_client;
 use futures_util::stream::{self, Stream, StreamExt};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use hyper::client::conn::http1;
 use hyper::{Method, Request, header};
-use hyper_util::rt::TokioIo;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
 
 use super::stream::ResponseStream;
-use super::{ApiClient, ClientError, drive, error_from_response, parse, read_body};
+use super::{ApiClient, ClientError, parse, read_response};
 
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -90,15 +89,8 @@ impl ApiClient {
         let request =
             request.body(Box::pin(StreamBody::new(frames))).map_err(|error| broken(error.into()))?;
         let connection = self.connect().await?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(connection)).await.map_err(|error| broken(error.into()))?;
-        let answer = async {
-            let response = sender.send_request(request).await.map_err(|error| broken(error.into()))?;
-            let status = response.status();
-            Ok::<_, ClientError>((status, read_body(response.into_body(), &method, path).await?))
-        };
-        let (status, body) = drive(answer, connection).await?;
-        if status.is_success() { Ok(body) } else { Err(error_from_response(status, &body)) }
+        let response = http_client::send(connection, request).await.map_err(|error| broken(error.into()))?;
+        read_response(response, &method, path).await
     }
 
     /// Sends a HEAD request, and returns the value of one response header.

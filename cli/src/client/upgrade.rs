@@ -1,7 +1,6 @@
 //! Requests after which the connection becomes a raw stream, such as the input and output of a command in a task.
 
-use futures_util::future::BoxFuture;
-use hyper::client::conn::http1;
+use common::http_client;
 use hyper::header::{CONNECTION, HeaderValue, UPGRADE};
 use hyper::upgrade::Upgraded;
 use hyper::{Method, StatusCode};
@@ -9,7 +8,7 @@ use hyper_util::rt::TokioIo;
 use serde::Serialize;
 
 use super::stream::broken;
-use super::{ApiClient, ClientError, drive, error_from_response, read_body, request};
+use super::{ApiClient, ClientError, error_from_response, read_response, request};
 
 /// Connection that transfers bytes in both directions. Each direction can be closed separately.
 pub type RawStream = TokioIo<Upgraded>;
@@ -42,21 +41,12 @@ impl ApiClient {
         request.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         request.headers_mut().insert(UPGRADE, HeaderValue::from_static("tcp"));
         let stream = self.connect().await?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(&method, path, error))?;
-        // The connection is boxed, because the compiler otherwise cannot prove that the future of this function is
-        // `Send`.
-        let connection: BoxFuture<'static, hyper::Result<()>> = Box::pin(connection.with_upgrades());
-        let answer = async {
-            let response =
-                sender.send_request(request).await.map_err(|error| broken(&method, path, error))?;
-            let status = response.status();
-            if status != StatusCode::SWITCHING_PROTOCOLS {
-                let body = read_body(response.into_body(), &method, path).await?;
-                return Err(error_from_response(status, &body));
-            }
-            hyper::upgrade::on(response).await.map_err(|error| broken(&method, path, error))
-        };
-        drive(answer, connection).await.map(TokioIo::new)
+        let response =
+            http_client::send(stream, request).await.map_err(|error| broken(&method, path, error))?;
+        let status = response.status();
+        if status != StatusCode::SWITCHING_PROTOCOLS {
+            return Err(error_from_response(status, &read_response(response, &method, path).await?));
+        }
+        http_client::upgrade(response).await.map(TokioIo::new).map_err(|error| broken(&method, path, error))
     }
 }

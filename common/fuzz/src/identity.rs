@@ -35,7 +35,7 @@ pub fn certificate(mut data: &[u8]) {
             let _ = NodeKey::from_pem(&String::from_utf8_lossy(data));
         }
         4 => provided_root(&String::from_utf8_lossy(data)),
-        5 => drop(parse_response(data)),
+        5 => drop(parse_response(200, data)),
         3 => {
             if let Ok(wrapped) = WrappedDataKey::from_bytes(data) {
                 let _ = wrapped.unwrap(&KEY, Some(&unlock_key()));
@@ -138,7 +138,7 @@ pub fn certificate_seeds() -> Vec<Vec<u8>> {
     let root = format!("{}{}", ROOT.certificate_pem(), ROOT.key_pem().reveal());
     seeds.push([&[4], root.as_bytes()].concat());
     let answer = br#"{"success":true,"result":{"certificate":"PEM"},"errors":[{"code":1,"message":"no"}]}"#;
-    seeds.push([&[5][..], b"HTTP/1.0 200 OK\r\n\r\n", answer].concat());
+    seeds.push([&[5][..], answer].concat());
     seeds.extend(texts.map(|text| [&[1], text.as_bytes()].concat()));
     seeds
 }

@@ -1,7 +1,4 @@
 //! Requests a certificate from an external CA, with a single request of CFSSL's API over HTTPS with mutual TLS.
-//!
-//! The request uses HTTP 1.0, so that the response is complete when the connection ends. This is the simplest solution
-//! for a small response.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,6 +6,10 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use common::http_client;
+use http_body_util::Full;
+use hyper::{Request, Response, header};
 use model::foreign_text;
 use model::identity::certificate::{AUTHORITY_NAME, NodeCertificate, certificates_from_pem, role_unit};
 use model::identity::node::{NodeIdentity, check_chain};
@@ -17,7 +18,6 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use x509_parser::certification_request::X509CertificationRequest;
@@ -138,7 +138,7 @@ fn host_header(host: &str, port: u16) -> String {
     if port == HTTPS_PORT { host } else { format!("{host}:{port}") }
 }
 
-async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Vec<u8>, String> {
+async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Response<Bytes>, String> {
     let (host, port, path) = split_url(&request.url)?;
     let mut roots = root_store(me.roots());
     roots.add_parsable_certificates(certificates_from_pem(&request.root_pem).map_err(to_text)?);
@@ -151,28 +151,14 @@ async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Vec<
     config.resumption = Resumption::disabled();
     let name = ServerName::try_from(host.to_string()).map_err(to_text)?;
     let socket = TcpStream::connect((host, port)).await.map_err(to_text)?;
-    let mut stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await.map_err(to_text)?;
-    let body = body(request);
-    let head = format!(
-        "POST {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n",
-        host_header(host, port),
-        body.len()
-    );
-    stream.write_all(&[head.as_bytes(), &body].concat()).await.map_err(to_text)?;
-    stream.flush().await.map_err(to_text)?;
-    let mut answer = Vec::new();
-    let limit = EXTERNAL_CA_ANSWER_BYTES_MAX as u64 + 1;
-    match (&mut stream).take(limit).read_to_end(&mut answer).await {
-        Ok(_) => {}
-        // Some servers close the connection without the final TLS message (`close_notify`). Parsing the response shows
-        // whether it is complete.
-        Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => {}
-        Err(error) => return Err(to_text(error)),
-    }
-    if answer.len() > EXTERNAL_CA_ANSWER_BYTES_MAX {
-        return Err("the response is too large".into());
-    }
-    Ok(answer)
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, socket).await.map_err(to_text)?;
+    let request = Request::post(path)
+        .header(header::HOST, host_header(host, port))
+        .header(header::CONTENT_TYPE, "application/json")
+        .body(Full::from(body(request)))
+        .map_err(to_text)?;
+    let response = http_client::send(stream, request).await.map_err(to_text)?;
+    http_client::receive(response, EXTERNAL_CA_ANSWER_BYTES_MAX).await.map_err(to_text)
 }
 
 fn to_text(error: impl std::fmt::Display) -> String {
@@ -181,8 +167,8 @@ fn to_text(error: impl std::fmt::Display) -> String {
 
 /// Parses the HTTP response and returns its certificate in PEM format. Fails if the certificate does not match the
 /// node, role, cluster, key or root certificate of the request.
-fn check(request: &ExternalCaRequest, answer: Vec<u8>) -> Result<String, String> {
-    let leaf = parse_response(&answer)?;
+fn check(request: &ExternalCaRequest, answer: Response<Bytes>) -> Result<String, String> {
+    let leaf = parse_response(answer.status().as_u16(), answer.body())?;
     let wrong = |error: &dyn std::fmt::Display| format!("the returned certificate is invalid: {error}");
     let chain = certificates_from_pem(&leaf).map_err(|error| wrong(&error))?;
     let roots = certificates_from_pem(&request.root_pem).map_err(|error| wrong(&error))?;
@@ -199,19 +185,16 @@ fn check(request: &ExternalCaRequest, answer: Vec<u8>) -> Result<String, String>
     Ok(leaf)
 }
 
-/// Parses an HTTP response of CFSSL and returns the certificate in PEM format.
-pub fn parse_response(answer: &[u8]) -> Result<String, String> {
-    let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n").ok_or("the response is incomplete")?;
-    let head = String::from_utf8_lossy(&answer[..end]);
-    let status = head.lines().next().unwrap_or_default().split(' ').nth(1).unwrap_or_default().to_string();
-    let body: Result<CfsslResponse, _> = serde_json::from_slice(&answer[end + 4..]);
+/// Parses a response of CFSSL and returns the certificate in PEM format.
+pub fn parse_response(status: u16, body: &[u8]) -> Result<String, String> {
+    let body: Result<CfsslResponse, _> = serde_json::from_slice(body);
     match body {
         Ok(CfsslResponse { success: true, result: Some(signed), .. }) => Ok(signed.certificate),
         Ok(CfsslResponse { errors, .. }) => {
             let messages: Vec<String> = errors.into_iter().map(|error| printable(&error.message)).collect();
-            Err(format!("the request was rejected (HTTP {}): {}", printable(&status), messages.join("; ")))
+            Err(format!("the request was rejected (HTTP {status}): {}", messages.join("; ")))
         }
-        Err(_) => Err(format!("the response is not in CFSSL's format (HTTP {})", printable(&status))),
+        Err(_) => Err(format!("the response is not in CFSSL's format (HTTP {status})")),
     }
 }
 
@@ -227,6 +210,7 @@ mod tests {
     use model::identity::RootAuthority;
     use model::time::Clock;
     use proptest::prelude::*;
+    use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 
     #[test]
@@ -297,22 +281,20 @@ mod tests {
     fn answers() {
         #[rustfmt::skip]
         let cases = [
-            ("HTTP/1.0 200 OK\r\nA: b\r\n\r\n{\"success\":true,\"result\":{\"certificate\":\"PEM\"},\"errors\":[]}", Ok("PEM")),
-            ("HTTP/1.0 400 Bad\r\n\r\n{\"success\":false,\"errors\":[{\"code\":1,\"message\":\"no\\u001b[2J\"}]}", Err("the request was rejected (HTTP 400): no[2J")),
-            ("HTTP/1.0 500 Oops\r\n\r\nhtml", Err("the response is not in CFSSL's format (HTTP 500)")),
-            ("HTTP/1.0 200 OK\r\n", Err("the response is incomplete")),
-            ("", Err("the response is incomplete")),
+            (200, "{\"success\":true,\"result\":{\"certificate\":\"PEM\"},\"errors\":[]}", Ok("PEM")),
+            (400, "{\"success\":false,\"errors\":[{\"code\":1,\"message\":\"no\\u001b[2J\"}]}", Err("the request was rejected (HTTP 400): no[2J")),
+            (500, "html", Err("the response is not in CFSSL's format (HTTP 500)")),
         ];
-        for (answer, expected) in cases {
-            let found = parse_response(answer.as_bytes());
+        for (status, answer, expected) in cases {
+            let found = parse_response(status, answer.as_bytes());
             assert_eq!(found.as_deref().map_err(String::as_str), expected, "{answer}");
         }
     }
 
     proptest! {
         #[test]
-        fn no_answer_panics(head in ".{0,40}", body: Vec<u8>) {
-            let _ = parse_response(&[head.as_bytes(), b"\r\n\r\n", &body].concat());
+        fn no_answer_panics(status: u16, body: Vec<u8>) {
+            let _ = parse_response(status, &body);
         }
     }
 }

@@ -3,7 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use common::http_client;
+use http_body_util::Empty;
+use hyper::{Request, header};
 use tokio::time::timeout;
 
 use crate::api::{ClusterControl, connect_to_task};
@@ -19,11 +21,9 @@ pub async fn succeeds(control: &dyn ClusterControl, check: &PathCheck) -> bool {
 /// Returns the status of the task's response, or `None` if there is no valid response.
 async fn request_status(control: &dyn ClusterControl, check: &PathCheck) -> Option<u16> {
     let client = SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 0);
-    let mut stream = connect_to_task(control, &check.task, check.port, client).await.ok()?;
-    let request = format!("GET {} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", check.path);
-    stream.send.write_all(request.as_bytes()).await.ok()?;
-    stream.send.flush().await.ok()?;
-    let mut start = [0_u8; "HTTP/1.1 200".len()];
-    stream.recv.read_exact(&mut start).await.ok()?;
-    std::str::from_utf8(&start).ok()?.strip_prefix("HTTP/1.")?.get(2..)?.parse().ok()
+    let stream = connect_to_task(control, &check.task, check.port, client).await.ok()?;
+    let request =
+        Request::get(&check.path).header(header::HOST, "localhost").header(header::CONNECTION, "close");
+    let stream = tokio::io::join(stream.recv, stream.send);
+    Some(http_client::send(stream, request.body(Empty::new()).ok()?).await.ok()?.status().as_u16())
 }

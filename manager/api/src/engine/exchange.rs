@@ -6,9 +6,10 @@
 
 use std::io;
 
+use common::http_client;
 use common::shutdown::BackgroundTasks;
 use http_body_util::BodyExt;
-use hyper::client::conn::http1::{self, SendRequest};
+use hyper::client::conn::http1::SendRequest;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode};
@@ -46,9 +47,9 @@ pub(crate) async fn start_http<S>(stream: S, tasks: &BackgroundTasks) -> hyper::
 where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    let (sender, connection) = http_client::start(stream).await?;
     tasks.spawn_until_stopped(async move {
-        if let Err(error) = connection.with_upgrades().await {
+        if let Err(error) = connection.await {
             debug!(error = %Report(&error), "connection to a Docker Engine failed");
         }
     });

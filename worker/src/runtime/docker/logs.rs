@@ -4,16 +4,12 @@
 //! program that never ends its line would exhaust the daemon's memory. Each stream has its own connection, which is
 //! only read as fast as the log is consumed, and is closed when the stream is dropped.
 
-use std::pin::Pin;
-
 use bytes::Bytes;
-use futures_util::StreamExt;
+use common::http_client::{self, ResponseBody};
 use futures_util::stream::{self, BoxStream};
-use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, Connection};
+use futures_util::{FutureExt, StreamExt};
+use http_body_util::Empty;
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_DOCUMENT_BYTES_MAX};
 use model::object::TaskId;
 use model::time::Timestamp;
@@ -65,9 +61,9 @@ struct ContainerLogSource {
 }
 
 impl ContainerLogSource {
-    async fn open(&self) -> Result<EngineLogConnection, RunError> {
+    async fn open(&self) -> Result<ResponseBody, RunError> {
         let path = path(&self.container, &self.options);
-        let opened = timeout(ENGINE_CALL_TIME_MAX, EngineLogConnection::open(&self.socket, &path)).await;
+        let opened = timeout(ENGINE_CALL_TIME_MAX, open_log(&self.socket, &path)).await;
         opened.map_err(|_| broken("did not send a log in time"))?
     }
 }
@@ -96,7 +92,7 @@ struct ContainerLogReader {
     task: TaskId,
     terminal: bool,
     source: ContainerLogSource,
-    exchange: EngineLogConnection,
+    exchange: ResponseBody,
     frames: LogFrameParser,
     delivered: DeliveredMessages,
 }
@@ -161,11 +157,11 @@ impl ContainerLogReader {
         loop {
             let follow = self.source.options.follow;
             let part = if follow {
-                self.exchange.part().await
+                self.exchange.chunk().await.transpose()
             } else {
                 // Without `follow`, the engine only sends existing lines and never waits for new output. A delay
                 // therefore means that the engine does not respond.
-                timeout(ENGINE_CALL_TIME_MAX, self.exchange.part())
+                timeout(ENGINE_CALL_TIME_MAX, self.exchange.chunk().map(Result::transpose))
                     .await
                     .map_err(|_| broken("stopped sending a log"))?
             };
@@ -231,69 +227,28 @@ fn broken(what: &str) -> RunError {
     EngineCallError::Unavailable(what.into()).into()
 }
 
-/// An HTTP request to the engine and its response. Data is only transferred while the response is being read.
-struct EngineLogConnection {
-    body: Incoming,
-    /// `None` after the engine has closed the connection. Data that it sent before can still be read.
-    connection: Option<HttpConnection>,
+/// Requests a log from the engine. Data is only transferred while the response is being read.
+async fn open_log(socket: &str, path: &str) -> Result<ResponseBody, RunError> {
+    let unavailable = |error: &dyn std::fmt::Display| broken(&format!("did not send a log: {error}"));
+    let stream = UnixStream::connect(socket).await.map_err(|error| unavailable(&error))?;
+    let request = Request::get(path)
+        .header("host", "docker")
+        .body(Empty::<Bytes>::new())
+        .map_err(|error| RunError::Fatal(format!("cannot request a log: {error}").into()))?;
+    let response = http_client::send(stream, request).await.map_err(|error| unavailable(&error))?;
+    let status = response.status();
+    if !status.is_success() {
+        return Err(
+            EngineCallError::Refused { status: status.as_u16(), message: refusal(response).await }.into()
+        );
+    }
+    Ok(response.into_body())
 }
 
-type HttpConnection = Pin<Box<Connection<TokioIo<UnixStream>, Empty<Bytes>>>>;
-
-impl EngineLogConnection {
-    async fn open(socket: &str, path: &str) -> Result<Self, RunError> {
-        let unavailable = |error: &dyn std::fmt::Display| broken(&format!("did not send a log: {error}"));
-        let stream = UnixStream::connect(socket).await.map_err(|error| unavailable(&error))?;
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(|error| unavailable(&error))?;
-        let mut connection = Some(Box::pin(connection));
-        let request = Request::get(path)
-            .header("host", "docker")
-            .body(Empty::<Bytes>::new())
-            .map_err(|error| RunError::Fatal(format!("cannot request a log: {error}").into()))?;
-        let answer = drive(&mut connection, sender.send_request(request))
-            .await
-            .map_err(|error| unavailable(&error))?;
-        let status = answer.status();
-        if !status.is_success() {
-            let message = drive(&mut connection, refusal(answer)).await;
-            return Err(EngineCallError::Refused { status: status.as_u16(), message }.into());
-        }
-        Ok(Self { body: answer.into_body(), connection })
-    }
-
-    async fn part(&mut self) -> Option<Result<Bytes, hyper::Error>> {
-        loop {
-            match drive(&mut self.connection, self.body.frame()).await? {
-                Ok(frame) => {
-                    if let Ok(part) = frame.into_data() {
-                        return Some(Ok(part));
-                    }
-                }
-                Err(error) => return Some(Err(error)),
-            }
-        }
-    }
-}
-
-/// Waits for `wanted` and drives the connection meanwhile, because hyper only transfers data while the connection is
-/// polled.
-async fn drive<T>(connection: &mut Option<HttpConnection>, wanted: impl Future<Output = T>) -> T {
-    let mut wanted = std::pin::pin!(wanted);
-    while let Some(moving) = connection {
-        tokio::select! {
-            biased;
-            done = &mut wanted => return done,
-            _ = moving => *connection = None,
-        }
-    }
-    wanted.await
-}
-
-async fn refusal(answer: Response<Incoming>) -> String {
-    let status = answer.status();
-    let body = Limited::new(answer.into_body(), ENGINE_DOCUMENT_BYTES_MAX).collect().await;
-    let bytes = body.map(|body| body.to_bytes()).unwrap_or_default();
+async fn refusal(response: Response<ResponseBody>) -> String {
+    let status = response.status();
+    let bytes =
+        http_client::receive(response, ENGINE_DOCUMENT_BYTES_MAX).await.unwrap_or_default().into_body();
     let json: Option<serde_json::Value> = serde_json::from_slice(&bytes).ok();
     let message = json.as_ref().and_then(|json| json.get("message")?.as_str());
     message.map_or_else(|| status.to_string(), |message| message.trim().into())

@@ -1,0 +1,165 @@
+//! Sends one HTTP/1.1 request on a connection that the caller has opened.
+//!
+//! The response drives its connection, so no background task is needed, and dropping the response closes the connection.
+//! Callers must limit the time.
+
+use std::error::Error;
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::upgrade::Upgraded;
+use hyper::{Request, Response};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Transfers the bytes of a connection while it is polled.
+pub type HttpConnection = BoxFuture<'static, hyper::Result<()>>;
+
+pub struct ResponseBody {
+    body: Incoming,
+    connection: Fuse<HttpConnection>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    #[error(transparent)]
+    Connection(Box<dyn Error + Send + Sync>),
+    #[error("the response is too large")]
+    TooLarge,
+}
+
+impl From<hyper::Error> for HttpError {
+    fn from(error: hyper::Error) -> Self {
+        Self::Connection(error.into())
+    }
+}
+
+/// Returns the response when its headers have arrived.
+pub async fn send<S, B>(stream: S, request: Request<B>) -> hyper::Result<Response<ResponseBody>>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    let (mut sender, connection) = start(stream).await?;
+    let mut connection = connection.fuse();
+    let response = drive(&mut connection, sender.send_request(request)).await?;
+    Ok(response.map(|body| ResponseBody { body, connection }))
+}
+
+/// Starts HTTP on a connection, for callers that poll the connection in a task of their own.
+pub async fn start<S, B>(stream: S) -> hyper::Result<(SendRequest<B>, HttpConnection)>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    B: Body<Data = Bytes> + Send + 'static,
+    B::Error: Into<Box<dyn Error + Send + Sync>>,
+{
+    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+    Ok((sender, Box::pin(connection.with_upgrades())))
+}
+
+/// Receives the whole body of a response.
+pub async fn receive(
+    response: Response<ResponseBody>,
+    bytes_max: usize,
+) -> Result<Response<Bytes>, HttpError> {
+    let (head, body) = response.into_parts();
+    if body.size_hint().lower() > bytes_max as u64 {
+        return Err(HttpError::TooLarge);
+    }
+    match Limited::new(body, bytes_max).collect().await {
+        Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+        Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLarge),
+        Err(error) => Err(HttpError::Connection(error)),
+    }
+}
+
+/// Returns the connection of a response with the status 101.
+pub async fn upgrade(mut response: Response<ResponseBody>) -> hyper::Result<Upgraded> {
+    let upgraded = hyper::upgrade::on(&mut response);
+    drive(&mut response.body_mut().connection, upgraded).await
+}
+
+/// If the connection fails, `wanted` returns the error.
+async fn drive<T>(connection: &mut Fuse<HttpConnection>, wanted: impl Future<Output = T>) -> T {
+    let mut wanted = pin!(wanted);
+    std::future::poll_fn(|context| {
+        let _ = connection.poll_unpin(context);
+        wanted.as_mut().poll(context)
+    })
+    .await
+}
+
+impl ResponseBody {
+    /// Returns the next bytes, or `None` at the end. Cancel safe.
+    pub async fn chunk(&mut self) -> hyper::Result<Option<Bytes>> {
+        while let Some(frame) = self.frame().await {
+            if let Ok(bytes) = frame?.into_data() {
+                return Ok(Some(bytes));
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Body for ResponseBody {
+    type Data = Bytes;
+    type Error = hyper::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
+        // The body returns the errors of the connection, and the data that has arrived before its end.
+        let _ = self.connection.poll_unpin(context);
+        Pin::new(&mut self.body).poll_frame(context)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::Empty;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_complete_responses_within_the_limit_are_received() {
+        #[rustfmt::skip]
+        let cases = [
+            ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc", Ok(&b"abc"[..])),
+            ("HTTP/1.0 200 OK\r\n\r\nabc",                      Ok(&b"abc"[..])),
+            ("HTTP/1.0 200 OK\r\n\r\nabcde",                    Err("too large")),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n",    Err("too large")),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nabc", Err("broken")),
+            ("HTTP/1.1 2000 OK\r\n\r\n",                        Err("broken")),
+            ("HTTP/1.0 200 OK\r\n",                             Err("broken")),
+            ("SSH-2.0-OpenSSH\r\n",                             Err("broken")),
+            ("",                                                Err("broken")),
+        ];
+        for (text, expected) in cases {
+            let (near, mut far) = tokio::io::duplex(1_024);
+            let server = async move {
+                assert!(far.read(&mut [0; 256]).await.unwrap() > 0);
+                far.write_all(text.as_bytes()).await.unwrap();
+            };
+            let client = async { receive(send(near, Request::new(Empty::new())).await?, 4).await };
+            let (result, ()) = tokio::join!(client, server);
+            let found = result.as_ref().map(|response| &response.body()[..]).map_err(|error| match error {
+                HttpError::TooLarge => "too large",
+                HttpError::Connection(_) => "broken",
+            });
+            assert_eq!(found, expected, "{text:?}");
+        }
+    }
+}
