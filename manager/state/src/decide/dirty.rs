@@ -75,7 +75,7 @@ impl DirtyObjects {
     }
 
     /// Marks the tasks that a job stops, or that can start again after it.
-    pub fn volume_job(&mut self, before: Option<&VolumeJob>, after: Option<&VolumeJob>) {
+    pub fn job(&mut self, before: Option<&VolumeJob>, after: Option<&VolumeJob>) {
         let [before, after] = [before, after].map(|job| job.is_some_and(VolumeJob::excludes_tasks));
         self.placement.copies |= before != after;
         self.copies |= after && !before;

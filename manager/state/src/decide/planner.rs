@@ -131,9 +131,7 @@ impl Planner {
             AppliedChange::VolumeCopy { before, after } => {
                 self.dirty.copy(before.as_deref(), after.as_deref())
             }
-            AppliedChange::VolumeJob { before, after } => {
-                self.dirty.volume_job(before.as_deref(), after.as_deref())
-            }
+            AppliedChange::VolumeJob { before, after } => self.dirty.job(before.as_deref(), after.as_deref()),
             AppliedChange::Attachment { after: Some(after), .. } => {
                 self.reports.written(after.id, after.node, &after.status)
             }
