@@ -60,7 +60,7 @@ mod tests {
             ("token SWMTKN-1-abc-def is wrong", "token SWMTKN-… is wrong"),
             ("'SWMKEY-1-a+b/c=' and SWMTKN-1-x", "'SWMKEY-…' and SWMTKN-…"),
             ("bad key -----BEGIN PRIVATE KEY-----\nabc", "bad key -----BEGIN…"),
-            ("two\nlines", "twolines"),
+            ("two\nlines", "two lines"),
         ];
         for (text, expected) in cases {
             assert_eq!(super::text(text), expected);

