@@ -90,7 +90,7 @@ impl AsFd for FileHandle {
     }
 }
 
-/// Removes a file or a whole folder that no task has used, if it exists. Other folders need `folder_helper::remove`.
+/// Removes a file or a whole folder that no task has used, if it exists. Other folders need `helper::remove`.
 pub fn remove(path: &Path) -> io::Result<()> {
     match unless_missing(fs::symlink_metadata(path))? {
         Some(found) if found.is_dir() => {

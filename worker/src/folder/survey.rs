@@ -29,7 +29,7 @@ struct SurveyWalk {
     linked: HashSet<(u64, u64)>,
 }
 
-/// The daemon must use `folder_helper::survey` instead.
+/// The daemon must use `helper::survey` instead.
 pub fn survey_in_this_process(folder: &Path) -> io::Result<FolderSurvey> {
     let (listing, fingerprint) = (Context::new(&SHA256), Context::new(&SHA256));
     let mut walk = SurveyWalk { disk_bytes: 0, entries: 0, listing, fingerprint, linked: HashSet::new() };

@@ -67,7 +67,7 @@ pub fn read(bytes: &[u8]) -> DecodedMessage {
 }
 
 impl DnsQuery {
-    /// Returns the requested name in lower case, as the module `mesh::names` expects it. Returns `None` if the name
+    /// Returns the requested name in lower case, as the module `names` expects it. Returns `None` if the name
     /// cannot belong to the cluster.
     pub fn name(&self) -> Option<String> {
         let mut name = String::with_capacity(self.query.name.len());
