@@ -4,6 +4,7 @@
 //! Callers must limit the time.
 
 use std::error::Error;
+use std::io;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
@@ -16,7 +17,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::Upgraded;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Transfers the bytes of a connection while it is polled.
 pub type HttpConnection = BoxFuture<'static, hyper::Result<()>>;
@@ -47,7 +48,7 @@ where
     B: Body<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let (mut sender, connection) = start(stream).await?;
+    let (mut sender, connection) = start(WriteFirst { stream, has_written: false }).await?;
     let mut connection = connection.fuse();
     let response = drive(&mut connection, sender.send_request(request)).await?;
     Ok(response.map(|body| ResponseBody { body, connection }))
@@ -126,12 +127,58 @@ impl Body for ResponseBody {
     }
 }
 
+/// Delays reads until the request has begun. Simple servers, such as a script with `nc`, respond without waiting for the
+/// request, and hyper would reject a response that arrives first.
+struct WriteFirst<S> {
+    stream: S,
+    has_written: bool,
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for WriteFirst<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.has_written { Pin::new(&mut self.stream).poll_read(context, buffer) } else { Poll::Pending }
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteFirst<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if !self.has_written {
+            self.has_written = true;
+            context.waker().wake_by_ref(); // the same task has tried to read
+        }
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use http_body_util::Empty;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[tokio::test]
+    async fn response_can_arrive_before_the_request() {
+        let (near, mut far) = tokio::io::duplex(1_024);
+        far.write_all(b"HTTP/1.1 204 No Content\n\n").await.unwrap();
+        assert_eq!(send(near, Request::new(Empty::new())).await.unwrap().status(), 204);
+    }
 
     #[tokio::test]
     async fn only_complete_responses_within_the_limit_are_received() {
