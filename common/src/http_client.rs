@@ -1,6 +1,7 @@
 //! Sends one HTTP/1.1 request on a connection that the caller has opened.
 //!
-//! The response drives its connection, so no background task is needed, and dropping the response closes the connection.
+//! Data is transferred while the caller reads the response, so no background task is needed. Dropping the response closes
+//! the connection.
 //! Callers must limit the time.
 
 use std::error::Error;

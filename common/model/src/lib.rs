@@ -2,7 +2,8 @@
 //!
 //! - `object`: the objects that the cluster stores. `engine_api`: their JSON form in Docker's API.
 //! - `policy`: the `swarm.*` labels of these objects, as types.
-//! - `wire`: messages between nodes. `member_state`: the result of gossip. `identity`: keys and certificates.
+//! - `wire`: messages between nodes. `identity`: keys and certificates.
+//! - `member_state`: whether gossip considers a node alive.
 //! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
 //! - `size`: parses sizes. `foreign_text`: cleans texts from other programs.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.

@@ -215,7 +215,7 @@ pub(super) fn reason(tables: &Tables, task: &Task, now: Timestamp) -> String {
         Some(TaskHold::RestartDelay { until }) => {
             format!("the restart delay ({} s left)", until.since(now).as_secs_f64().ceil())
         }
-        // Before a task is prepared, its progress is more helpful.
+        // Until the node has prepared the task, show the progress of this preparation instead.
         Some(TaskHold::Predecessor { .. }) if status.state == TaskState::Ready => {
             "the end of the old task".into()
         }
