@@ -7,7 +7,7 @@
 //! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
 //! - `size`: parses sizes. `foreign_text`: cleans texts from other programs.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
-//! - `time`, `random`, `error_chain`: times, random numbers and the text of errors.
+//! - `time`, `random`: times and random numbers. `error_chain`, `message_error`: the texts of errors.
 
 pub mod backoff;
 pub mod engine_api;
@@ -18,6 +18,7 @@ pub mod limits;
 #[cfg(any(test, feature = "testing"))]
 pub mod manual_clock;
 pub mod member_state;
+mod message_error;
 pub mod metrics;
 pub mod object;
 pub mod policy;
