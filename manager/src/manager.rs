@@ -33,7 +33,9 @@ use model::time::{Clock, Timestamp};
 use tokio::sync::watch;
 use tracing::debug;
 use transport::quic::KnownKeyLookup;
-use transport::{IncomingStream, PeerIdentity, StreamKind, Transport, TransportError, TransportStream};
+use transport::{
+    IncomingStream, OpenStreamError, PeerIdentity, StreamKind, Transport, TransportError, TransportStream,
+};
 
 use crate::api::ClusterControl;
 use crate::audit::{Audit, redact};
@@ -466,14 +468,13 @@ impl ManagerHandle {
     }
 
     /// Opens a stream to a node, which can also be this manager's own node.
-    async fn open_node(&self, node: NodeId, kind: StreamKind) -> Result<TransportStream, String> {
+    async fn open_node(&self, node: NodeId, kind: StreamKind) -> Result<TransportStream, OpenStreamError> {
         if node == self.forward.me {
-            let open = self.open_here.get().ok_or("the worker of this node has not started yet")?;
-            return open(kind).await.map_err(|error| Report(&error).to_string());
+            let open = self.open_here.get().ok_or(OpenStreamError::NotStarted)?;
+            return Ok(open(kind).await?);
         }
-        let member = self.gossip.member(node).ok_or("gossip does not know the node")?;
-        let opened = self.forward.transport.open(member.id.peer(), kind).await;
-        opened.map_err(|error| Report(&error).to_string())
+        let member = self.gossip.member(node).ok_or(OpenStreamError::UnknownNode)?;
+        Ok(self.forward.transport.open(member.id.peer(), kind).await?)
     }
 
     /// Applies the settings of the cluster object whenever it changes: snapshots, encryption at rest, timeouts, and the

@@ -4,14 +4,15 @@ use super::{SourceFile, Violations};
 
 /// The folder and the name of each crate, and the crates of the workspace on which it may depend.
 #[rustfmt::skip]
-const CRATES: [(&str, &str, &[&str]); 12] = [
+const CRATES: [(&str, &str, &[&str]); 13] = [
     ("common/model",     "model",         &[]),
     ("common",           "common",        &["model"]),
     ("common/transport", "transport",     &["model", "common"]),
     ("common/gossip",    "gossip",        &["model", "common", "transport"]),
     ("manager/state",    "cluster-state", &["model", "common"]), // `common` only in tests
-    ("manager/api",      "cluster-api",   &["model", "common", "transport", "cluster-state"]),
-    ("manager",          "manager",       &["model", "common", "transport", "gossip", "cluster-state", "cluster-api"]),
+    ("manager/volumes",  "cluster-volumes", &["model", "common", "transport"]),
+    ("manager/api",      "cluster-api",   &["model", "common", "transport", "cluster-state", "cluster-volumes"]),
+    ("manager",          "manager",       &["model", "common", "transport", "gossip", "cluster-state", "cluster-volumes", "cluster-api"]),
     ("worker/traffic",   "traffic",       &["model", "common", "transport"]),
     ("worker",           "worker",        &["model", "common", "transport", "traffic"]),
     ("cli/daemon",       "daemon",        &["model", "common", "transport", "gossip", "manager", "traffic", "worker"]),

@@ -30,7 +30,7 @@ use model::wire::session::GoodbyeReason;
 use tokio::sync::mpsc;
 use tracing::{error, info, warn};
 use transport::identity_file::{IdentityFile, LockedIdentity, StoredIdentity};
-use transport::{TransportStream, identity_file};
+use transport::{OpenStreamError, TransportStream, identity_file};
 
 use super::address::{self, NodeAddresses};
 use super::certificate::{self, CertificateRequestError};
@@ -542,9 +542,9 @@ impl ApiHost for NodeHost {
         worker_access::role(&*self.running()?)
     }
 
-    fn open_api(&self) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open_api(&self) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         Box::pin(async move {
-            let running = self.running().ok_or("this node is not running")?;
+            let running = self.running().ok_or(OpenStreamError::NoCluster)?;
             worker_access::open_api(&running).await
         })
     }

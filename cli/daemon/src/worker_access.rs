@@ -3,9 +3,8 @@
 
 use std::sync::Arc;
 
-use model::error_chain::Report;
 use model::object::AccessRole;
-use transport::{StreamKind, TransportStream};
+use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::running::RunningNode;
 
@@ -17,16 +16,16 @@ pub fn role(running: &RunningNode) -> Option<AccessRole> {
 
 /// Opens a stream for API requests to the leader, which has the newest state, or to another manager if the leader
 /// cannot be reached. Returns the reason if no manager can be reached.
-pub async fn open_api(running: &Arc<RunningNode>) -> Result<TransportStream, String> {
+pub async fn open_api(running: &Arc<RunningNode>) -> Result<TransportStream, OpenStreamError> {
     let open = running.opener();
     let leader = running.session.borrow().leader;
     let mut managers = running.managers();
     managers.sort_by_key(|manager| Some(manager.node) != leader);
-    let mut reason = "no manager is known".to_owned();
+    let mut reason = OpenStreamError::NoManager;
     for manager in managers {
         match open(manager, StreamKind::Api).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => reason = Report(&error).to_string(),
+            Err(error) => reason = error.into(),
         }
     }
     Err(reason)

@@ -5,7 +5,7 @@
 //! in `wire`.
 //!
 //! `traffic_tls` and `mux` connect the traffic processes of nodes over TCP. `tls` serves the API, whose clients are not
-//! nodes. `domain_tls` serves the domains of services.
+//! nodes. `domain_tls` serves the domains of services. `outside_http` sends requests to servers outside the cluster.
 
 pub mod blob_client;
 mod chain;
@@ -17,6 +17,7 @@ mod kind;
 #[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod mux;
+pub mod outside_http;
 pub mod quic;
 #[cfg(test)]
 mod test_identities;
@@ -107,6 +108,23 @@ pub enum TransportError {
     NotManager { node: NodeId, addr: SocketAddr },
     #[error("this node is closing its connections")]
     Closed,
+}
+
+/// Why a stream could not be opened to a node whose address had to be found first.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenStreamError {
+    #[error("this node is not in a cluster")]
+    NoCluster,
+    #[error("no manager is known")]
+    NoManager,
+    #[error("the worker of this node has not started yet")]
+    NotStarted,
+    #[error("gossip does not know the node")]
+    UnknownNode,
+    #[error("the node did not respond in time")]
+    Timeout,
+    #[error(transparent)]
+    Transport(#[from] TransportError),
 }
 
 /// Opens streams and sends datagrams to other nodes. Connections are created on demand, reused, and closed when idle.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use cluster_state::load::LoadQuery;
 use cluster_state::problems::{self, ProblemView};
 use cluster_state::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
+use cluster_volumes::VolumeNodes;
 use common::backup::BackupMeta;
 use common::blob::BlobFolder;
 use futures_util::future::BoxFuture;
@@ -31,7 +32,7 @@ use model::time::Timestamp;
 use model::wire::attach::AttachRequest;
 use model::wire::join::KnownManager;
 use model::wire::logs::LogRequest;
-use transport::{StreamKind, TransportStream};
+use transport::{OpenStreamError, TransportStream};
 
 use crate::audit::select::AuditFilter;
 use crate::http::error::{ApiError, ApiErrorKind, NO_LEADER};
@@ -109,8 +110,8 @@ pub trait ApiHost: Send + Sync + 'static {
 
     /// Opens a stream to a manager. On this stream, the manager handles one API request of a user of this node. If no
     /// stream can be opened, returns the reason.
-    fn open_api(&self) -> BoxFuture<'_, Result<TransportStream, String>> {
-        Box::pin(std::future::ready(Err("this node is not in a cluster".into())))
+    fn open_api(&self) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
+        Box::pin(std::future::ready(Err(OpenStreamError::NoCluster)))
     }
 
     /// Returns the server for requests that concern the process tasks of this node, or `None` outside a cluster.
@@ -123,7 +124,7 @@ pub trait ApiHost: Send + Sync + 'static {
 }
 
 /// Reads and changes the cluster through this manager.
-pub trait ClusterControl: Send + Sync + 'static {
+pub trait ClusterControl: VolumeNodes + 'static {
     /// Returns the state that this manager has applied, which may be outdated. Never waits.
     fn local_tables(&self) -> Tables;
 
@@ -190,7 +191,7 @@ pub trait ClusterControl: Send + Sync + 'static {
 
     /// Opens a stream to another node. On this stream, the node handles HTTP requests for its images and for the
     /// containers of its tasks. Requests from `cluster.sock` can concern all objects in its Docker Engine.
-    fn open_engine(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>>;
+    fn open_engine(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>>;
 
     /// Permits a node to request an image from this manager although none of its tasks needs the image, until the returned
     /// value is dropped.
@@ -200,12 +201,7 @@ pub trait ClusterControl: Send + Sync + 'static {
 
     /// Opens a stream to another node, or to the worker on this node. On this stream, the node accepts one connection to
     /// one of its tasks.
-    fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>>;
-
-    /// Opens a stream for an order about the volumes of a node.
-    fn open_volumes(&self, _node: NodeId, _: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
-        Box::pin(std::future::ready(Err("volumes are not supported".into())))
-    }
+    fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>>;
 
     /// Syncs a blob to the disks of a majority of the managers. Otherwise, returns the reasons of the managers.
     fn store_blob(&self, _: Bytes) -> BoxFuture<'_, Result<BlobDigest, String>> {

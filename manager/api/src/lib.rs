@@ -72,7 +72,6 @@ pub use host::{
     ApiHost, BlobCopies, ClusterControl, ContainerAttachment, ControlError, HostStatus, InitOptions,
     JoinOptions, LabFault, LocalState, LogsError, NodeFailure, RestoreOptions,
 };
-pub use http::client::HttpClient;
 pub use http::error::{self, ApiError};
 pub use http::json as request_json;
 pub use payload::rotation as rotation_rules;
@@ -82,4 +81,3 @@ pub use process::ProcessTaskServer;
 pub use server::{ApiServer, TaskListener, serve};
 pub use stack::offline::check_stack;
 pub use stack::plan as stack_rules;
-pub use volume::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};

@@ -16,6 +16,7 @@ use model::object::{Node, NodeId, NodeState};
 use serde_json::Value;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
+use transport::OpenStreamError;
 
 use crate::context::ApiContext;
 use crate::engine::exchange::{exchange, start_http, with_uri};
@@ -107,8 +108,8 @@ impl NodeEngines {
         mark_cluster_view(request.headers_mut());
         let opened = timeout(ENGINE_STREAM_OPEN_WAIT, self.control.open_engine(node)).await;
         let stream = opened
-            .unwrap_or_else(|_| Err("the node did not respond in time".into()))
-            .map_err(ApiError::unavailable)?;
+            .unwrap_or(Err(OpenStreamError::Timeout))
+            .map_err(|error| ApiError::unavailable(error.to_string()))?;
         let failed = |error: hyper::Error| ApiError::unavailable(Report(&error).to_string());
         let sender =
             start_http(tokio::io::join(stream.recv, stream.send), &self.tasks).await.map_err(failed)?;

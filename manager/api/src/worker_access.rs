@@ -51,7 +51,8 @@ pub(crate) async fn forward_to_manager(context: &ApiContext, mut call: ApiCall) 
         ApiError::new(StatusCode::BAD_GATEWAY, format!("cannot forward the request to a manager: {reason}"))
     };
     let opened = timeout(NODE_API_OPEN_WAIT, context.host.open_api()).await;
-    let stream = opened.unwrap_or_else(|_| Err("no manager responded in time".into())).map_err(failed)?;
+    let opened = opened.map_err(|_| failed("no manager responded in time".into()))?;
+    let stream = opened.map_err(|error| failed(error.to_string()))?;
     let headers = call.request.headers_mut();
     headers.insert(USER_HEADER, user_header(&call.caller.who));
     if let CallerIdentity::Task { grant, .. } = call.caller.who {

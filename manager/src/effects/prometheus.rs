@@ -4,15 +4,17 @@
 
 use std::time::Duration;
 
-use http_body_util::Full;
+use bytes::Bytes;
 use hyper::{Request, Uri, header};
+use model::error_chain::Report;
 use model::foreign_text;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::timeout;
 use tracing::warn;
+use transport::outside_http::OutsideClient;
 
-use crate::api::{ClusterControl, HttpClient};
+use crate::api::ClusterControl;
 use crate::rollout::QueryCheck;
 use crate::store::Tables;
 
@@ -42,16 +44,16 @@ fn server(tables: &Tables) -> Result<Uri, String> {
 pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, String> {
     let server = server(&control.local_tables())?;
     let host = server.authority().map_or("", |authority| authority.as_str());
-    let request = Request::post(format!("{}/api/v1/query", server.path().trim_end_matches('/')))
-        .header(header::HOST, host)
-        .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
-        .body(Full::from(format!("query={}", utf8_percent_encode(query, NON_ALPHANUMERIC))))
-        .map_err(|error| error.to_string())?;
-    let uses_tls = server.scheme_str() == Some("https");
-    let client = if uses_tls { HttpClient::with_tls("").await? } else { HttpClient::default() };
-    let response = timeout(QUERY_TIME_MAX, client.send(&server, request, RESPONSE_BYTES_MAX)).await;
-    let response = response.unwrap_or_else(|_| Err("timed out".into()));
-    let response = response.map_err(|error| format!("no response from {host}: {error}"))?;
+    let scheme = server.scheme_str().unwrap_or("http");
+    let request =
+        Request::post(format!("{scheme}://{host}{}/api/v1/query", server.path().trim_end_matches('/')))
+            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
+            .body(Bytes::from(format!("query={}", utf8_percent_encode(query, NON_ALPHANUMERIC))))
+            .map_err(|error| error.to_string())?;
+    let client = OutsideClient::for_server(&server).await.map_err(|error| error.to_string())?;
+    let response = timeout(QUERY_TIME_MAX, client.send(request, RESPONSE_BYTES_MAX)).await;
+    let response = response.map_err(|_| format!("no response from {host}: timed out"))?;
+    let response = response.map_err(|error| format!("no response from {host}: {}", Report(&error)))?;
     match serde_json::from_slice(response.body()) {
         Ok(document) => number(&document),
         Err(_) => {

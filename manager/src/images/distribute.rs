@@ -27,7 +27,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
-use transport::{StreamKind, TransportStream};
+use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::engines::{self, ContentCache, FoundImage};
 use super::senders::{self, HolderState, ImageHolder, NextSender, next_sender};
@@ -68,7 +68,8 @@ pub(crate) trait ImageNodes: Send + Sync {
     fn catch_up(&self) -> BoxFuture<'_, bool>;
 
     /// Opens a stream to a node, which can also be this manager's own node.
-    fn open(&self, node: NodeId, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>>;
+    fn open(&self, node: NodeId, kind: StreamKind)
+    -> BoxFuture<'_, Result<TransportStream, OpenStreamError>>;
 
     fn background(&self) -> &BackgroundTasks;
 }
@@ -389,9 +390,9 @@ impl Drop for FetchPermit {
 async fn send_from(nodes: &dyn ImageNodes, sender: NodeId, order: &ImageSendOrder) -> ImageSendResult {
     let failed = |reason: String| ImageSendResult::Failed { reason };
     let opened = timeout(ENGINE_STREAM_OPEN_WAIT, nodes.open(sender, StreamKind::ImageSend)).await;
-    let mut stream = match opened.unwrap_or_else(|_| Err("the node did not respond in time".into())) {
+    let mut stream = match opened.unwrap_or(Err(OpenStreamError::Timeout)) {
         Ok(stream) => stream,
-        Err(reason) => return failed(reason),
+        Err(error) => return failed(error.to_string()),
     };
     let exchange = async {
         write_message(&mut stream.send, order).await?;

@@ -20,7 +20,7 @@ use model::time::Timestamp;
 use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, timeout};
-use transport::{StreamKind, TransportStream};
+use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::distribute::{ImageDistributor, ImageNodes, RefusedImageRequest};
 use crate::store::Tables;
@@ -196,7 +196,11 @@ impl ImageNodes for FakeNodes {
         std::future::ready(!self.lacks_leader).boxed()
     }
 
-    fn open(&self, node: NodeId, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open(
+        &self,
+        node: NodeId,
+        kind: StreamKind,
+    ) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         let (near, far) = tokio::io::duplex(64 << 10);
         let fake = self.clone();
         match kind {

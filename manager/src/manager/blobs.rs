@@ -167,7 +167,7 @@ impl ManagerHandle {
         if !self.reachable(node) {
             return Err("the manager is unreachable".into());
         }
-        self.open_node(node, StreamKind::Blob).await
+        self.open_node(node, StreamKind::Blob).await.map_err(|error| error.to_string())
     }
 
     fn members(&self) -> Vec<NodeId> {

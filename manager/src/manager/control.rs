@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use cluster_volumes::VolumeNodes;
 use common::frame::write_message;
 use futures_util::future::BoxFuture;
 use gossip::GossipNode;
@@ -19,7 +20,7 @@ use model::object::{FeatureLevel, Node, NodeId, NodeState, Version};
 use model::random::SystemRandom;
 use model::time::Timestamp;
 use model::wire::logs::LogRequest;
-use transport::{StreamKind, TransportStream};
+use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::ManagerHandle;
 use crate::api::{BlobCopies, ClusterControl, ControlError, LogsError};
@@ -29,6 +30,20 @@ use crate::decide::liveness;
 use crate::forward::ForwardError;
 use crate::load::LoadQuery;
 use crate::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
+
+impl VolumeNodes for ManagerHandle {
+    fn hostname(&self, node: NodeId) -> String {
+        self.local_tables().hostname_or_id(node)
+    }
+
+    fn open_volumes(
+        &self,
+        node: NodeId,
+        kind: StreamKind,
+    ) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
+        Box::pin(self.open_node(node, kind))
+    }
+}
 
 impl ClusterControl for ManagerHandle {
     fn local_tables(&self) -> Tables {
@@ -124,7 +139,8 @@ impl ClusterControl for ManagerHandle {
     ) -> BoxFuture<'_, Result<TransportStream, LogsError>> {
         Box::pin(async move {
             let failed = |reason| LogsError { node, reason };
-            let mut stream = self.open_node(node, StreamKind::Logs).await.map_err(failed)?;
+            let mut stream =
+                self.open_node(node, StreamKind::Logs).await.map_err(|error| failed(error.to_string()))?;
             write_message(&mut stream.send, &request)
                 .await
                 .map_err(|error| failed(Report(&error).to_string()))?;
@@ -132,16 +148,12 @@ impl ClusterControl for ManagerHandle {
         })
     }
 
-    fn open_engine(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open_engine(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         Box::pin(self.open_node(node, StreamKind::Engine))
     }
 
     fn permit_fetch(&self, node: NodeId, image: &str) -> Box<dyn Send> {
         Box::new(self.images.permit_fetch(node, image))
-    }
-
-    fn open_volumes(&self, node: NodeId, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
-        Box::pin(self.open_node(node, kind))
     }
 
     fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, Result<BlobDigest, String>> {
@@ -157,7 +169,7 @@ impl ClusterControl for ManagerHandle {
         Box::pin(async { drop(self.fetch_missing(digests).await) })
     }
 
-    fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         Box::pin(self.open_node(node, StreamKind::Mesh))
     }
 

@@ -7,7 +7,7 @@ use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
 use model::object::NodeId;
-use transport::{StreamKind, TransportStream};
+use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::ManagerHandle;
 use crate::images::{ImageNodes, RefusedImageRequest};
@@ -26,7 +26,11 @@ impl ImageNodes for ManagerHandle {
         Box::pin(async { self.forward.catch_up().await.is_ok() })
     }
 
-    fn open(&self, node: NodeId, kind: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open(
+        &self,
+        node: NodeId,
+        kind: StreamKind,
+    ) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         Box::pin(self.open_node(node, kind))
     }
 

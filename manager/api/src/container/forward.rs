@@ -15,6 +15,7 @@ use model::policy::access::ACCESS_LABEL;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 use tokio::time::timeout;
+use transport::OpenStreamError;
 
 use crate::container_id::join_exec_id;
 use crate::context::{ApiCall, ApiContext};
@@ -182,7 +183,7 @@ async fn forward_to_node(
     let version = call.target.version.map(|version| format!("/v{version}")).unwrap_or_default();
     let request = with_uri(call.request, &(version + &found.uri))?;
     let opened = timeout(ENGINE_STREAM_OPEN_WAIT, control.open_engine(found.node.id)).await;
-    let stream = opened.unwrap_or_else(|_| Err("it did not respond in time".into())).map_err(|reason| {
+    let stream = opened.unwrap_or(Err(OpenStreamError::Timeout)).map_err(|reason| {
         ApiError::unavailable(format!("cannot connect to node {name}, which runs the container: {reason}"))
     })?;
     let failed = |error: hyper::Error| {

@@ -13,7 +13,7 @@ use model::limits::ENGINE_STREAM_OPEN_WAIT;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use transport::TransportStream;
+use transport::{OpenStreamError, TransportStream};
 
 use crate::engine::exchange::{mark, start_http};
 use crate::http::body::empty_body;
@@ -42,7 +42,7 @@ impl NodeEngineError {
 }
 
 /// Result of opening a stream to the Docker Engine of a node.
-type OpenedStream = Result<TransportStream, String>;
+type OpenedStream = Result<TransportStream, OpenStreamError>;
 
 /// Sends a request without a body to the Docker Engine of a node, over the stream that `opening` provides. Returns the
 /// JSON document in the response. The size of the document and the total time are limited.
@@ -71,7 +71,8 @@ pub async fn open(
     tasks: &BackgroundTasks,
 ) -> Result<Response<Incoming>, NodeEngineError> {
     let opened = timeout(ENGINE_STREAM_OPEN_WAIT, opening).await;
-    let stream = opened.unwrap_or_else(|_| Err("the node did not respond in time".into())).map_err(failed)?;
+    let stream =
+        opened.unwrap_or(Err(OpenStreamError::Timeout)).map_err(|error| failed(error.to_string()))?;
     let broken = |error: hyper::Error| failed(Report(&error).to_string());
     let mut sender = start_http(tokio::io::join(stream.recv, stream.send), tasks).await.map_err(broken)?;
     let mut request = Request::new(empty_body());

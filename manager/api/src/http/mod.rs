@@ -1,7 +1,6 @@
 //! HTTP building blocks without any knowledge of the cluster: requests, responses, errors and limits.
 
 pub(crate) mod body;
-pub(crate) mod client;
 pub(crate) mod connection;
 pub mod error;
 pub(crate) mod filter;

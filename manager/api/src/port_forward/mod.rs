@@ -104,7 +104,7 @@ pub async fn open(
     };
     let failed = |error: MessageError| Report(&error).to_string();
     let exchange = async {
-        let mut stream = control.open_mesh(node).await?;
+        let mut stream = control.open_mesh(node).await.map_err(|error| error.to_string())?;
         write_message(&mut stream.send, &request).await.map_err(failed)?;
         match expect_message(&mut stream.recv, MESH_ANSWER_BYTES_MAX).await.map_err(failed)? {
             MeshResponse::Open => Ok(stream),

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::store::Tables;
+use cluster_volumes::NodeOrder;
 use futures_util::future::join_all;
 use model::object::node::NodeProblemKind;
 use model::object::service::RuntimeKind;
@@ -13,7 +14,6 @@ use tokio::time::timeout;
 
 use super::host_paths::{FoundPaths, host_paths};
 use crate::host::ClusterControl;
-use crate::volume::NodeOrder;
 
 /// How long a node can take to respond. After this time, it is unknown which paths the node has.
 const FIND_WAIT: Duration = Duration::from_secs(10);

@@ -9,6 +9,7 @@ use cluster_state::load::{LeaderLoad, LoadQuery};
 use cluster_state::store::{
     ClusterStore, ObjectWrite, Proposal, ProposedChange, RaftLeaderTerm, Rejection, Tables,
 };
+use cluster_volumes::VolumeNodes;
 use common::clock::SystemClock;
 use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
@@ -33,7 +34,7 @@ use model::wire::join::KnownManager;
 use model::wire::logs::LogRequest;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
 use tokio::sync::{Notify, mpsc};
-use transport::{IncomingStream, PeerIdentity, StreamKind, TransportStream};
+use transport::{IncomingStream, OpenStreamError, PeerIdentity, StreamKind, TransportStream};
 
 use super::api::{
     ApiError, ApiHost, ClusterControl, ControlError, HostStatus, InitOptions, JoinOptions, LabFault,
@@ -157,12 +158,22 @@ fn node_that_finds(found: FoundData, tasks: &BackgroundTasks) -> TransportStream
     TransportStream { send: Box::new(send), recv: Box::new(recv) }
 }
 
-impl ClusterControl for FakeCluster {
-    fn open_volumes(&self, node: NodeId, _: StreamKind) -> BoxFuture<'_, Result<TransportStream, String>> {
-        let found = self.found_data.lock().unwrap().get(&node).copied();
-        async move { Ok(node_that_finds(found.ok_or("no response")?, &self.tasks)) }.boxed()
+impl VolumeNodes for FakeCluster {
+    fn hostname(&self, node: NodeId) -> String {
+        self.local_tables().hostname_or_id(node)
     }
 
+    fn open_volumes(
+        &self,
+        node: NodeId,
+        _: StreamKind,
+    ) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
+        let found = self.found_data.lock().unwrap().get(&node).copied();
+        async move { Ok(node_that_finds(found.ok_or(OpenStreamError::UnknownNode)?, &self.tasks)) }.boxed()
+    }
+}
+
+impl ClusterControl for FakeCluster {
     fn local_tables(&self) -> Tables {
         self.store.snapshot()
     }
@@ -242,10 +253,10 @@ impl ClusterControl for FakeCluster {
         .boxed()
     }
 
-    fn open_engine(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open_engine(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         async move {
             let server = self.containers.lock().unwrap().get(&node).cloned();
-            let server = server.ok_or("the node is unavailable")?;
+            let server = server.ok_or(OpenStreamError::UnknownNode)?;
             let (near, far) = tokio::io::duplex(64 << 10);
             let stream = |io| {
                 let (recv, send) = tokio::io::split(io);
@@ -265,8 +276,8 @@ impl ClusterControl for FakeCluster {
         .boxed()
     }
 
-    fn open_mesh(&self, _: NodeId) -> BoxFuture<'_, Result<TransportStream, String>> {
-        async { Err("the node is unavailable".into()) }.boxed()
+    fn open_mesh(&self, _: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
+        async { Err(OpenStreamError::UnknownNode) }.boxed()
     }
 
     fn new_join_token(&self, _: &Authority) -> Result<Sensitive, ControlError> {
@@ -446,9 +457,9 @@ impl ApiHost for FakeHost {
         *self.access.lock().unwrap()
     }
 
-    fn open_api(&self) -> BoxFuture<'_, Result<TransportStream, String>> {
+    fn open_api(&self) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
         async move {
-            let streams = self.manager_streams.lock().unwrap().clone().ok_or("no manager is running")?;
+            let streams = self.manager_streams.lock().unwrap().clone().ok_or(OpenStreamError::NoManager)?;
             let node = self.status.lock().unwrap().node.expect("the node is in a cluster");
             let (near, far) = tokio::io::duplex(64 << 10);
             let stream = |io| {
@@ -461,7 +472,7 @@ impl ApiHost for FakeHost {
                 kind: StreamKind::Api,
                 stream: stream(far),
             };
-            streams.send(incoming).await.map_err(|_| "the manager has stopped")?;
+            streams.send(incoming).await.map_err(|_| OpenStreamError::NoManager)?;
             Ok(stream(near))
         }
         .boxed()

@@ -98,7 +98,7 @@ async fn connections_to_tasks_are_refused_with_a_reason() {
     #[rustfmt::skip]
     let cases = [ // response, status, text
         (idle, 503, "cannot connect to port 80 of web: no task is running on an available node"),
-        (connect("services/web/connect?port=80").await, 503, "the node is unavailable"),
+        (connect("services/web/connect?port=80").await, 503, "gossip does not know the node"),
         (connect("tasks/web.1/connect?port=80").await,  503, "cannot connect to port 80 of web.1: web.1."),
         (connect("services/web/connect?port=0").await,  400, "invalid port '0'"),
         (connect("services/web/connect").await,         400, "invalid port ''"),

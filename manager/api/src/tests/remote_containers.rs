@@ -161,7 +161,10 @@ async fn unavailable_containers_are_reported_with_the_reason() {
     let error = async || task.api.get("/containers/web.1/json").await.error();
     let (status, sentence) = error().await;
     assert_eq!(status, 503);
-    assert_eq!(sentence, "cannot connect to node host-2, which runs the container: the node is unavailable");
+    assert_eq!(
+        sentence,
+        "cannot connect to node host-2, which runs the container: gossip does not know the node"
+    );
 
     task.serve(EngineSettings::default());
     let (status, sentence) = error().await;

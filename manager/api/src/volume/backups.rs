@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use cluster_state::decide::volume_jobs::{self, JobRequest, backup, restore};
 use cluster_state::store::Tables;
+use cluster_volumes::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError, NodeOrder};
 use common::backup::age_key::AGE_HEADER_BYTES_MAX;
 use model::engine_api::volume::{StoredBackup, VolumeRequest};
 use model::object::backup_name::BackupName;
@@ -24,7 +25,7 @@ use zeroize::Zeroizing;
 
 use super::inspect::NodeFindings;
 use super::targets::in_time;
-use super::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, jobs, new_copy, select_copy};
+use super::{jobs, new_copy, select_copy};
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
@@ -96,10 +97,10 @@ pub(crate) async fn download(context: &ApiContext, call: ApiCall) -> ApiResult {
                     }
                 }
             }
-            Ok::<(), String>(())
+            Ok::<(), BackupStorageError>(())
         };
         if let Err(reason) = sending.await {
-            warn!(backup = %name, reason, "download of a backup failed");
+            warn!(backup = %name, %reason, "download of a backup failed");
             let _ = sender.send(Err(reason.into())).await; // the client may have disconnected
         }
     });
@@ -128,8 +129,10 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
         |reason: String| ApiError::conflict(format!("cannot restore the {}: {reason}", selected.data));
     let mut order = NodeOrder::send(&*control, selected.node, &VolumeOrder::Backup(BackupOrder::Key))
         .await
-        .map_err(refused)?;
-    let VolumeReport::Key(node_key) = order.next_in_time().await.map_err(refused)? else {
+        .map_err(|error| refused(error.to_string()))?;
+    let VolumeReport::Key(node_key) =
+        order.next_in_time().await.map_err(|error| refused(error.to_string()))?
+    else {
         return Err(refused("unexpected response from its node".into()));
     };
     let findings = NodeFindings::of(&*control, &control.read().await?, &selected.data).await?;

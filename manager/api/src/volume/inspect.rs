@@ -1,21 +1,15 @@
 //! Queries nodes for the data that they really have.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use cluster_state::store::Tables;
+use cluster_volumes::inspect_data;
 use futures_util::future::try_join_all;
 use model::object::data_stamp::{DataFault, FoundData};
 use model::object::{LocalData, NodeId, VolumeCopy};
-use model::wire::volumes::{VolumeOrder, VolumeReport};
-use tokio::time::timeout;
 
-use super::NodeOrder;
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
-
-/// How long a node can take to look at a volume or folder.
-const INSPECT_WAIT: Duration = Duration::from_secs(15);
 
 /// What the ready nodes with a current copy of some data have found.
 pub(super) struct NodeFindings(BTreeMap<NodeId, FoundData>);
@@ -65,17 +59,4 @@ pub(super) async fn inspect(
         }
     }
     Ok(FoundData::Missing)
-}
-
-pub async fn inspect_data(
-    control: &dyn ClusterControl,
-    node: NodeId,
-    data: LocalData,
-    adopts: bool,
-) -> Result<FoundData, String> {
-    let mut order = NodeOrder::send(control, node, &VolumeOrder::Inspect { data, adopts }).await?;
-    match timeout(INSPECT_WAIT, order.next()).await.map_err(|_| "its node did not respond in time")?? {
-        VolumeReport::Found(found) => Ok(found),
-        _ => Err("unexpected response from its node".into()),
-    }
 }

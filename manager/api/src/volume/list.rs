@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster_state::decide::place::policy_of;
 use cluster_state::decide::volume_jobs::{self, CopyUser};
 use cluster_state::store::Tables;
+use cluster_volumes::{NodeOrder, NodeOrderError};
 use futures_util::future::join_all;
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
@@ -13,7 +14,7 @@ use model::policy::data::LostDataPolicy;
 use model::time::Timestamp;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
 
-use super::{NodeOrder, jobs, kind};
+use super::{jobs, kind};
 use crate::context::{ApiCall, ApiContext, ClusterView};
 use crate::host::ClusterControl;
 use crate::http::response::{self, ApiResult};
@@ -63,7 +64,7 @@ async fn measure(
                 sizes.push(((node, name), bytes));
             }
         }
-        Ok::<(), String>(())
+        Ok::<(), NodeOrderError>(())
     };
     let _ = tokio::time::timeout(MEASURE_WAIT, measuring).await;
     sizes

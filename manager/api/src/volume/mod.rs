@@ -1,25 +1,19 @@
 //! Endpoints `/swarm/x/volumes`: which node has the data of tasks, and how to continue if this node is lost.
 //!
-//! `list` shows the copies, `jobs` moves and clones them, and `remove` deletes them. `order` sends orders to nodes.
+//! `list` shows the copies, `jobs` moves and clones them, and `remove` deletes them.
 //! `recover` selects the current copy, after `inspect` has queried the nodes. `rejoin` handles machines that have joined again.
-//! `backups` lists, starts and restores backups. `targets` defines their places, which `storage` and `s3` access.
+//! `backups` lists, starts and restores backups. `targets` defines their places.
 //!
-//! Not here: the volumes of the Docker Engines (`cluster_view`), and where a task runs because of its data
-//! (`cluster_state::decide`).
+//! Not here: orders to nodes and S3 (`cluster_volumes`), the volumes of the Docker Engines (`cluster_view`), and where a
+//! task runs because of its data (`cluster_state::decide`).
 
 pub(crate) mod backups;
 mod inspect;
 mod jobs;
 mod list;
-mod order;
 mod recover;
 mod rejoin;
 mod remove;
-mod s3;
-mod s3_request;
-#[cfg(test)]
-mod s3_test;
-mod storage;
 pub(crate) mod targets;
 
 use std::collections::BTreeSet;
@@ -33,14 +27,11 @@ use model::object::project::ProjectFolderName;
 use model::object::{LocalData, Node, NodeId, Task, VolumeCopy, VolumeCopyId, closest_word};
 use model::random::SystemRandom;
 
-pub use self::inspect::inspect_data;
 pub(crate) use self::jobs::{cancel, inspect_job, start_clone, start_move};
 pub(crate) use self::list::list;
-pub use self::order::NodeOrder;
 pub(crate) use self::recover::{accept, recover, release};
 pub(crate) use self::rejoin::recover_all;
 pub(crate) use self::remove::remove;
-pub use self::storage::{BACKUP_PART_BYTES, BackupStorage};
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 use crate::lookup;

@@ -5,6 +5,7 @@
 
 use cluster_state::decide::volume_jobs;
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use cluster_volumes::NodeOrder;
 use model::engine_api::volume::VolumeRequest;
 use model::object::data_stamp::{DataFault, ExpectedData, FoundData};
 use model::object::lease::leased_data;
@@ -18,7 +19,7 @@ use model::time::Timestamp;
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
 use super::inspect::{NodeFindings, inspect};
-use super::{NodeOrder, copies, find, list, new_copy, ready_node, users, write};
+use super::{copies, find, list, new_copy, ready_node, users, write};
 use crate::access::caller::ApiCaller;
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;

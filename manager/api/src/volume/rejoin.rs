@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use cluster_volumes::NodeOrder;
 use model::engine_api::volume::VolumeRequest;
 use model::object::backup_target::BackupLocation;
 use model::object::data_stamp::FoundData;
@@ -13,7 +14,7 @@ use model::random::SystemRandom;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
 
 use super::inspect::inspect;
-use super::{NodeOrder, ready_node};
+use super::ready_node;
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;
@@ -92,7 +93,9 @@ async fn targets_on_machine(
         }
         let find = VolumeOrder::FindPaths { paths: vec![path.clone()] };
         let found = async { NodeOrder::send(control, node.id, &find).await?.next_in_time().await };
-        if found.await.map_err(ApiError::conflict)? == VolumeReport::Paths(vec![true]) {
+        if found.await.map_err(|error| ApiError::conflict(error.to_string()))?
+            == VolumeReport::Paths(vec![true])
+        {
             targets.insert(name.clone());
         }
     }

@@ -8,12 +8,13 @@ use std::time::Duration;
 
 use cluster_state::decide::volume_jobs::{self, tasks_using};
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use cluster_volumes::NodeOrder;
 use model::engine_api::volume::VolumeRequest;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::{LocalData, NodeId, Service, TaskSlot, VolumeCopy};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 
-use super::{NodeOrder, select_copy};
+use super::select_copy;
 use crate::context::{ApiCall, ApiContext, change};
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;

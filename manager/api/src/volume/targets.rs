@@ -5,13 +5,13 @@
 use std::time::Duration;
 
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use cluster_volumes::{BackupStorage, BackupStorageError};
 use common::backup::age_key::PublicBackupKey;
 use model::engine_api::volume::BackupTargetSpec;
 use model::object::Cluster;
 use model::object::backup_target::{BackupLocation, BackupTarget, S3Location};
 use model::object::volume::is_volume_name;
 
-use super::BackupStorage;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
@@ -83,11 +83,14 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 /// Waits for an access to a target for as long as a request can take.
 pub(super) async fn in_time<T>(
     name: &str,
-    access: impl Future<Output = Result<T, String>>,
+    access: impl Future<Output = Result<T, BackupStorageError>>,
 ) -> Result<T, ApiError> {
-    let result =
-        tokio::time::timeout(TARGET_WAIT, access).await.unwrap_or(Err("it did not respond in time".into()));
-    result.map_err(|reason| ApiError::conflict(format!("cannot read the backup target {name}: {reason}")))
+    let reason = match tokio::time::timeout(TARGET_WAIT, access).await {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => "it did not respond in time".into(),
+    };
+    Err(ApiError::conflict(format!("cannot read the backup target {name}: {reason}")))
 }
 
 fn cluster(tables: &Tables) -> Result<&Cluster, ApiError> {

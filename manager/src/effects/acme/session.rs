@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_state::http::orders::OrderFailure;
-use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, Uri, header};
 use model::identity::domain::AcmeKey;
 use model::object::http::AcmeAccount;
 use serde_json::{Value, json};
+use transport::outside_http::OutsideClient;
 
 use super::responses::{document, has_status, header_text, location, rejection, text};
-use crate::api::HttpClient;
 
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of attempts for a request whose nonce the server rejects.
@@ -23,7 +22,7 @@ const POLL_PAUSE_MIN: Duration = Duration::from_millis(200);
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub struct AcmeSession {
-    client: HttpClient,
+    client: OutsideClient,
     pub key: AcmeKey,
     pub directory: Value,
     account_url: Option<String>,
@@ -34,7 +33,7 @@ impl AcmeSession {
     /// Finds the account of the key, or creates it.
     pub async fn open(account: &AcmeAccount) -> Result<Self, OrderFailure> {
         let key = AcmeKey::from_pem(account.key_pem.reveal()).ok_or("the key of the account is damaged")?;
-        let client = HttpClient::with_tls(&account.roots_pem).await?;
+        let client = OutsideClient::with_tls(&account.roots_pem).await.map_err(|error| error.to_string())?;
         let mut session = Self { client, key, directory: Value::Null, account_url: None, nonce: None };
         session.directory = document(&session.send(Method::GET, &account.directory, String::new()).await?);
         let url = text(&session.directory["newAccount"])?;
@@ -86,13 +85,12 @@ impl AcmeSession {
         let host = url.authority().map_or("", |authority| authority.as_str());
         let request = Request::builder()
             .method(method)
-            .uri(url.path_and_query().map_or("/", |path| path.as_str()))
-            .header(header::HOST, host)
+            .uri(&url)
             .header(header::USER_AGENT, "swarm")
             .header(header::CONTENT_TYPE, "application/jose+json")
-            .body(Full::new(Bytes::from(body)))
+            .body(Bytes::from(body))
             .map_err(|error| error.to_string())?;
-        let response = self.client.send(&url, request, RESPONSE_BYTES_MAX).await;
+        let response = self.client.send(request, RESPONSE_BYTES_MAX).await;
         let response = response.map_err(|error| format!("{host} did not respond: {error}"))?;
         self.nonce = header_text(&response, "replay-nonce");
         // A rate limit can also apply to the directory and to nonces.

@@ -1,6 +1,7 @@
 //! Carries out backups and restores. The encrypted data passes through the leader, so that no worker needs the credentials
 //! of a target, or can read or delete the backups of other nodes.
 
+use cluster_volumes::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
 use model::object::backup_name::BackupName;
 use model::object::volume_job::RestoreJob;
 use model::policy::backup::BackupMode;
@@ -8,8 +9,7 @@ use model::wire::backups::{BackupOrder, RestoredVolume};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::Instant;
 
-use super::{JobRunner, PROGRESS_PERIOD};
-use crate::api::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
+use super::{JobRunner, PROGRESS_PERIOD, VolumeJobFailure};
 use crate::decide::volume_jobs::{JobStep, StoredJob, backup, restore, restored_stamp};
 
 /// Maximum number of old backups that are deleted after one backup. The next backup deletes further ones.
@@ -22,7 +22,7 @@ impl JobRunner {
         target: &str,
         mode: BackupMode,
         is_scheduled: bool,
-    ) -> Result<JobStep, String> {
+    ) -> Result<JobStep, VolumeJobFailure> {
         let tables = self.control.local_tables();
         let (target, name) = (backup::target(&tables, target)?, backup::name(stored, stored.job.since)?);
         let (storage, folder) =
@@ -68,7 +68,8 @@ impl JobRunner {
                 .prune(&storage, stored, &name, backups.into_iter().map(|(name, _)| name).collect())
                 .await;
             // Credentials that cannot delete protect the backups, so this is no failure.
-            pruned.unwrap_or_else(|reason| tracing::warn!(backup = %name, reason, "old backups not deleted"));
+            pruned
+                .unwrap_or_else(|reason| tracing::warn!(backup = %name, %reason, "old backups not deleted"));
         }
         Ok(JobStep::Finish { copied_at: stored.job.since })
     }
@@ -79,7 +80,7 @@ impl JobRunner {
         stored: &StoredJob,
         newest: &BackupName,
         backups: Vec<BackupName>,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeJobFailure> {
         // The labels can have changed since the start. Without them, nothing is deleted.
         let tables = self.control.local_tables();
         let policy = stored.copies.first().map(|copy| backup::policy_or_default(&tables, copy));
@@ -95,7 +96,11 @@ impl JobRunner {
         Ok(())
     }
 
-    pub(super) async fn restore(&self, stored: &StoredJob, job: &RestoreJob) -> Result<JobStep, String> {
+    pub(super) async fn restore(
+        &self,
+        stored: &StoredJob,
+        job: &RestoreJob,
+    ) -> Result<JobStep, VolumeJobFailure> {
         let tables = self.control.local_tables();
         let storage =
             BackupStorage::open(&*self.control, &backup::target(&tables, &job.target)?.location).await?;

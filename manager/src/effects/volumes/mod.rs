@@ -11,6 +11,7 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_volumes::{BackupStorageError, NodeOrderError};
 use model::object::VolumeJobId;
 use model::object::volume_job::VolumeJobKind;
 use tokio::time::timeout;
@@ -27,6 +28,11 @@ const STOP_WAIT: Duration = Duration::from_secs(15 * 60);
 /// Maximum duration of a backup, after which it fails.
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(48 * 3_600);
 
+model::message_error! {
+    /// Why a job has failed. The job stores this text for users.
+    struct VolumeJobFailure from NodeOrderError, BackupStorageError;
+}
+
 pub(super) struct JobRunner {
     pub control: Arc<dyn ClusterControl>,
     pub steps: StepReporter,
@@ -35,11 +41,11 @@ pub(super) struct JobRunner {
 
 impl JobRunner {
     pub async fn run(self, stored: StoredJob) {
-        let step = self.carry_out(&stored).await.unwrap_or_else(JobStep::Fail);
+        let step = self.carry_out(&stored).await.unwrap_or_else(|failure| JobStep::Fail(failure.into()));
         self.steps.report(EffectEvent::JobStep { id: self.id, step }).await;
     }
 
-    async fn carry_out(&self, stored: &StoredJob) -> Result<JobStep, String> {
+    async fn carry_out(&self, stored: &StoredJob) -> Result<JobStep, VolumeJobFailure> {
         match &stored.job.kind {
             VolumeJobKind::Backup { target, mode, is_scheduled } => {
                 let backing_up = timeout(BACKUP_TIME_MAX, self.back_up(stored, target, *mode, *is_scheduled));
@@ -53,7 +59,7 @@ impl JobRunner {
     }
 
     /// Returns when no task uses the volumes.
-    async fn stop_tasks(&self) -> Result<(), String> {
+    async fn stop_tasks(&self) -> Result<(), VolumeJobFailure> {
         timeout(STOP_WAIT, self.record(JobStep::Stop))
             .await
             .map_err(|_| "the tasks did not stop in time".into())

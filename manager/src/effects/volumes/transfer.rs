@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use cluster_volumes::NodeOrder;
 use model::object::volume_job::VolumeJobKind;
 use model::random::{Random, SystemRandom};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransfer};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{JobRunner, PROGRESS_PERIOD};
-use crate::api::NodeOrder;
+use super::{JobRunner, PROGRESS_PERIOD, VolumeJobFailure};
 use crate::decide::volume_jobs::{JobStep, StoredJob};
 
 /// How long the error of the source waits for an error of the target, which is often its cause.
@@ -16,7 +16,7 @@ const CAUSE_WAIT: Duration = Duration::from_secs(1);
 
 impl JobRunner {
     /// Copies the volumes, and returns the last step of the job.
-    pub(super) async fn transfer(&self, stored: &StoredJob) -> Result<JobStep, String> {
+    pub(super) async fn transfer(&self, stored: &StoredJob) -> Result<JobStep, VolumeJobFailure> {
         let (ticket, is_move) = (SystemRandom.next_u64(), stored.job.kind == VolumeJobKind::Move);
         let on_target = stored.copies.iter().map(|copy| stored.on_target(copy));
         let volumes = on_target.map(|(data, history)| (data.name().into(), history)).collect();
@@ -45,7 +45,7 @@ impl JobRunner {
             let copied_at = self.control.now();
             source.proceed().await?;
             self.follow(&mut source, VolumeReport::Done, stored).await?;
-            Ok::<_, String>(copied_at)
+            Ok::<_, VolumeJobFailure>(copied_at)
         };
         let copied_at = {
             // The target is silent until it has everything. `sending` limits this time.
@@ -55,16 +55,19 @@ impl JobRunner {
                 sent = &mut sending => {
                     let wait = if sent.is_ok() { VOLUME_STALL_MAX } else { CAUSE_WAIT };
                     match (sent, timeout(wait, receiving).await) {
-                        (Ok(copied_at), received) => received.map_err(|_| "the target did not respond")?.map(|()| copied_at),
-                        (Err(reason), Ok(Err(other))) => Err(format!("{reason}; {other}")),
+                        (Ok(copied_at), received) => {
+                            received.map_err(|_| "the target did not respond")??;
+                            Ok(copied_at)
+                        }
+                        (Err(reason), Ok(Err(other))) => Err(format!("{reason}; {other}").into()),
                         (Err(reason), Ok(Ok(())) | Err(_)) => Err(reason),
                     }
                 }
                 received = &mut receiving => match received {
                     Ok(()) => sending.await,
                     Err(reason) => match timeout(CAUSE_WAIT, sending).await {
-                        Ok(Err(other)) => Err(format!("{reason}; {other}")),
-                        Ok(Ok(_)) | Err(_) => Err(reason),
+                        Ok(Err(other)) => Err(format!("{reason}; {other}").into()),
+                        Ok(Ok(_)) | Err(_) => Err(reason.into()),
                     },
                 },
             }?
@@ -80,7 +83,7 @@ impl JobRunner {
         source: &mut NodeOrder,
         wanted: VolumeReport,
         stored: &StoredJob,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeJobFailure> {
         match self.next_result(source, stored).await? == wanted {
             true => Ok(()),
             false => Err("unexpected response from the source".into()),
@@ -92,7 +95,7 @@ impl JobRunner {
         &self,
         source: &mut NodeOrder,
         stored: &StoredJob,
-    ) -> Result<VolumeReport, String> {
+    ) -> Result<VolumeReport, VolumeJobFailure> {
         let (mut known_steps, mut changed_at, mut recorded_at) = (0, Instant::now(), None::<Instant>);
         let mut unrecorded = None;
         loop {
@@ -120,7 +123,7 @@ impl JobRunner {
                 }
                 VolumeReport::Output(output) => {
                     self.record(JobStep::Output(output)).await;
-                    return source.next_in_time().await;
+                    return Ok(source.next_in_time().await?);
                 }
                 report => return Ok(report),
             }

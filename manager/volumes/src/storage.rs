@@ -7,9 +7,9 @@ use model::wire::backups::{BACKUPS_LISTED_MAX, BackupOrder, FolderAction};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
 use tokio::time::timeout;
 
-use super::NodeOrder;
-use super::s3::{S3Client, S3Upload};
-use crate::host::ClusterControl;
+use crate::order::{NodeOrder, NodeOrderError, VolumeNodes};
+use crate::s3::{S3Client, S3Upload};
+use crate::s3_request::S3Error;
 
 /// Usual amount of a backup that a manager has in memory.
 pub const BACKUP_PART_BYTES: u64 = 8 << 20;
@@ -17,6 +17,20 @@ pub const BACKUP_PART_BYTES: u64 = 8 << 20;
 const PARTS_MAX: u64 = 10_000;
 /// Maximum size of a backup. A larger one fails, because its parts would need too much memory.
 const BACKUP_BYTES_MAX: u64 = 1 << 40;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BackupStorageError {
+    #[error(transparent)]
+    Node(#[from] NodeOrderError),
+    #[error(transparent)]
+    S3(#[from] S3Error),
+    #[error("the target did not list its backups in time")]
+    ListTimeout,
+    #[error("the node with the folder has sent an invalid list")]
+    InvalidList,
+    #[error("the backup is empty or larger than 1 TiB")]
+    InvalidSize,
+}
 
 pub struct BackupStorage<'a>(StoragePlace<'a>);
 
@@ -26,7 +40,7 @@ enum StoragePlace<'a> {
 }
 
 struct RemoteFolder<'a> {
-    control: &'a dyn ClusterControl,
+    nodes: &'a dyn VolumeNodes,
     node: NodeId,
     path: String,
 }
@@ -44,26 +58,28 @@ enum UploadPlace<'a> {
 }
 
 impl<'a> BackupStorage<'a> {
-    pub async fn open(control: &'a dyn ClusterControl, location: &BackupLocation) -> Result<Self, String> {
+    pub async fn open(
+        nodes: &'a dyn VolumeNodes,
+        location: &BackupLocation,
+    ) -> Result<Self, BackupStorageError> {
         Ok(Self(match location {
             BackupLocation::Folder { node, path } => {
-                StoragePlace::Folder(RemoteFolder { control, node: *node, path: path.clone() })
+                StoragePlace::Folder(RemoteFolder { nodes, node: *node, path: path.clone() })
             }
             BackupLocation::S3(location) => StoragePlace::S3(S3Client::new(location).await?),
         }))
     }
 
     /// Returns the backups with their sizes, the oldest first. `prefix` is empty, or a folder with a slash at its end.
-    pub async fn list(&self, prefix: &str) -> Result<Vec<(BackupName, u64)>, String> {
+    pub async fn list(&self, prefix: &str) -> Result<Vec<(BackupName, u64)>, BackupStorageError> {
         let listing = async {
             match &self.0 {
                 StoragePlace::Folder(folder) => folder.list(prefix).await,
-                StoragePlace::S3(client) => client.list(prefix).await,
+                StoragePlace::S3(client) => Ok(client.list(prefix).await?),
             }
         };
-        let files = timeout(VOLUME_STALL_MAX, listing)
-            .await
-            .map_err(|_| "the target did not list its backups in time")??;
+        let files =
+            timeout(VOLUME_STALL_MAX, listing).await.map_err(|_| BackupStorageError::ListTimeout)??;
         let mut backups: Vec<_> =
             files.into_iter().filter_map(|(name, size)| Some((BackupName::parse(&name)?, size))).collect();
         backups.sort();
@@ -71,30 +87,34 @@ impl<'a> BackupStorage<'a> {
     }
 
     /// Returns exactly `length` bytes of a backup.
-    pub async fn read(&self, backup: &str, offset: u64, length: u64) -> Result<Vec<u8>, String> {
+    pub async fn read(&self, backup: &str, offset: u64, length: u64) -> Result<Vec<u8>, BackupStorageError> {
         match &self.0 {
             StoragePlace::Folder(folder) => {
                 let mut order =
                     folder.order(FolderAction::Read { backup: backup.into(), offset, length }).await?;
-                order.receive_bytes(length as usize, &mut Vec::new()).await
+                Ok(order.receive_bytes(length as usize, &mut Vec::new()).await?)
             }
-            StoragePlace::S3(client) => client.read(backup, offset, length).await,
+            StoragePlace::S3(client) => Ok(client.read(backup, offset, length).await?),
         }
     }
 
-    pub async fn delete(&self, name: &BackupName) -> Result<(), String> {
+    pub async fn delete(&self, name: &BackupName) -> Result<(), BackupStorageError> {
         match &self.0 {
             StoragePlace::Folder(folder) => {
                 let mut order = folder.order(FolderAction::Delete { backup: name.to_string() }).await?;
-                order.expect(VolumeReport::Done, VOLUME_STALL_MAX).await
+                Ok(order.expect(VolumeReport::Done, VOLUME_STALL_MAX).await?)
             }
-            StoragePlace::S3(client) => client.delete(&name.to_string()).await,
+            StoragePlace::S3(client) => Ok(client.delete(&name.to_string()).await?),
         }
     }
 
-    pub async fn upload(&self, name: &BackupName, size_bytes: u64) -> Result<BackupUpload<'_>, String> {
+    pub async fn upload(
+        &self,
+        name: &BackupName,
+        size_bytes: u64,
+    ) -> Result<BackupUpload<'_>, BackupStorageError> {
         if !(1..=BACKUP_BYTES_MAX).contains(&size_bytes) {
-            return Err("the backup is empty or larger than 1 TiB".into());
+            return Err(BackupStorageError::InvalidSize);
         }
         let to = match &self.0 {
             StoragePlace::Folder(folder) => {
@@ -110,28 +130,28 @@ impl<'a> BackupStorage<'a> {
 }
 
 impl BackupUpload<'_> {
-    pub async fn write(&mut self, part: Vec<u8>) -> Result<(), String> {
+    pub async fn write(&mut self, part: Vec<u8>) -> Result<(), BackupStorageError> {
         match &mut self.to {
-            UploadPlace::Folder(order) => order.send_bytes(&part).await,
-            UploadPlace::S3(upload) => upload.write(part).await,
+            UploadPlace::Folder(order) => Ok(order.send_bytes(&part).await?),
+            UploadPlace::S3(upload) => Ok(upload.write(part).await?),
         }
     }
 
-    pub async fn finish(self) -> Result<(), String> {
+    pub async fn finish(self) -> Result<(), BackupStorageError> {
         match self.to {
-            UploadPlace::Folder(mut order) => order.expect(VolumeReport::Done, VOLUME_STALL_MAX).await,
-            UploadPlace::S3(upload) => upload.finish().await,
+            UploadPlace::Folder(mut order) => Ok(order.expect(VolumeReport::Done, VOLUME_STALL_MAX).await?),
+            UploadPlace::S3(upload) => Ok(upload.finish().await?),
         }
     }
 }
 
 impl RemoteFolder<'_> {
-    async fn order(&self, action: FolderAction) -> Result<NodeOrder, String> {
+    async fn order(&self, action: FolderAction) -> Result<NodeOrder, NodeOrderError> {
         let order = VolumeOrder::Backup(BackupOrder::Folder { path: self.path.clone(), action });
-        NodeOrder::send(self.control, self.node, &order).await
+        NodeOrder::send(self.nodes, self.node, &order).await
     }
 
-    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, String> {
+    async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, BackupStorageError> {
         let (mut order, mut files) =
             (self.order(FolderAction::List { prefix: prefix.into() }).await?, Vec::new());
         loop {
@@ -142,7 +162,7 @@ impl RemoteFolder<'_> {
                     files.push((backup, size_bytes))
                 }
                 VolumeReport::Done => return Ok(files),
-                _ => return Err("the node with the folder has sent an invalid list".into()),
+                _ => return Err(BackupStorageError::InvalidList),
             }
         }
     }
