@@ -25,6 +25,11 @@ const READY_PERIOD_DEFAULT: Duration = Duration::from_secs(1);
 /// is used instead.
 const READY_PERIOD_MIN: Duration = Duration::from_millis(10);
 
+model::message_error! {
+    /// Why a task has failed its readiness check.
+    pub struct ReadyCheckError;
+}
+
 /// Returns the pause until the next readiness check of a task that has been running for `age`.
 ///
 /// Until the first success, the pause is a quarter of the age, if this is shorter than the interval in the spec. An
@@ -40,11 +45,11 @@ pub async fn check(
     owners: &PortOwners,
     task: TaskId,
     check: &ReadyCheck,
-) -> Result<(), String> {
+) -> Result<(), ReadyCheckError> {
     let limit = or_default(check.timeout);
     match tokio::time::timeout(limit, probe(runtime, owners, task, &check.probe, limit)).await {
         Ok(result) => result,
-        Err(_) => Err(format!("no response within {} ms", limit.as_millis())),
+        Err(_) => Err(format!("no response within {} ms", limit.as_millis()).into()),
     }
 }
 
@@ -58,12 +63,12 @@ async fn probe(
     task: TaskId,
     probe: &ReadyProbe,
     limit: Duration,
-) -> Result<(), String> {
+) -> Result<(), ReadyCheckError> {
     match probe {
         ReadyProbe::Command(command) => match runtime.exec(task, command, limit).await {
             Ok(result) if result.code == 0 => Ok(()),
-            Ok(result) => Err(format!("the check exited with code {}", result.code)),
-            Err(error) => Err(error.to_string()),
+            Ok(result) => Err(format!("the check exited with code {}", result.code).into()),
+            Err(error) => Err(error.to_string().into()),
         },
         ReadyProbe::Tcp { port } => connect(runtime, owners, task, *port).await.map(drop),
         ReadyProbe::Http { port, path } => {
@@ -77,13 +82,13 @@ async fn connect(
     owners: &PortOwners,
     task: TaskId,
     port: u16,
-) -> Result<TcpStream, String> {
+) -> Result<TcpStream, ReadyCheckError> {
     let addresses = runtime.addresses(task).await.map_err(|error| error.to_string())?;
     let connected = task_port::connect(owners, task, &addresses, port).await;
-    connected.map_err(|error| Report(&error).to_string())
+    connected.map_err(|error| Report(&error).to_string().into())
 }
 
-async fn http(stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
+async fn http(stream: TcpStream, port: u16, path: &str) -> Result<(), ReadyCheckError> {
     if path.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
         return Err("the path of the check contains spaces or control characters".into());
     }
@@ -98,11 +103,11 @@ async fn http(stream: TcpStream, port: u16, path: &str) -> Result<(), String> {
         .map_err(|error| failed(&error))?;
     match http_client::send(stream, request).await.map(|response| response.status().as_u16()) {
         Ok(..400) => Ok(()),
-        Ok(status) => Err(format!("GET {path} on port {port} returned status {status}")),
+        Ok(status) => Err(format!("GET {path} on port {port} returned status {status}").into()),
         Err(error) if error.is_parse() || error.is_incomplete_message() => {
-            Err(format!("GET {path} on port {port} did not return an HTTP response"))
+            Err(format!("GET {path} on port {port} did not return an HTTP response").into())
         }
-        Err(error) => Err(failed(&error)),
+        Err(error) => Err(failed(&error).into()),
     }
 }
 
@@ -170,8 +175,10 @@ mod tests {
         assert_eq!(checked(ReadyProbe::Tcp { port: good }).await, Ok(()));
         assert_eq!(checked(http(good, "/healthz")).await, Ok(()));
         let busy = format!("GET /healthz on port {bad} returned status 503");
-        assert_eq!(checked(http(bad, "healthz")).await, Err(busy));
-        assert!(checked(http(closed, "/")).await.unwrap_err().starts_with("cannot connect to port"));
+        assert_eq!(checked(http(bad, "healthz")).await, Err(busy.into()));
+        assert!(
+            checked(http(closed, "/")).await.unwrap_err().to_string().starts_with("cannot connect to port")
+        );
         assert!(checked(http(good, "/ HTTP/1.1\r\nX: y")).await.is_err());
     }
 
@@ -188,7 +195,7 @@ mod tests {
         });
         let probe = ReadyProbe::Http { port, path: "/".into() };
         let probe = ReadyCheck { probe, interval: Duration::ZERO, timeout: Duration::from_secs(60) };
-        let error = check(&runtime, &PortOwners::default(), TaskId(1), &probe).await.unwrap_err();
+        let error = check(&runtime, &PortOwners::default(), TaskId(1), &probe).await.unwrap_err().to_string();
         let holder = format!("(pid {}), which does not belong to the task", std::process::id());
         task.kill().unwrap();
         task.wait().unwrap();

@@ -36,7 +36,7 @@ pub async fn attach(
         }
         Ok(Err(reason)) => {
             attachments.detach(task);
-            Err(failed(&reason))
+            Err(failed(&reason.to_string()))
         }
         // The managers have created the attachment, but this node has not received its settings in time. No container
         // will use the attachment, so this node releases it later.

@@ -8,6 +8,7 @@ use model::object::ports::PublishMode;
 use model::object::{TaskId, TaskState};
 use model::wire::http::HttpTable;
 use traffic::names::DnsClient;
+use traffic::orders::AddressLookupError;
 use traffic::orders::LocalTask;
 use traffic::task_port::TaskAddresses;
 
@@ -54,7 +55,7 @@ impl AgentHandle {
     }
 
     /// Asks the runtime of a task for the task's addresses, and stores them in its entry.
-    pub(crate) async fn find_addresses(&self, task: TaskId) -> Result<TaskAddresses, String> {
+    pub(crate) async fn find_addresses(&self, task: TaskId) -> Result<TaskAddresses, AddressLookupError> {
         let runtime = self.runtime_of(task).ok_or("the task's node has no runtime for this kind of task")?;
         let addresses = tokio::time::timeout(LOOK_TIME_MAX, runtime.addresses(task)).await;
         let addresses = addresses

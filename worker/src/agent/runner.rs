@@ -29,7 +29,7 @@ use tracing::{Instrument, debug, info, info_span, warn};
 use crate::agent::AgentState;
 use crate::machine::port_owner::PortOwners;
 use crate::payloads::{PayloadProblem, TaskPayloads, has_files, has_refreshing_files};
-use crate::ready;
+use crate::ready::{self, ReadyCheckError};
 use crate::runtime::{ObservedTask, RunError, TaskRuntime, TaskSetup};
 use crate::setup::task_setup;
 use crate::task::next_step::{
@@ -55,7 +55,7 @@ pub struct TaskRunner {
     slots: Arc<StepPermits>,
     desired_updates: watch::Receiver<DesiredTask>,
     desired: DesiredTask,
-    setup: Result<Arc<TaskSetup>, String>,
+    setup: Result<Arc<TaskSetup>, TaskError>,
     /// Why the files with the task's secrets and configs cannot be created, or `None` if they can.
     problem: Option<PayloadProblem>,
     /// `true` if the runtime has the secrets and configs from `setup`, as far as the runner knows.
@@ -113,7 +113,7 @@ impl TaskRunner {
             task: order.assigned.id,
             runtime: shared.runtime(kind),
             slots: shared.slots(kind),
-            setup: Err(String::new()),
+            setup: Err(TaskError::default()),
             problem: None,
             are_files_current: false,
             are_files_deleted: false,
@@ -229,7 +229,7 @@ impl TaskRunner {
         let container = &self.desired.spec.task.container;
         let refusal = match (&self.runtime, &self.setup, &self.problem) {
             (None, ..) => Some("no runtime for this kind of task"),
-            (Some(_), Err(reason), _) => Some(reason.as_str()),
+            (Some(_), Err(error), _) => Some(&**error),
             // This node rejects a new task with an invalid secret or config. For a task that it has already accepted,
             // the step that needs the secret or config fails instead.
             (Some(_), Ok(_), Some(PayloadProblem::Refused(reason)))
@@ -298,7 +298,7 @@ impl TaskRunner {
         let payloads = if is_over { &nothing } else { &self.desired.payloads };
         match task_setup(&self.desired.assigned, &self.desired.spec, payloads, self.shared.local_node()) {
             Ok((setup, problem)) => (self.setup, self.problem) = (Ok(Arc::new(setup)), problem),
-            Err(error) => (self.setup, self.problem) = (Err(error.to_string()), None),
+            Err(error) => (self.setup, self.problem) = (Err(error.to_string().into()), None),
         }
     }
 
@@ -381,8 +381,8 @@ impl TaskRunner {
                 self.observed = Some(ObservedTask::Absent);
                 Ok(StepOutcome::Success)
             }
-            (TaskStep::Prepare | TaskStep::Start | TaskStep::Refresh, Err(reason)) => {
-                Err(RunError::Fatal(reason.into()))
+            (TaskStep::Prepare | TaskStep::Start | TaskStep::Refresh, Err(error)) => {
+                Err(RunError::Fatal(error))
             }
             (
                 TaskStep::Report(_)
@@ -505,9 +505,9 @@ impl TaskRunner {
         }
     }
 
-    fn set_ready(&mut self, verdict: Result<(), String>) {
+    fn set_ready(&mut self, verdict: Result<(), ReadyCheckError>) {
         let ready = verdict.is_ok();
-        let error = verdict.err().map(|reason| TaskError::not_ready(&reason)).unwrap_or_default();
+        let error = verdict.err().map(|error| TaskError::not_ready(&error.to_string())).unwrap_or_default();
         let error = truncated_error(error);
         if ready != self.status.ready || error != self.status.error {
             self.status.ready = ready;
@@ -670,7 +670,7 @@ async fn next_readiness(
     task: TaskId,
     check: Option<&ReadyCheck>,
     not_before: Instant,
-) -> Result<(), String> {
+) -> Result<(), ReadyCheckError> {
     let Some(check) = check else { return std::future::pending().await };
     tokio::time::sleep_until(not_before).await;
     ready::check(runtime, owners, task, check).await

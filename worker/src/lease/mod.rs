@@ -26,6 +26,11 @@ use self::guard::{LeaseFile, uptime};
 /// Pause between two renewals, and between two requests of a task that waits for its lease.
 pub(crate) const RENEWAL_PAUSE: Duration = Duration::from_secs(2);
 
+model::message_error! {
+    /// Why a task could not acquire, renew or release the lease of its data.
+    pub(crate) struct LeaseRequestError;
+}
+
 pub struct Leases {
     /// Folder with one file for each lease.
     pub folder: PathBuf,
@@ -36,7 +41,7 @@ pub struct Leases {
 
 impl Leases {
     /// Gets the lease of a task that is about to start. `group` is the result of `TaskRuntime::process_group`.
-    pub(crate) async fn acquire(&self, task: TaskId, group: &str) -> Result<(), String> {
+    pub(crate) async fn acquire(&self, task: TaskId, group: &str) -> Result<(), LeaseRequestError> {
         let write = async {
             let end = uptime()? + LEASE_TIME;
             self.request(task, LeaseAction::Acquire).await?;
@@ -45,7 +50,7 @@ impl Leases {
             file.create(end, group)?;
             file.start_guard()
         };
-        write.await.map_err(|error| format!("waiting for the lease of its data: {error}"))
+        write.await.map_err(|error| format!("waiting for the lease of its data: {error}").into())
     }
 
     /// Lets another task start at once. The task must have ended.
@@ -102,7 +107,7 @@ impl Leases {
             };
             match response.await.map_err(|error| Report(&error).to_string())? {
                 LeaseResponse::Granted => Ok(()),
-                LeaseResponse::Refused { reason } => Err(reason),
+                LeaseResponse::Refused { reason } => Err(LeaseRequestError(reason)),
             }
         };
         let result = timeout(LEASE_REQUEST_WAIT, exchange).await;

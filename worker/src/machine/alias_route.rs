@@ -4,10 +4,10 @@ use nix::net::if_::if_nametoindex;
 use tokio::process::Command;
 use traffic::caller::ALIASES;
 
-use super::program;
+use super::program::{self, NetworkSetupError};
 
 /// Makes all aliases local addresses of this machine, for as long as the bridge `interface` exists.
-pub async fn add_route(interface: &str) -> Result<(), String> {
+pub async fn add_route(interface: &str) -> Result<(), NetworkSetupError> {
     // Each node on a machine needs a route of its own. Routes with different metrics do not replace each other.
     let metric = if_nametoindex(interface).map_err(|error| format!("interface {interface}: {error}"))?;
     let mut command = Command::new("ip");

@@ -28,6 +28,7 @@ use traffic::table::MeshTable;
 use super::MeshState;
 use super::redirect::ping::PingTargets;
 use super::redirect::rules::{self, ContainerRules, ControlGroup, ProcessRules, RedirectedProcess};
+use crate::machine::program::NetworkSetupError;
 use crate::machine::{Bridge, nft};
 use crate::runtime::dns_config::NODE_DNS_PORT;
 
@@ -104,10 +105,10 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             match take_connections(&inner, *place).await {
                 Ok(port) => {
                     let started = start_dns_server(&inner, *place).await;
-                    let has_dns_server = started.map_err(|problem| problems.push(problem)).is_ok();
+                    let has_dns_server = started.map_err(|error| problems.push(error.to_string())).is_ok();
                     open.insert(*place, ServedListener { port, has_dns_server });
                 }
-                Err(problem) => problems.push(problem),
+                Err(error) => problems.push(error.to_string()),
             }
         }
         if places.iter().any(|(_, task)| task.is_some_and(|task| (attached.group)(task).is_none())) {
@@ -127,14 +128,14 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         });
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
-        let problem = done.await.err();
+        let problem = done.await.err().map(|error| error.to_string());
         let lacks_rules = problem.is_some() && applied.containers.is_none();
         problems.extend(problem);
         let wanted = isolated.process_rules(&places);
         let wanted = if is_known { wanted } else { wanted.and(applied.processes.clone()) };
         let table_name = process_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.processes, renew, rules::replace_process_rules);
-        problems.extend(done.await.err());
+        problems.extend(done.await.err().map(|error| error.to_string()));
         // Change the settings of the bridge in each pass, because the engine may have created the bridge again.
         if let Some(containers) = &applied.containers {
             receive_neighbours(&containers.interface);
@@ -177,7 +178,7 @@ async fn apply<T: PartialEq>(
     applied: &mut Option<T>,
     renew: bool,
     replace: impl Fn(&str, &T) -> String,
-) -> Result<(), String> {
+) -> Result<(), NetworkSetupError> {
     let script = match &wanted {
         None if applied.is_none() => return Ok(()),
         None => nft::delete_table("inet", table),
@@ -239,18 +240,18 @@ async fn other_subnets(
 }
 
 /// Opens the listeners for redirected connections at an address, unless they are open. Returns their port.
-async fn take_connections(inner: &MeshState, place: ServedAddress) -> Result<u16, String> {
+async fn take_connections(inner: &MeshState, place: ServedAddress) -> Result<u16, NetworkSetupError> {
     let listening = inner.listeners.open_pair(ListenerId::Redirected(place), SocketAddr::new(place.0, 0));
-    listening.await.map_err(|error| format!("{NOT_CONNECTED}: cannot listen on {}: {error}", place.0))
+    listening.await.map_err(|error| format!("{NOT_CONNECTED}: cannot listen on {}: {error}", place.0).into())
 }
 
 /// Starts the DNS server for the tasks at this address. Without it, the tasks cannot resolve service names, but can
 /// still connect to IP addresses on their networks.
-async fn start_dns_server(inner: &MeshState, place: ServedAddress) -> Result<(), String> {
+async fn start_dns_server(inner: &MeshState, place: ServedAddress) -> Result<(), NetworkSetupError> {
     let who = if place.1.is_some() { "processes" } else { "containers" };
     let address = SocketAddr::new(place.0, NODE_DNS_PORT);
     let listening = inner.listeners.open_pair(ListenerId::Dns(place), address);
-    listening.await.map(drop).map_err(|error| dns_problem_text(who, address, &error))
+    listening.await.map(drop).map_err(|error| dns_problem_text(who, address, &error).into())
 }
 
 /// Returns the problem to report if the DNS server at `address` could not start. `who` is `containers` or `processes`:

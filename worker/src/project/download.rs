@@ -16,6 +16,11 @@ use transport::{Peer, StreamKind, StreamOpener};
 use super::ProjectFolders;
 use crate::folder::handle::invalid;
 
+model::message_error! {
+    /// Why the blobs of project files could not be downloaded.
+    pub struct ProjectDownloadError;
+}
+
 /// The exclusive use of the node's folder for downloaded blobs.
 pub struct BlobDownload<'a> {
     folder: BlobFolder,
@@ -40,7 +45,7 @@ impl BlobDownload<'_> {
         digests: &[BlobDigest],
         mut managers: Vec<Peer>,
         open: &StreamOpener,
-    ) -> Result<(), String> {
+    ) -> Result<(), ProjectDownloadError> {
         let open = |peer| async move {
             open(peer, StreamKind::Blob).await.map_err(|error| Report(&error).to_string())
         };

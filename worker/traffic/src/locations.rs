@@ -13,7 +13,7 @@ use model::object::TaskId;
 use tokio::time::Instant;
 
 use super::daemon::DaemonLink;
-use super::orders::{DaemonRequest, PortVerdict, TaskLocation};
+use super::orders::{AddressLookupError, DaemonRequest, PortVerdict, TaskLocation};
 use crate::socket_table;
 use crate::task_port::{PORT_OWNER_TRUST_TIME, PortCheck, TaskAddresses, TaskPort, TaskPortError};
 
@@ -53,7 +53,7 @@ impl TaskLocations {
         self.lock().entry(task).and_modify(|known| known.is_doubtful = true);
     }
 
-    pub async fn addresses(&self, task: TaskId) -> Result<TaskAddresses, String> {
+    pub async fn addresses(&self, task: TaskId) -> Result<TaskAddresses, AddressLookupError> {
         let (before, is_doubtful) = {
             let mut known = self.lock();
             let known = known.entry(task).or_default();
@@ -64,7 +64,7 @@ impl TaskLocations {
             return Ok(before);
         }
         let wait = if is_known { REFRESH_WAIT } else { LOOK_TIME_MAX };
-        let found: Option<Result<TaskAddresses, String>> =
+        let found: Option<Result<TaskAddresses, AddressLookupError>> =
             self.daemon.ask(DaemonRequest::Addresses(task), wait).await;
         match found {
             Some(Ok(found)) => {

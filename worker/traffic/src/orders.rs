@@ -154,7 +154,7 @@ pub enum TrafficRequest {
 pub enum DaemonRequest {
     /// Sends the request to another node over QUIC. Returns `MeshResponse`, and then forwards the connection.
     Open(NodeId, MeshRequest),
-    /// Returns `Result<TaskAddresses, String>`.
+    /// Returns `Result<TaskAddresses, AddressLookupError>`.
     Addresses(TaskId),
     /// Returns `PortVerdict`.
     CheckPort { task: TaskId, protocol: PortProtocol, address: SocketAddr },
@@ -162,6 +162,13 @@ pub enum DaemonRequest {
     Destination { from: SocketAddrV4, at: SocketAddrV4 },
     /// Requests the first task of a service from the leader. Returns `()`.
     Wake(ServiceId),
+}
+
+model::message_error! {
+    /// Why the addresses of a task are unknown.
+    #[derive(Serialize, Deserialize)]
+    #[serde(transparent)]
+    pub struct AddressLookupError;
 }
 
 #[derive(Debug, Serialize, Deserialize)]

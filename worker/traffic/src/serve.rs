@@ -155,7 +155,7 @@ pub async fn dial(
     if pass.is_none() && !accepts_unready(request) {
         return Err(leaving().into());
     }
-    let addresses = inner.locations.addresses(request.task).await?;
+    let addresses = inner.locations.addresses(request.task).await.map_err(|error| error.to_string())?;
     let dialled = match request.protocol {
         PortProtocol::Tcp => {
             dial_tcp(inner, request, &addresses, seen.proxy).await.map(|stream| DialedTask::Tcp(stream, pass))

@@ -18,7 +18,8 @@ use tokio::process::Command;
 use traffic::table::PublishedPort;
 
 use super::in_own_thread;
-use crate::machine::{nft, program};
+use crate::machine::nft;
+use crate::machine::program::{self, NetworkSetupError};
 
 /// Time in which the kernel delivers the packets, including the ARP request before the first one.
 const DELIVERY_TIME: Duration = Duration::from_millis(200);
@@ -34,7 +35,7 @@ pub struct PortProbe {
 }
 
 impl PortProbe {
-    pub async fn create(node: NodeId) -> Result<Self, String> {
+    pub async fn create(node: NodeId) -> Result<Self, NetworkSetupError> {
         let namespace = in_own_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             File::open("/proc/thread-self/ns/net")
@@ -65,7 +66,7 @@ impl PortProbe {
         &self,
         address: IpAddr,
         ports: &BTreeSet<PublishedPort>,
-    ) -> Result<Vec<PublishedPort>, String> {
+    ) -> Result<Vec<PublishedPort>, NetworkSetupError> {
         let name = &self.name;
         nft::apply(&rules(name)).await?;
         let listed = async {
@@ -113,7 +114,7 @@ impl PortProbe {
     }
 }
 
-async fn ip(mut command: Command, commands: &str) -> Result<(), String> {
+async fn ip(mut command: Command, commands: &str) -> Result<(), NetworkSetupError> {
     program::run(command.args(["-batch", "-"]), "iproute2", &format!("{commands}\n")).await.map(drop)
 }
 

@@ -38,6 +38,11 @@ use crate::runtime::{
 /// How long the attachment of a container to a cluster network is kept if the container is not created.
 const ATTACH_UNUSED_TIME_MAX: Duration = Duration::from_secs(120);
 
+model::message_error! {
+    /// Why a user's container cannot be attached to a network.
+    pub struct AttachmentError;
+}
+
 pub struct Attachments {
     pub(super) containers: TaskContainers,
     pub(super) network: Arc<NodeNetwork>,
@@ -60,7 +65,7 @@ pub struct AttachmentSettings {
 /// A container that the user has not created yet, although its task exists.
 pub(super) struct AwaitedContainer {
     /// Settings for the container, or the reason why it cannot be created.
-    settings: Result<AttachmentSettings, String>,
+    settings: Result<AttachmentSettings, AttachmentError>,
     until: Instant,
     /// Keeps the network until the container has joined it.
     _held: Option<NetworkHold>,
@@ -68,7 +73,7 @@ pub(super) struct AwaitedContainer {
 
 impl Attachments {
     /// Waits until the user's container can be created, and returns the settings for this container.
-    pub async fn wait_for_settings(&self, task: TaskId) -> Result<AttachmentSettings, String> {
+    pub async fn wait_for_settings(&self, task: TaskId) -> Result<AttachmentSettings, AttachmentError> {
         let mut awaited = self.awaited.subscribe();
         let found = awaited.wait_for(|awaited| awaited.contains_key(&task)).await;
         let found = found.map_err(|_| "the node is stopping")?;
@@ -154,7 +159,7 @@ impl TaskRuntime for Attachments {
             let held = self.hold(setup).await;
             let (place, held, outcome) = match held {
                 Ok((place, held)) => (Ok(place), Some(held), Ok(())),
-                Err(error) => (Err(error.to_string()), None, Err(error)),
+                Err(error) => (Err(error.to_string().into()), None, Err(error)),
             };
             let now = Instant::now();
             self.awaited.send_modify(|awaited| {

@@ -147,18 +147,28 @@ impl NodeNetwork {
     }
 
     async fn isolate_containers(&self, bridge: &Bridge, last_problem: &mut Option<String>) {
-        let problem = isolation::apply(&self.name(), &bridge.interface).await.err();
+        let problem =
+            isolation::apply(&self.name(), &bridge.interface).await.err().map(|error| error.to_string());
         if let Err(error) = sources::renew(&bridge.interface).await {
             debug!(
                 interface = bridge.interface,
-                error, "could not renew the rules for the addresses of containers"
+                error = error.to_string(),
+                "could not renew the rules for the addresses of containers"
             );
         }
         if let Err(error) = isolation::open_firewall(&bridge.interface).await {
-            debug!(interface = bridge.interface, error, "could not open the firewall for the mesh");
+            debug!(
+                interface = bridge.interface,
+                error = error.to_string(),
+                "could not open the firewall for the mesh"
+            );
         }
         if let Err(error) = alias_route::add_route(&bridge.interface).await {
-            debug!(interface = bridge.interface, error, "could not add route for the addresses of callers");
+            debug!(
+                interface = bridge.interface,
+                error = error.to_string(),
+                "could not add route for the addresses of callers"
+            );
         }
         if let Some(error) = problem.as_ref().filter(|_| problem != *last_problem) {
             warn!(

@@ -144,7 +144,10 @@ impl Downloader<'_> {
             return Ok(());
         }
         let nodes = self.nodes.ok_or_else(|| failed("the node is starting".into()))?;
-        download.fetch(&digests, (nodes.managers)(), &nodes.open).await.map_err(failed)
+        download
+            .fetch(&digests, (nodes.managers)(), &nodes.open)
+            .await
+            .map_err(|error| failed(error.to_string()))
     }
 }
 

@@ -35,6 +35,11 @@ const PROTECTED_FOLDERS: [&str; 16] = [
     "/sys", "/tmp", "/usr", "/var",
 ];
 
+model::message_error! {
+    /// Why the secrets and configs of a task cannot be placed at their targets.
+    pub struct FileLayoutError;
+}
+
 /// Folder of the container to which the target of a secret or config is relative.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TargetRoot {
@@ -91,25 +96,25 @@ impl FileLocation<'_> {
 
 /// Returns the locations of all secrets and configs of a task. The error names a file with an invalid or conflicting
 /// target.
-pub fn file_locations(files: &[TaskFile]) -> Result<Vec<FileLocation<'_>>, String> {
+pub fn file_locations(files: &[TaskFile]) -> Result<Vec<FileLocation<'_>>, FileLayoutError> {
     let spots = files.iter().map(file_location).collect::<Result<Vec<_>, _>>()?;
     let mut taken: BTreeMap<PathBuf, &FileLocation> = BTreeMap::new();
     for spot in &spots {
         if let Some(other) = taken.insert(spot.source(), spot) {
-            return Err(conflict(spot, other));
+            return Err(conflict(spot, other).into());
         }
     }
     for spot in &spots {
         let source = spot.source();
         if let Some(other) = source.ancestors().skip(1).find_map(|above| taken.get(above)) {
-            return Err(conflict(spot, other));
+            return Err(conflict(spot, other).into());
         }
     }
     Ok(spots)
 }
 
 /// Returns the mounts that make all secrets and configs of a task visible in its container.
-pub fn mounts(files: &[TaskFile]) -> Result<Vec<FileMount>, String> {
+pub fn mounts(files: &[TaskFile]) -> Result<Vec<FileMount>, FileLayoutError> {
     let mut homes: BTreeMap<TargetRoot, Vec<FileLocation>> = BTreeMap::new();
     for spot in file_locations(files)? {
         homes.entry(spot.root.clone()).or_default().push(spot);
@@ -124,7 +129,7 @@ pub fn mounts(files: &[TaskFile]) -> Result<Vec<FileMount>, String> {
                     "{what} is refreshed in place and therefore needs its own folder instead of {seen}: give it a target \
                      such as /etc/{name}/{name}",
                     name = refreshed.file.name
-                ));
+                ).into());
             }
             mounts.push(FileMount { source: home.folder(), target: seen });
         } else {
@@ -153,10 +158,11 @@ fn conflict(one: &FileLocation, other: &FileLocation) -> String {
     )
 }
 
-fn file_location(file: &TaskFile) -> Result<FileLocation<'_>, String> {
+fn file_location(file: &TaskFile) -> Result<FileLocation<'_>, FileLayoutError> {
     let target = &file.target;
-    let invalid =
-        |why: &str| format!("{} has the invalid target '{}': {why}", file_label(file), target.escape_debug());
+    let invalid = |why: &str| {
+        format!("{} has the invalid target '{}': {why}", file_label(file), target.escape_debug()).into()
+    };
     if target.len() > FILE_TARGET_BYTES_MAX {
         return Err(invalid("it is too long"));
     }
@@ -235,7 +241,7 @@ mod tests {
         let expected = vec![mount("secrets", "/run/secrets"), mount("at/etc/app", "/etc/app")];
         assert_eq!(mounts(&files), Ok(expected));
         for target in ["c", "/c", "/etc/c"] {
-            let error = mounts(&[file(Config, target, true)]).unwrap_err();
+            let error = mounts(&[file(Config, target, true)]).unwrap_err().to_string();
             assert!(error.contains("give it a target such as /etc/key/key"), "{error}");
         }
     }
@@ -249,7 +255,7 @@ mod tests {
             assert!(file_locations(&[secret(target)]).is_err(), "{target:?}");
         }
         for (one, other) in [("a", "/run/secrets/a"), ("a", "a/b"), ("/c/d", "/c/d/e")] {
-            let error = file_locations(&[secret(one), secret(other)]).unwrap_err();
+            let error = file_locations(&[secret(one), secret(other)]).unwrap_err().to_string();
             assert!(error.contains("conflicting target"), "{error}");
         }
         assert!(file_locations(&[secret("a"), secret("ab/c")]).is_ok());

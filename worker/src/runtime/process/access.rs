@@ -16,6 +16,7 @@ use nix::unistd::Uid;
 
 use super::folder::{ProcessLaunch, RunningRecord};
 use super::program::{ProcessUser, Program};
+use super::setup::ProcessSetupError;
 use super::task_state::{self, ProcessTaskState};
 use super::user::{self, TaskUser};
 use super::{ProcessRuntime, session, setup, signal, supervisor, usage};
@@ -72,7 +73,9 @@ impl ProcessRuntime {
     /// Asks the task's supervisor to send a signal to the first process of the task. Only the supervisor knows for
     /// certain that the process still exists.
     pub async fn send_signal(&self, task: TaskId, signal: &str) -> Result<(), ProcessTaskError> {
-        let order = supervisor::signal_order(signal::parse(signal).map_err(ProcessTaskError::Invalid)?);
+        let order = supervisor::signal_order(
+            signal::parse(signal).map_err(|error| ProcessTaskError::Invalid(error.to_string()))?,
+        );
         let folder = self.inner.folder(task);
         let sent = blocking(move || folder.send_order(&order).map_err(task_state::run_error)).await?;
         if sent { Ok(()) } else { Err(ProcessTaskError::NotRunning) }
@@ -99,7 +102,7 @@ impl ProcessRuntime {
 fn command_program(
     mut program: Program,
     command: &TaskCommand,
-    find_user: impl FnOnce(&str) -> Result<TaskUser, String>,
+    find_user: impl FnOnce(&str) -> Result<TaskUser, ProcessSetupError>,
 ) -> Result<Program, ProcessTaskError> {
     if command.command.first().is_none_or(String::is_empty) {
         return Err(ProcessTaskError::Invalid("no exec command specified".into()));
@@ -112,7 +115,8 @@ fn command_program(
         ));
     }
     if !command.user.is_empty() {
-        let wanted = find_user(&command.user).map_err(ProcessTaskError::Invalid)?;
+        let wanted =
+            find_user(&command.user).map_err(|error| ProcessTaskError::Invalid(error.to_string()))?;
         program.identity = permitted_identity(own, program.identity, &wanted).ok_or_else(|| {
             ProcessTaskError::Forbidden(format!(
                 "a command cannot run as user '{}', because its task does not run as root. Omit --user",
@@ -186,7 +190,7 @@ mod tests {
         }
     }
 
-    fn no_user(name: &str) -> Result<TaskUser, String> {
+    fn no_user(name: &str) -> Result<TaskUser, ProcessSetupError> {
         panic!("unexpected search for the user '{name}'")
     }
 

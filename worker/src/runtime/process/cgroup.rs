@@ -33,6 +33,11 @@ const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 /// Period in microseconds over which the kernel measures the processor time of a control group.
 const PERIOD: i64 = 100_000;
 
+model::message_error! {
+    /// Why the parent of the tasks' control groups could not be created.
+    struct CreateCgroupError;
+}
+
 /// A task's control group in one hierarchy. The supervisor creates it and applies its settings before the task starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskCgroup {
@@ -195,7 +200,7 @@ impl CgroupHierarchy {
         match own.zip(top) {
             Some(((_, own), top)) => match create_v2_parent(own, &top.point) {
                 Ok(parent) => CgroupHierarchy::V2(parent),
-                Err(reason) => CgroupHierarchy::None { reason },
+                Err(error) => CgroupHierarchy::None { reason: error.to_string() },
             },
             None => CgroupHierarchy::None { reason: "the daemon cannot write to any control group".into() },
         }
@@ -351,8 +356,8 @@ impl<'a> CgroupMount<'a> {
 /// Creates the parent folder for the tasks' control groups in version 2, directly below `top`, where the hierarchy is
 /// mounted. The folder is not in `own`, the daemon's control group, because systemd could then not restart the daemon
 /// while tasks are running.
-fn create_v2_parent(own: &Path, top: &Path) -> Result<PathBuf, String> {
-    let refused = |error: io::Error| format!("{}: {error}", top.display());
+fn create_v2_parent(own: &Path, top: &Path) -> Result<PathBuf, CreateCgroupError> {
+    let refused = |error: io::Error| CreateCgroupError(format!("{}: {error}", top.display()));
     let reason = match create_parent(top) {
         Ok(parent) => return Ok(parent),
         Err(error) => refused(error),
@@ -521,7 +526,7 @@ mod tests {
             assert_eq!(controllers, "+cpu +memory +pids");
         }
         let bare = group("bare", "io\n");
-        assert!(create_v2_parent(&unit, &bare).unwrap_err().contains("are not all available"));
+        assert!(create_v2_parent(&unit, &bare).unwrap_err().to_string().contains("are not all available"));
         assert_eq!(fs::read_dir(&unit).unwrap().count(), 2, "the unit's group must not be changed");
     }
 

@@ -18,8 +18,9 @@ use nix::sys::signalfd::SignalFd;
 use nix::unistd::Pid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::ENTRY;
+use super::process_tree::{self, SuperviseError};
 use super::program::{self, Program, SpawnError, humantime};
-use super::{ENTRY, process_tree};
 use crate::runtime::{CommandResult, RunError};
 
 /// Exit code of a command that could not be executed, as in shells.
@@ -84,13 +85,13 @@ pub fn helper_main() -> ExitCode {
     match supervise() {
         Ok(code) => ExitCode::from(code),
         Err(reason) => {
-            let _ = io::Write::write_all(&mut io::stdout(), reason.as_bytes());
+            let _ = io::Write::write_all(&mut io::stdout(), reason.to_string().as_bytes());
             ExitCode::from(NOT_RUN)
         }
     }
 }
 
-fn supervise() -> Result<u8, String> {
+fn supervise() -> Result<u8, SuperviseError> {
     let mut line = Vec::new();
     let input = io::stdin();
     input.lock().read_until(b'\n', &mut line).map_err(|error| format!("cannot read the command: {error}"))?;
@@ -116,7 +117,7 @@ pub fn supervise_until_disconnected(
     child: &Child,
     signals: &SignalFd,
     connection: PollFd<'_>,
-) -> Result<u8, String> {
+) -> Result<u8, SuperviseError> {
     let first = Pid::from_raw(i32::try_from(child.id()).map_err(|_| "the process ID is out of range")?);
     let mut polled = [PollFd::new(signals.as_fd(), PollFlags::POLLIN), connection];
     let mut ending = None;

@@ -18,7 +18,12 @@ const START_INTERVAL: Duration = Duration::from_secs(5);
 const RETRIES: u32 = 3;
 
 /// Result of one health check, with the reason if it failed.
-pub type HealthCheckResult = Result<(), String>;
+pub type HealthCheckResult = Result<(), HealthCheckError>;
+
+model::message_error! {
+    /// Why a process task has failed a health check.
+    pub struct HealthCheckError;
+}
 
 /// Settings and results of a task's health checks.
 #[derive(Clone, Debug, PartialEq, Eq)]

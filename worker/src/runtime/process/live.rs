@@ -187,9 +187,9 @@ fn outcome(result: Result<CommandResult, RunError>) -> HealthCheckResult {
     match result {
         Ok(CommandResult { code: 0, .. }) => Ok(()),
         Ok(CommandResult { code, output }) => match output.trim() {
-            "" => Err(format!("exit code {code}")),
-            output => Err(format!("exit code {code}: {output}")),
+            "" => Err(format!("exit code {code}").into()),
+            output => Err(format!("exit code {code}: {output}").into()),
         },
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(error.to_string().into()),
     }
 }

@@ -306,14 +306,13 @@ impl ProcessRuntimeState {
         let plan = self.groups.plan(&setup.task.to_string(), &setup.spec.resources, is_attached);
         let not_enforced = plan.not_enforced.join(", ");
         let mut book = self.ports.lock().expect("no holder panics");
-        let ports =
-            book.assign(setup.task, &setup.ports).map_err(|error| RunError::Temporary(error.into()))?;
+        let ports = book
+            .assign(setup.task, &setup.ports)
+            .map_err(|error| RunError::Temporary(error.to_string().into()))?;
         let address = book.assign_address(setup.task);
-        let launch = self
-            .files
-            .process_folders(setup)
-            .and_then(|files| setup::launch(setup, folder, (ports, address), plan, &files))
-            .map_err(|error| RunError::Fatal(error.into()))?;
+        let files = self.files.process_folders(setup)?;
+        let launch = setup::launch(setup, folder, (ports, address), plan, &files)
+            .map_err(|error| RunError::Fatal(error.to_string().into()))?;
         drop(book);
         folder.create().map_err(task_state::run_error)?;
         if let Some(identity) = &launch.program.identity {
@@ -362,7 +361,7 @@ impl ProcessRuntimeState {
         let folder = self.folder(setup.task);
         for signal in signals {
             let order = supervisor::signal_order(
-                signal::parse(&signal).map_err(|error| RunError::Fatal(error.into()))?,
+                signal::parse(&signal).map_err(|error| RunError::Fatal(error.to_string().into()))?,
             );
             let folder = folder.clone();
             if !blocking(move || folder.send_order(&order).map_err(task_state::run_error)).await? {

@@ -11,6 +11,11 @@ use model::object::ports::{PortConfig, PortProtocol};
 /// Maximum number of attempts to find a free host port for a process task.
 const PROCESS_PORT_TRIES_MAX: u32 = 64;
 
+model::message_error! {
+    /// Why no free port could be assigned to a process task.
+    pub struct AssignPortError;
+}
+
 #[derive(Debug, Default)]
 pub struct PortAllocator {
     assigned: BTreeMap<(PortProtocol, u16), TaskId>,
@@ -48,7 +53,11 @@ impl PortAllocator {
 
     /// Assigns ports to a task, with a free port number for each port that requests none. The task binds its ports
     /// later, so each number stays reserved for the task, even if no program uses it yet.
-    pub fn assign(&mut self, task: TaskId, requested: &[PortConfig]) -> Result<Vec<PortConfig>, String> {
+    pub fn assign(
+        &mut self,
+        task: TaskId,
+        requested: &[PortConfig],
+    ) -> Result<Vec<PortConfig>, AssignPortError> {
         let mut ports = requested.to_vec();
         for port in &mut ports {
             if port.published == 0 {
@@ -59,7 +68,7 @@ impl PortAllocator {
         Ok(ports)
     }
 
-    fn free(&self, protocol: PortProtocol) -> Result<u16, String> {
+    fn free(&self, protocol: PortProtocol) -> Result<u16, AssignPortError> {
         for _ in 0..PROCESS_PORT_TRIES_MAX {
             let port =
                 unused(protocol).map_err(|error| format!("cannot find a free {protocol} port: {error}"))?;
@@ -67,7 +76,7 @@ impl PortAllocator {
                 return Ok(port);
             }
         }
-        Err(format!("cannot find a free {protocol} port: all candidates are already assigned"))
+        Err(format!("cannot find a free {protocol} port: all candidates are already assigned").into())
     }
 }
 

@@ -23,10 +23,15 @@ use crate::machine::procfs;
 const EVENTS: [Signal; 5] =
     [Signal::SIGCHLD, Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
 
+model::message_error! {
+    /// Why a helper process cannot supervise a task or a command.
+    pub struct SuperviseError;
+}
+
 /// Turns this process into a supervisor. Must be called before this process starts other ones. Returns a file
 /// descriptor from which the supervisor reads the signals that it receives.
-pub fn become_supervisor(name: &std::ffi::CStr) -> Result<SignalFd, String> {
-    let tried = |what: &str, error: Errno| format!("{what}: {error}");
+pub fn become_supervisor(name: &std::ffi::CStr) -> Result<SignalFd, SuperviseError> {
+    let tried = |what: &str, error: Errno| SuperviseError(format!("{what}: {error}"));
     let _ = nix::unistd::setsid(); // fails if this process already leads a session, which is sufficient
     let _ = nix::sys::prctl::set_name(name); // the name that `ps` shows
     std::env::set_current_dir("/").map_err(|error| format!("cannot leave the current folder: {error}"))?;

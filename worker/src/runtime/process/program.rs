@@ -141,13 +141,13 @@ pub fn run() -> ExitCode {
     let stream = UnixStream::from(stream);
     let reason = match exec_received_program(&stream) {
         Ok(never) => match never {},
-        Err(reason) => reason,
+        Err(error) => error.reason,
     };
     let _ = (&stream).write_all(reason.as_bytes());
     ExitCode::FAILURE
 }
 
-fn exec_received_program(stream: &UnixStream) -> Result<Infallible, String> {
+fn exec_received_program(stream: &UnixStream) -> Result<Infallible, LaunchError> {
     let nothing =
         std::fs::File::open("/dev/null").map_err(|error| format!("cannot open /dev/null: {error}"))?;
     nix::unistd::dup2_stdin(&nothing).map_err(|error| format!("cannot close standard input: {error}"))?;
@@ -159,7 +159,7 @@ fn exec_received_program(stream: &UnixStream) -> Result<Infallible, String> {
         serde_json::from_slice(&text).map_err(|error| format!("invalid program description: {error}"))?;
     drop(text);
     nix::unistd::setsid().map_err(|error| format!("cannot start a new session: {error}"))?;
-    become_program(&program).map_err(|error| error.reason)
+    become_program(&program)
 }
 
 /// Why the launcher could not become the program.
@@ -187,7 +187,7 @@ pub fn become_program(program: &Program) -> Result<Infallible, LaunchError> {
 }
 
 /// Applies the settings of the program to this process. They remain in effect when the program replaces the launcher.
-fn prepare(program: &Program) -> Result<(), String> {
+fn prepare(program: &Program) -> Result<(), LaunchError> {
     stop_ignoring_signals().map_err(|error| format!("cannot reset signal handling: {error}"))?;
     for group in &program.groups {
         std::fs::write(group, "0").map_err(|error| format!("cannot enter {}: {error}", group.display()))?;
@@ -261,28 +261,28 @@ fn lower_open_files() -> nix::Result<()> {
 }
 
 /// Sets the program's OOM score adjustment. The program must not inherit the daemon's protection from the OOM killer.
-fn adjust_oom_score(wanted: i64) -> Result<(), String> {
+fn adjust_oom_score(wanted: i64) -> Result<(), LaunchError> {
     const FILE: &str = "/proc/self/oom_score_adj";
     let now = std::fs::read_to_string(FILE).ok().and_then(|text| text.trim().parse::<i64>().ok());
     if wanted == 0 && now.is_none_or(|now| now >= 0) {
         return Ok(());
     }
     std::fs::write(FILE, wanted.to_string())
-        .map_err(|error| format!("cannot set OOM score adjustment {wanted}: {error}"))
+        .map_err(|error| format!("cannot set OOM score adjustment {wanted}: {error}").into())
 }
 
-fn enter(folder: &Path) -> Result<(), String> {
+fn enter(folder: &Path) -> Result<(), LaunchError> {
     std::env::set_current_dir(folder)
-        .map_err(|error| format!("cannot enter folder {}: {error}", folder.display()))
+        .map_err(|error| format!("cannot enter folder {}: {error}", folder.display()).into())
 }
 
-fn become_user(identity: &ProcessUser) -> Result<(), String> {
+fn become_user(identity: &ProcessUser) -> Result<(), LaunchError> {
     let groups: Vec<Gid> = identity.groups.iter().copied().map(Gid::from_raw).collect();
     nix::unistd::setgroups(&groups).map_err(|error| format!("cannot set the additional groups: {error}"))?;
     nix::unistd::setgid(Gid::from_raw(identity.group))
         .map_err(|error| format!("cannot switch to group {}: {error}", identity.group))?;
     nix::unistd::setuid(Uid::from_raw(identity.user))
-        .map_err(|error| format!("cannot switch to user {}: {error}", identity.user))
+        .map_err(|error| format!("cannot switch to user {}: {error}", identity.user).into())
 }
 
 /// Explains why a program could not be executed. A missing program is distinguished from a missing interpreter.

@@ -30,9 +30,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Child;
 
 use super::folder::TaskFolder;
+use super::process_tree::{self, SuperviseError};
 use super::program::{self, LaunchError, Program};
 use super::terminal::{self, Terminal, TerminalOutput};
-use super::{ENTRY, command, live, process_tree};
+use super::{ENTRY, command, live};
 
 /// Exit code of a command that exists but cannot be executed, as in shells.
 const NOT_EXECUTABLE: u8 = 126;
@@ -127,7 +128,7 @@ pub fn helper_main() -> ExitCode {
     }
 }
 
-fn supervise() -> Result<u8, String> {
+fn supervise() -> Result<u8, SuperviseError> {
     let signals = process_tree::become_supervisor(c"swarm-command")?;
     let child = Command::new("/proc/self/exe")
         .arg0("swarm")

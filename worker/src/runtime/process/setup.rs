@@ -31,6 +31,11 @@ const PROCESS_LOG_FILES: u32 = 3;
 /// Default value of `PATH` for process tasks.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
+model::message_error! {
+    /// Why a setting of a process task is invalid or unsupported on this node.
+    pub struct ProcessSetupError;
+}
+
 /// Returns the environment variable that identifies all processes of a task, even if they leave its session.
 pub fn marker(task: &str) -> (String, String) {
     ("SWARM_TASK_ID".into(), task.into())
@@ -48,18 +53,18 @@ pub fn launch(
     (ports, address): (Vec<PortConfig>, Ipv4Addr),
     plan: CgroupPlan,
     files: &[(&'static str, PathBuf)],
-) -> Result<ProcessLaunch, String> {
+) -> Result<ProcessLaunch, ProcessSetupError> {
     let spec = &setup.spec.container;
     let refused = unsupported_settings(&setup.spec);
     if !refused.is_empty() {
-        return Err(format!("process tasks do not support: {}", refused.join(", ")));
+        return Err(format!("process tasks do not support: {}", refused.join(", ")).into());
     }
     let command = [spec.command.as_slice(), &spec.args].concat();
     if command.first().is_none_or(String::is_empty) {
         return Err("a process task needs a command: the program to run".into());
     }
     if !spec.dir.is_empty() && !Path::new(&spec.dir).is_absolute() {
-        return Err(format!("the working folder '{}' is not an absolute path", spec.dir));
+        return Err(format!("the working folder '{}' is not an absolute path", spec.dir).into());
     }
     let owner = user::find(&spec.user, &spec.groups)?;
     let (bare, limiting): (Vec<&TaskCgroup>, Vec<&TaskCgroup>) =
@@ -212,13 +217,13 @@ fn environment(
 
 /// Returns the limits of the task's log, or `None` if its output is discarded. The daemon stores the logs of process
 /// tasks itself, so only the names of Docker's simple log drivers and their size options are supported.
-fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, String> {
+fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, ProcessSetupError> {
     let mut bounds = LogBounds { file_bytes: PROCESS_LOG_FILE_BYTES, files: PROCESS_LOG_FILES };
     let Some(driver) = driver else { return Ok(Some(bounds)) };
     match driver.name.as_str() {
         "" | "local" | "json-file" => {}
         "none" => return Ok(None),
-        other => return Err(format!("process tasks do not support the log driver '{other}'")),
+        other => return Err(format!("process tasks do not support the log driver '{other}'").into()),
     }
     for (name, value) in &driver.options {
         let wrong = || format!("log option {name}: invalid value '{value}'");
@@ -230,20 +235,21 @@ fn log_bounds(driver: Option<&DriverConfig>) -> Result<Option<LogBounds>, String
             "max-file" => {
                 bounds.files = value.parse().ok().filter(|files| *files > 0).ok_or_else(wrong)?;
             }
-            other => return Err(format!("process tasks do not support the log option '{other}'")),
+            other => return Err(format!("process tasks do not support the log option '{other}'").into()),
         }
     }
     Ok(Some(bounds))
 }
 
-fn health(check: Option<&HealthCheck>) -> Result<Option<HealthCheck>, String> {
+fn health(check: Option<&HealthCheck>) -> Result<Option<HealthCheck>, ProcessSetupError> {
     let Some(check) = check else { return Ok(None) };
     match check.test.first().map(String::as_str) {
         None | Some("NONE") => Ok(None),
         Some("CMD") if check.test.len() > 1 => Ok(Some(check.clone())),
         Some("CMD-SHELL") if check.test.len() == 2 => Ok(Some(check.clone())),
         Some(_) => {
-            Err(format!("health check must be [CMD, program, …] or [CMD-SHELL, line], not {:?}", check.test))
+            Err(format!("health check must be [CMD, program, …] or [CMD-SHELL, line], not {:?}", check.test)
+                .into())
         }
     }
 }
@@ -282,13 +288,13 @@ pub mod tests {
         }
     }
 
-    fn launched(setup: &TaskSetup) -> Result<ProcessLaunch, String> {
+    fn launched(setup: &TaskSetup) -> Result<ProcessLaunch, ProcessSetupError> {
         let files = [("SWARM_SECRETS_DIR", "/run/x/secrets".into())];
         let given = (setup.ports.clone(), Ipv4Addr::new(127, 128, 0, 1));
         launch(setup, &TaskFolder::new("/tasks/x".into()), given, CgroupPlan::default(), &files)
     }
 
-    fn runs(change: impl FnOnce(&mut ContainerSpec)) -> Result<ProcessLaunch, String> {
+    fn runs(change: impl FnOnce(&mut ContainerSpec)) -> Result<ProcessLaunch, ProcessSetupError> {
         let mut container = ContainerSpec { command: vec!["run".into()], ..ContainerSpec::default() };
         change(&mut container);
         launched(&task(container))
@@ -302,14 +308,17 @@ pub mod tests {
             spec.sysctls.insert("a".into(), "b".into());
             spec.extra.gpus = "all".into();
         });
-        assert_eq!(error.unwrap_err(), "process tasks do not support: image, mounts, sysctls, GPUs");
+        assert_eq!(
+            error.unwrap_err().to_string(),
+            "process tasks do not support: image, mounts, sysctls, GPUs"
+        );
         assert!(runs(|spec| drop(spec.labels.insert("a".into(), "b".into()))).is_ok());
     }
 
     #[test]
     fn invalid_settings_are_rejected_before_start() {
         let ulimit = container::Ulimit { name: "wishes".into(), soft: 1, hard: 1 };
-        let cases: [(&str, Result<ProcessLaunch, String>); 6] = [
+        let cases: [(&str, Result<ProcessLaunch, ProcessSetupError>); 6] = [
             ("needs a command", runs(|spec| spec.command.clear())),
             ("not an absolute path", runs(|spec| spec.dir = "here".into())),
             ("user 'nosuchuser' does not exist", runs(|spec| spec.user = "nosuchuser".into())),
@@ -323,7 +332,7 @@ pub mod tests {
             ),
         ];
         for (part, result) in cases {
-            let error = result.unwrap_err();
+            let error = result.unwrap_err().to_string();
             assert!(error.contains(part), "{error}");
         }
     }

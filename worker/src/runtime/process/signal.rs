@@ -4,12 +4,14 @@ use std::str::FromStr;
 
 use nix::sys::signal::Signal;
 
+use super::setup::ProcessSetupError;
+
 /// Parses a signal such as `SIGTERM`, `TERM`, `term` or `15`. An empty text means SIGTERM.
-pub fn parse(text: &str) -> Result<Signal, String> {
+pub fn parse(text: &str) -> Result<Signal, ProcessSetupError> {
     if text.is_empty() {
         return Ok(Signal::SIGTERM);
     }
-    let unknown = || format!("invalid stop signal '{text}'");
+    let unknown = || format!("invalid stop signal '{text}'").into();
     if let Ok(number) = text.parse::<i32>() {
         return Signal::try_from(number).map_err(|_| unknown());
     }

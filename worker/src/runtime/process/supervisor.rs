@@ -149,7 +149,8 @@ impl Supervisor {
         let launch =
             folder.launch().map_err(|error| SupervisorResponse::Failed(Report(&error).to_string()))?;
         let launch = launch.ok_or_else(|| SupervisorResponse::Failed("the task was not prepared".into()))?;
-        let signals = process_tree::become_supervisor(c"swarm-task").map_err(SupervisorResponse::Busy)?;
+        let signals = process_tree::become_supervisor(c"swarm-task")
+            .map_err(|error| SupervisorResponse::Busy(error.to_string()))?;
         let log = launch.log.map(|bounds| LogWriter::open(folder.log(), bounds)).transpose();
         let log =
             log.map_err(|error| SupervisorResponse::Busy(format!("cannot open the task's log: {error}")))?;

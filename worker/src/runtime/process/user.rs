@@ -5,6 +5,7 @@ use std::ffi::CString;
 use nix::unistd::{Gid, Group, Uid, User};
 
 use super::program::ProcessUser;
+use super::setup::ProcessSetupError;
 
 /// User of a task, with the user's name and home folder. `identity` is `None` if the task runs as the daemon's user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub struct TaskUser {
 
 /// Resolves `user` or `user:group`, given as names or IDs, and additional groups. An empty `user` means the daemon's
 /// user.
-pub fn find(user: &str, further: &[String]) -> Result<TaskUser, String> {
+pub fn find(user: &str, further: &[String]) -> Result<TaskUser, ProcessSetupError> {
     let us = Uid::effective();
     let (name, group) = user.split_once(':').map_or((user, None), |(name, group)| (name, Some(group)));
     let entry = if name.is_empty() { by_number(us.as_raw())? } else { by_name(name)? };
@@ -32,7 +33,9 @@ pub fn find(user: &str, further: &[String]) -> Result<TaskUser, String> {
         // A user ID that is unknown on this node has no default group. The Docker Engine would use the root group,
         // which is risky.
         (None, None) => {
-            return Err(format!("user {number} has no group on this node: specify one as {number}:<group>"));
+            return Err(
+                format!("user {number} has no group on this node: specify one as {number}:<group>").into()
+            );
         }
     };
     let mut groups = further.iter().map(|group| group_number(group)).collect::<Result<Vec<_>, _>>()?;
@@ -48,7 +51,7 @@ pub fn find(user: &str, further: &[String]) -> Result<TaskUser, String> {
     if !us.is_root() {
         return Err(format!(
             "only a daemon that runs as root can run a task as user '{user}' or with additional groups, but this daemon runs as user {us}"
-        ));
+        ).into());
     }
     if let Some(entry) = &entry {
         groups.extend(groups_of(entry));
@@ -58,7 +61,7 @@ pub fn find(user: &str, further: &[String]) -> Result<TaskUser, String> {
     Ok(owner(Some(ProcessUser { user: number, group, groups })))
 }
 
-fn by_name(name: &str) -> Result<Option<User>, String> {
+fn by_name(name: &str) -> Result<Option<User>, ProcessSetupError> {
     let found = User::from_name(name).map_err(|error| format!("cannot look up user '{name}': {error}"))?;
     match (found, name.parse()) {
         (Some(user), _) => Ok(Some(user)),
@@ -67,17 +70,18 @@ fn by_name(name: &str) -> Result<Option<User>, String> {
     }
 }
 
-fn by_number(number: u32) -> Result<Option<User>, String> {
-    User::from_uid(Uid::from_raw(number)).map_err(|error| format!("cannot look up user {number}: {error}"))
+fn by_number(number: u32) -> Result<Option<User>, ProcessSetupError> {
+    User::from_uid(Uid::from_raw(number))
+        .map_err(|error| format!("cannot look up user {number}: {error}").into())
 }
 
-fn group_number(group: &str) -> Result<u32, String> {
+fn group_number(group: &str) -> Result<u32, ProcessSetupError> {
     let found =
         Group::from_name(group).map_err(|error| format!("cannot look up group '{group}': {error}"))?;
     match (found, group.parse()) {
         (Some(found), _) => Ok(found.gid.as_raw()),
         (None, Ok(number)) => Ok(number),
-        (None, Err(_)) => Err(format!("group '{group}' does not exist on this node")),
+        (None, Err(_)) => Err(format!("group '{group}' does not exist on this node").into()),
     }
 }
 
@@ -102,10 +106,10 @@ mod tests {
         for (user, word) in
             [("nosuchuser", "nosuchuser"), ("root:nosuchgroup", "nosuchgroup"), ("4000000", "specify one")]
         {
-            let error = find(user, &[]).unwrap_err();
+            let error = find(user, &[]).unwrap_err().to_string();
             assert!(error.contains(word), "{error}");
         }
-        assert!(find("", &["nosuchgroup".into()]).unwrap_err().contains("nosuchgroup"));
+        assert!(find("", &["nosuchgroup".into()]).unwrap_err().to_string().contains("nosuchgroup"));
     }
 
     #[test]
@@ -115,7 +119,7 @@ mod tests {
             let identity = found.unwrap().identity;
             assert_eq!(identity, Some(ProcessUser { user: 12345, group: 12346, groups: vec![7] }));
         } else {
-            assert!(found.unwrap_err().contains("only a daemon that runs as root"));
+            assert!(found.unwrap_err().to_string().contains("only a daemon that runs as root"));
         }
     }
 }

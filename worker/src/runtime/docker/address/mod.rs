@@ -29,6 +29,7 @@ use self::process::{ContainerProcess, Suspension};
 use self::scripts::BridgeLink;
 use super::engine::{EngineCallKind, EngineClient};
 use super::names;
+use crate::machine::program::NetworkSetupError;
 use crate::runtime::{ClusterAddress, RunError};
 
 mod process;
@@ -95,7 +96,8 @@ impl ContainerAddresses {
             if let Err(error) = sources::restrict(process, &link).await {
                 warn!(
                     container.id = self.container,
-                    error, "could not restrict container to its own address"
+                    error = error.to_string(),
+                    "could not restrict container to its own address"
                 );
             }
             let Some(first) = self.addresses.first() else { return Ok(()) };
@@ -111,10 +113,14 @@ impl ContainerAddresses {
             };
             let replaced: io::Result<()> =
                 timeout(HOSTS_ENTRY_WAIT, replace).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
-            replaced.map_err(|error| format!("cannot change {}: {error}", hosts.display()))
+            replaced.map_err(|error| NetworkSetupError(format!("cannot change {}: {error}", hosts.display())))
         };
         if let Err(error) = add.await {
-            warn!(container.id = self.container, error, "could not add cluster addresses to container");
+            warn!(
+                container.id = self.container,
+                error = error.to_string(),
+                "could not add cluster addresses to container"
+            );
         }
     }
 }

@@ -14,7 +14,8 @@ use traffic::bridges::is_interface_of_node;
 
 use super::process::ContainerProcess;
 use super::scripts::BridgeLink;
-use crate::machine::{nft, program};
+use crate::machine::nft;
+use crate::machine::program::{self, NetworkSetupError};
 
 const ALIAS_PREFIX: &str = "swarm ";
 
@@ -33,7 +34,7 @@ struct ListedLink {
 }
 
 /// Restricts a container to the addresses that it has now. Until this call, the container can forge its addresses.
-pub async fn restrict(process: &ContainerProcess, link: &BridgeLink) -> Result<(), String> {
+pub async fn restrict(process: &ContainerProcess, link: &BridgeLink) -> Result<(), NetworkSetupError> {
     let own = parse(&process.run(&["ip", "-json", "link", "show", "dev", &link.interface], "").await?)?;
     let own = own.into_iter().next().and_then(|own| own.link_index.zip(own.address));
     let (index, mac) = own.ok_or("the container has no link to the node")?;
@@ -53,7 +54,7 @@ pub async fn restrict(process: &ContainerProcess, link: &BridgeLink) -> Result<(
 }
 
 /// Creates the rules for the containers at a bridge again, because other programs can delete them.
-pub async fn renew(bridge: &str) -> Result<(), String> {
+pub async fn renew(bridge: &str) -> Result<(), NetworkSetupError> {
     let _turn = TURN.lock().await;
     nft::apply(&rules(bridge, &list().await?)).await
 }
@@ -62,16 +63,16 @@ pub async fn remove(bridge: &str) {
     let _ = nft::apply(&nft::delete_table("bridge", &table(bridge))).await; // the rules have no effect without the bridge
 }
 
-async fn list() -> Result<Vec<ListedLink>, String> {
+async fn list() -> Result<Vec<ListedLink>, NetworkSetupError> {
     parse(&ip(&["-json", "link", "show"]).await?)
 }
 
-async fn ip(arguments: &[&str]) -> Result<String, String> {
+async fn ip(arguments: &[&str]) -> Result<String, NetworkSetupError> {
     program::run(Command::new("ip").args(arguments), "iproute2", "").await
 }
 
-fn parse(listed: &str) -> Result<Vec<ListedLink>, String> {
-    serde_json::from_str(listed).map_err(|error| format!("unexpected output of ip: {error}"))
+fn parse(listed: &str) -> Result<Vec<ListedLink>, NetworkSetupError> {
+    serde_json::from_str(listed).map_err(|error| format!("unexpected output of ip: {error}").into())
 }
 
 fn table(bridge: &str) -> String {

@@ -42,6 +42,11 @@ pub struct IncomingTransfer {
     pub stream: TransportStream,
 }
 
+model::message_error! {
+    /// Why the Docker Engine did not load an image.
+    struct ImageLoadError;
+}
+
 /// Receives the image with this content from the node `hostname`, and loads it into the engine of this node. Returns the
 /// ID of the image, which is only valid in this engine.
 pub async fn load(
@@ -109,21 +114,21 @@ pub async fn load(
         outcome => {
             remove_unnamed(engine, &output).await;
             let reason = outcome.err().unwrap_or_else(|| "it removed the image immediately".into());
-            Err(FetchError::NotLoaded { hostname: hostname.into(), reason })
+            Err(FetchError::NotLoaded { hostname: hostname.into(), reason: reason.to_string() })
         }
     }
 }
 
 /// Returns the ID of the image that an engine has loaded. `output` is the text that the engine has sent. An engine with
 /// the containerd image store reports some errors only there.
-fn loaded_image(output: &[String]) -> Result<String, String> {
+fn loaded_image(output: &[String]) -> Result<String, ImageLoadError> {
     let lines = || output.iter().flat_map(|text| text.lines());
     if let Some(error) = lines().find(|line| line.starts_with("Error ")) {
         return Err(error.into());
     }
     let ids = lines().filter_map(|line| line.strip_prefix("Loaded image ID: "));
     let id = ids.map(str::trim).find(|id| parse_digest(id).is_some());
-    id.map(str::to_owned).ok_or_else(|| format!("it reported {:?}", output.concat()))
+    id.map(str::to_owned).ok_or_else(|| format!("it reported {:?}", output.concat()).into())
 }
 
 /// Writes the Prometheus metrics of the images that this node has received.
@@ -236,7 +241,7 @@ mod tests {
         for (output, expected) in cases {
             match (loaded_image(&output), expected) {
                 (Ok(id), Ok(expected)) => assert_eq!(id, expected),
-                (Err(error), Err(expected)) => assert!(error.contains(expected), "{error}"),
+                (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
                 (outcome, _) => panic!("{output:?}: {outcome:?}"),
             }
         }

@@ -16,6 +16,11 @@ use super::copy::ArchiveCopy;
 use super::known::layers_of;
 use super::layers::LayerNames;
 
+model::message_error! {
+    /// Why an image could not be sent to another node.
+    struct ImageSendError;
+}
+
 impl ImageExchange {
     /// Carries out the order of a manager to send an image, and reports the result on the same stream.
     pub async fn serve_order(&self, mut stream: TransportStream) {
@@ -36,7 +41,7 @@ impl ImageExchange {
         let Ok(_upload) = self.uploads.try_acquire() else { return ImageSendResult::Busy };
         match timeout(IMAGE_SEND_TIME_MAX, self.send_image(order, &image)).await {
             Ok(Ok(bytes)) => ImageSendResult::Sent { bytes },
-            Ok(Err(reason)) => ImageSendResult::Failed { reason },
+            Ok(Err(error)) => ImageSendResult::Failed { reason: error.to_string() },
             Err(_) => ImageSendResult::Failed { reason: "the receiver is too slow".into() },
         }
     }
@@ -45,7 +50,7 @@ impl ImageExchange {
         &self,
         order: &ImageSendOrder,
         image: &bollard::models::ImageInspect,
-    ) -> Result<u64, String> {
+    ) -> Result<u64, ImageSendError> {
         let report = |error: &(dyn std::error::Error + 'static)| Report(error).to_string();
         let nodes = self.nodes.get().ok_or("the node is still starting")?;
         let (peer, _) = (nodes.find)(order.to).ok_or_else(|| format!("node {} is unknown", order.to))?;
