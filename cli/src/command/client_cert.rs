@@ -83,19 +83,21 @@ impl ClientRoleArg {
 pub struct ValidityPeriod(i64);
 
 impl FromStr for ValidityPeriod {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         const DAY: i64 = 86_400_000_000_000;
         let days = text.strip_suffix('d').and_then(|days| days.parse::<i64>().ok());
         let nanoseconds = match days {
-            Some(days) => days.checked_mul(DAY).ok_or_else(|| format!("{text} is too long"))?,
-            None => text.parse::<Nanoseconds>().map_err(|error| format!("{error}, or days as in 30d"))?.0,
+            Some(days) => days.checked_mul(DAY).ok_or_else(|| anyhow::anyhow!("{text} is too long"))?,
+            None => {
+                text.parse::<Nanoseconds>().map_err(|error| anyhow::anyhow!("{error}, or days as in 30d"))?.0
+            }
         };
         if nanoseconds > 0 {
             Ok(Self(nanoseconds))
         } else {
-            Err(format!("{text} is not a positive duration"))
+            Err(anyhow::anyhow!("{text} is not a positive duration"))
         }
     }
 }

@@ -169,8 +169,8 @@ async fn accept(client: &ApiClient, listener: TcpListener, path: String, destina
         tokio::select! {
             local = next_connection(&listener) => connections.push(forward(client, &path, local)),
             Some(result) = connections.next() => {
-                if let Err(reason) = result {
-                    note(&format!("connection to {destination} failed: {reason}"));
+                if let Err(error) = result {
+                    note(&format!("connection to {destination} failed: {}", Report(error.as_ref())));
                 }
             }
         }
@@ -190,7 +190,7 @@ async fn next_connection(listener: &TcpListener) -> TcpStream {
 
 /// Forwards one connection until both sides have closed it. If one side has finished sending, the other direction stays
 /// open. After an error, resets the connection, so that the local program can detect the failure.
-async fn forward(client: &ApiClient, path: &str, mut local: TcpStream) -> Result<(), String> {
+async fn forward(client: &ApiClient, path: &str, mut local: TcpStream) -> anyhow::Result<()> {
     let _ = local.set_nodelay(true); // only affects the speed
     let result = match client.upgrade(path, &json!({})).await {
         Ok(mut task) => match tokio::io::copy_bidirectional(&mut local, &mut task).await {
@@ -199,9 +199,9 @@ async fn forward(client: &ApiClient, path: &str, mut local: TcpStream) -> Result
             Err(error) if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
                 Ok(())
             }
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.into()),
         },
-        Err(error) => Err(Report(&error).to_string()),
+        Err(error) => Err(error.into()),
     };
     let _ = local.set_zero_linger(); // fails only if the connection is already closed
     result

@@ -44,15 +44,15 @@ impl LabName {
 }
 
 impl FromStr for LabName {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         let allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
         let fine = !text.is_empty() && text.len() <= NAME_BYTES_MAX && text.bytes().all(allowed);
         if fine && !text.starts_with('-') {
             Ok(Self(text.into()))
         } else {
-            Err(format!(
+            Err(anyhow::anyhow!(
                 "a lab name has 1 to {NAME_BYTES_MAX} characters: a-z, 0-9 and -, and - is not the first"
             ))
         }

@@ -21,9 +21,9 @@ pub enum InspectFormat {
 }
 
 impl FromStr for InspectFormat {
-    type Err = String;
+    type Err = CommandFailure;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, CommandFailure> {
         match text {
             "json" => Ok(Self::Json),
             text => Template::parse(text)
@@ -38,8 +38,7 @@ pub fn show(format: &InspectFormat, object: &Json) -> Result<String, CommandFail
     match format {
         InspectFormat::Json => Ok(format!("{object}\n")),
         InspectFormat::Template(template) => {
-            let text =
-                template.render(object).map_err(|error| CommandFailure::usage(parsing_error(error)))?;
+            let text = template.render(object).map_err(parsing_error)?;
             Ok(format!("{text}\n"))
         }
     }

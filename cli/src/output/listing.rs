@@ -44,9 +44,9 @@ pub enum ListFormat {
 }
 
 impl FromStr for ListFormat {
-    type Err = String;
+    type Err = CommandFailure;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, CommandFailure> {
         let template = |text: &str| {
             // Replaces `\t` and `\n`, which users write in templates, because the shell does not replace them.
             let text = text.trim_matches(' ').replace("\\t", "\t").replace("\\n", "\n");
@@ -63,9 +63,9 @@ impl FromStr for ListFormat {
     }
 }
 
-/// Returns Docker's message for an invalid template.
-pub fn parsing_error(error: OutputTemplateError) -> String {
-    format!("template parsing error: {error}")
+/// Returns the usage error for an invalid template, with Docker's message.
+pub fn parsing_error(error: OutputTemplateError) -> CommandFailure {
+    CommandFailure::usage(format!("template parsing error: {error}"))
 }
 
 /// Columns of one kind of list.
@@ -101,7 +101,7 @@ impl Listing<'_> {
 
     fn cells_of(&self, template: &Template, rows: &[Json]) -> Result<String, CommandFailure> {
         let titles = self.columns.iter().map(|(key, title)| ((*key).to_owned(), Json::from(*title)));
-        let header = template.render_header(&Json::Object(titles.collect())).map_err(template_failure)?;
+        let header = template.render_header(&Json::Object(titles.collect())).map_err(parsing_error)?;
         let mut rows = rows.to_vec();
         rows.iter_mut().for_each(printable::escape_all);
         Ok(format!("{header}\n{}", lines(template, &rows)?))
@@ -115,14 +115,10 @@ fn built_in(template: &str) -> Template {
 fn lines(template: &Template, rows: &[Json]) -> Result<String, CommandFailure> {
     let mut text = String::new();
     for row in rows {
-        text.push_str(&template.render(row).map_err(template_failure)?);
+        text.push_str(&template.render(row).map_err(parsing_error)?);
         text.push('\n');
     }
     Ok(text)
-}
-
-fn template_failure(error: OutputTemplateError) -> CommandFailure {
-    CommandFailure::usage(parsing_error(error))
 }
 
 #[cfg(test)]
@@ -167,7 +163,7 @@ mod tests {
             Ok("ID        NAME\na         x\\ny\\t\\u{1b}[2J\n".into())
         );
         assert_eq!(
-            "table {{.ID".parse::<ListFormat>().unwrap_err(),
+            "table {{.ID".parse::<ListFormat>().unwrap_err().to_string(),
             "template parsing error: template: :1: unclosed action"
         );
     }

@@ -2,9 +2,18 @@
 
 use std::net::IpAddr;
 
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::size;
+
+/// Returns a parser that converts the value of an option to the API's type `T`. `parse` first converts the text to
+/// JSON.
+pub fn typed<T: DeserializeOwned + 'static>(
+    parse: fn(&str) -> Result<Value, String>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
+    move |text| serde_json::from_value(parse(text)?).map_err(|error| error.to_string())
+}
 
 /// Parses `--generic-resource KIND=AMOUNT` or `KIND=NAME`, and returns the resource in the format of the API.
 pub fn generic_resource(text: &str) -> Result<Value, String> {

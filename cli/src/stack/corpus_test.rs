@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use super::StackValueError;
 use super::{StackFileError, StackRequest, Variables, load, to_request};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/compose-corpus");
@@ -49,10 +50,10 @@ impl CorpusCase {
                 return Ok(None);
             }
             read_files.borrow_mut().insert(name.to_owned());
-            std::fs::read(path).map(Some).map_err(|error| error.to_string())
+            std::fs::read(path).map(Some).map_err(|error| StackValueError(error.to_string()))
         };
         let read = |path: &Path| {
-            let text = |bytes| String::from_utf8(bytes).map_err(|error| error.to_string());
+            let text = |bytes| String::from_utf8(bytes).map_err(|error| StackValueError(error.to_string()));
             read_bytes(path)?.map(text).transpose()
         };
         let files: Vec<PathBuf> = self.files.iter().map(|file| Path::new(ROOT).join(file)).collect();

@@ -1,9 +1,10 @@
 //! Parses `.env` and the files of `env_file`: lines of `KEY=VALUE`, with the quotes and comments that Compose supports.
 
 use super::interpolate::{Interpolation, Variables};
+use super::problem::StackValueError;
 
 /// Line number and message of an error. The first line has the number 1.
-pub type LineError = (usize, String);
+pub type LineError = (usize, StackValueError);
 
 /// Adds the variables of a file to `variables`, where they replace earlier values.
 ///
@@ -40,7 +41,7 @@ pub fn parse(text: &str, environment: &Variables, variables: &mut Variables) -> 
                 // A quoted value can have several lines.
                 let quoted = &text[line_end - value.len() + 1..];
                 let end = closing_quote(quoted, quote)
-                    .ok_or_else(|| (line, format!("the value of `{key}` has no closing `{quote}`")))?;
+                    .ok_or_else(|| (line, format!("the value of `{key}` has no closing `{quote}`").into()))?;
                 line += quoted[..end].matches('\n').count();
                 let rest = &quoted[end..];
                 at = rest.find('\n').map_or(text.len(), |next| text.len() - rest.len() + next + 1);
@@ -68,7 +69,7 @@ pub fn parse_raw(text: &str, environment: &Variables, variables: &mut Variables)
     }
 }
 
-fn checked_key(key: &str) -> Result<&str, String> {
+fn checked_key(key: &str) -> Result<&str, StackValueError> {
     let is_valid = !key.is_empty() && !key.contains(|c: char| c.is_whitespace() || "\"'$".contains(c));
     if is_valid { Ok(key) } else { Err("invalid variable. Write `KEY=VALUE`".into()) }
 }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::node::{YamlNode, YamlValue};
-use super::problem::Problems;
+use super::problem::{Problems, StackValueError};
 
 pub type Variables = BTreeMap<String, String>;
 
@@ -45,7 +45,7 @@ impl<'a> Interpolation<'a> {
         }
     }
 
-    pub fn text(&mut self, text: &str) -> Result<String, String> {
+    pub fn text(&mut self, text: &str) -> Result<String, StackValueError> {
         let replaced = self.expand(text, 0)?;
         self.replaced_bytes = self.replaced_bytes.saturating_add(replaced.len());
         if self.replaced_bytes > REPLACED_BYTES_MAX {
@@ -54,9 +54,9 @@ impl<'a> Interpolation<'a> {
         Ok(replaced)
     }
 
-    fn expand(&mut self, text: &str, depth: usize) -> Result<String, String> {
+    fn expand(&mut self, text: &str, depth: usize) -> Result<String, StackValueError> {
         if depth > DEPTH_MAX {
-            return Err(format!("variables are nested deeper than {DEPTH_MAX} levels"));
+            return Err(format!("variables are nested deeper than {DEPTH_MAX} levels").into());
         }
         let mut replaced = String::with_capacity(text.len());
         let mut rest = text;
@@ -90,10 +90,10 @@ impl<'a> Interpolation<'a> {
     }
 
     /// Returns the value for the text between `${` and `}`, such as `NAME:-default`.
-    fn braced(&mut self, text: &str, depth: usize) -> Result<String, String> {
+    fn braced(&mut self, text: &str, depth: usize) -> Result<String, StackValueError> {
         let (name, operation) = split_name(text);
         if name.is_empty() {
-            return Err(format!("invalid variable `${{{text}}}`. Write `$$` for a literal `$`"));
+            return Err(format!("invalid variable `${{{text}}}`. Write `$$` for a literal `$`").into());
         }
         let variables = self.variables;
         let value = variables.get(name);
@@ -110,9 +110,12 @@ impl<'a> Interpolation<'a> {
             (Some('?'), None) => {
                 let reason = self.expand(characters.as_str(), depth + 1)?;
                 let reason = if reason.is_empty() { "not set" } else { &reason };
-                Err(format!("the variable `{name}` is required: {reason}"))
+                Err(format!("the variable `{name}` is required: {reason}").into())
             }
-            _ => Err(format!("invalid variable `${{{text}}}`. Write `${{{name}:-default}}` for a default")),
+            _ => {
+                Err(format!("invalid variable `${{{text}}}`. Write `${{{name}:-default}}` for a default")
+                    .into())
+            }
         }
     }
 

@@ -48,8 +48,7 @@ pub async fn run(args: &Args, client: &ApiClient, task: &str, path: &str) -> any
         };
     }
 
-    let failed = |text: String| CommandFailure::new(ExitReason::Failed, text);
-    let status = ContainerPathStatus::parse(stream.header(PATH_STATUS_HEADER)).map_err(failed)?;
+    let status = ContainerPathStatus::parse(stream.header(PATH_STATUS_HEADER))?;
     let source = CopySource { is_folder: status.is_folder(), name };
     let place = local_place(&source, Path::new(&args.target))?;
     // From here on, handle Ctrl-C, so that the program removes the incomplete file before it exits.
@@ -107,11 +106,11 @@ fn local_place(source: &CopySource, target: &Path) -> anyhow::Result<CopyPlace> 
         Err(error) if error.kind() == ErrorKind::NotFound => ExistingTarget::Missing,
         Err(error) => return Err(error).with_context(|| format!("cannot write to {shown}")),
     };
-    let mut placed = place(source, target, existing).map_err(failed)?;
+    let mut placed = place(source, target, existing)?;
     if existing == ExistingTarget::File {
         // If the target is a link to a file, write the new content to this file and keep the link.
         let file = fs::canonicalize(target).with_context(|| format!("cannot write to {shown}"))?;
-        placed = place(source, &file, existing).map_err(failed)?;
+        placed = place(source, &file, existing)?;
     }
     placed.folder = fs::canonicalize(&placed.folder).with_context(|| {
         format!("cannot write to {shown}: the directory {} is not accessible", placed.folder.display())

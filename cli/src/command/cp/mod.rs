@@ -108,12 +108,13 @@ struct ContainerPathStatus {
 }
 
 impl ContainerPathStatus {
-    fn parse(header: &str) -> Result<Self, String> {
-        let document = STANDARD.decode(header).map_err(|error| error.to_string());
-        let status = document.and_then(|document| {
-            serde_json::from_slice(&document).map_err(|error| Report(&error).to_string())
-        });
-        status.map_err(|error| format!("the header {PATH_STATUS_HEADER} of the response is invalid: {error}"))
+    fn parse(header: &str) -> Result<Self, CommandFailure> {
+        let invalid = |reason: String| {
+            let text = format!("the header {PATH_STATUS_HEADER} of the response is invalid: {reason}");
+            CommandFailure::new(ExitReason::Failed, text)
+        };
+        let document = STANDARD.decode(header).map_err(|error| invalid(error.to_string()))?;
+        serde_json::from_slice(&document).map_err(|error| invalid(Report(&error).to_string()))
     }
 
     fn is_folder(&self) -> bool {
@@ -144,8 +145,7 @@ impl ContainerPathStatus {
             },
             Err(error) => return Err(error.into()),
         };
-        let status = Self::parse(&header);
-        status.map(Some).map_err(|text| CommandFailure::new(ExitReason::Failed, text).into())
+        Ok(Some(Self::parse(&header)?))
     }
 }
 

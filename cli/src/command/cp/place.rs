@@ -39,26 +39,24 @@ pub struct CopyPlace {
 
 /// Returns where the copy of `source` must be created, or an error message if the copy is not possible. `target` is the
 /// path that the user has specified, and `existing` is what exists at this path.
-pub fn place(source: &CopySource, target: &Path, existing: ExistingTarget) -> Result<CopyPlace, String> {
+pub fn place(source: &CopySource, target: &Path, existing: ExistingTarget) -> anyhow::Result<CopyPlace> {
     let shown = target.display();
     match existing {
         ExistingTarget::Folder => {
             return Ok(CopyPlace { folder: target.to_owned(), name: source.name.clone() });
         }
         ExistingTarget::File if source.is_folder => {
-            return Err(format!(
-                "cannot copy a directory to {shown}, which is a file. Choose another target"
-            ));
+            anyhow::bail!("cannot copy a directory to {shown}, which is a file. Choose another target");
         }
-        ExistingTarget::File if requires_folder(target) => return Err(format!("{shown} is not a directory")),
+        ExistingTarget::File if requires_folder(target) => anyhow::bail!("{shown} is not a directory"),
         ExistingTarget::Missing if !source.is_folder && requires_folder(target) => {
-            return Err(format!(
+            anyhow::bail!(
                 "the directory {shown} does not exist. Create it first, or omit the / at the end to use the path as the name of the copy"
-            ));
+            );
         }
         ExistingTarget::File | ExistingTarget::Missing => {}
     }
-    let Some(name) = target.file_name() else { return Err(format!("{shown} does not exist")) };
+    let Some(name) = target.file_name() else { anyhow::bail!("{shown} does not exist") };
     let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     Ok(CopyPlace { folder: folder.to_owned(), name: Some(name.to_owned()) })
 }

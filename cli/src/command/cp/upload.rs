@@ -26,7 +26,7 @@ pub async fn run(args: &Args, client: &ApiClient, task: &str, path: &str) -> any
     let (path, existing) = existing_target(client, &container, task, path_in_container(path)).await?;
     let placed = match &source {
         Some((_, source)) => place(source, Path::new(&path), existing)
-            .map_err(|text| CommandFailure::new(ExitReason::Failed, format!("{task}: {text}")))?,
+            .map_err(|error| CommandFailure::new(ExitReason::Failed, format!("{task}: {error}")))?,
         None => CopyPlace { folder: path.into(), name: None },
     };
 

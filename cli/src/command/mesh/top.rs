@@ -55,11 +55,11 @@ const LISTING: Listing<'_> = Listing {
     table: "{{.Name}}\t{{.Endpoints}}\t{{.Open}}\t{{.Connections}}\t{{.Failures}}\t{{.Latency}}\t{{.ToTasks}}\t{{.FromTasks}}\t{{.Retries}}",
 };
 
-fn period(text: &str) -> Result<Duration, String> {
-    let Nanoseconds(period) = text.parse::<Nanoseconds>().map_err(|error| error.to_string())?;
+fn period(text: &str) -> anyhow::Result<Duration> {
+    let Nanoseconds(period) = text.parse::<Nanoseconds>()?;
     let period = Duration::from_nanos(u64::try_from(period).unwrap_or_default());
     if period < MESH_TOP_PERIOD_MIN {
-        return Err(format!("the minimum is {MESH_TOP_PERIOD_MIN:?}"));
+        anyhow::bail!("the minimum is {MESH_TOP_PERIOD_MIN:?}");
     }
     Ok(period)
 }
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn short_periods_are_rejected() {
-        assert_eq!(period("2s"), Ok(Duration::from_secs(2)));
+        assert_eq!(period("2s").unwrap(), Duration::from_secs(2));
         for wrong in ["0", "-1s", "1ms", "1", "x"] {
             assert!(period(wrong).is_err(), "{wrong}");
         }

@@ -87,7 +87,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let ipam = Ipam {
         driver: args.addresses.ipam_driver.clone(),
         options: BTreeMap::new(),
-        config: subnet_configs(&args.addresses).map_err(CommandFailure::usage)?,
+        config: subnet_configs(&args.addresses)?,
     };
     let request = CreateRequest {
         name: args.name,
@@ -113,7 +113,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 
 /// Returns the configuration of each subnet. Adds each IP range, gateway and auxiliary address to the subnet that
 /// contains it.
-fn subnet_configs(addresses: &SubnetFlags) -> Result<Vec<IpamConfig>, String> {
+fn subnet_configs(addresses: &SubnetFlags) -> Result<Vec<IpamConfig>, CommandFailure> {
     let subnets = addresses.subnets.iter();
     let mut configs: Vec<(Option<Cidr>, IpamConfig)> = subnets
         .map(|text| (text.parse().ok(), IpamConfig { subnet: text.clone(), ..IpamConfig::default() }))
@@ -142,18 +142,23 @@ fn config_of_subnet<'a>(
     address: &str,
     what: &str,
     given: &str,
-) -> Result<&'a mut IpamConfig, String> {
-    let none = || format!("no matching subnet for {what} {given}");
-    let address: IpAddr = address.parse().map_err(|_| format!("{what} {given} is not an address"))?;
+) -> Result<&'a mut IpamConfig, CommandFailure> {
+    let none = || CommandFailure::usage(format!("no matching subnet for {what} {given}"));
+    let address: IpAddr =
+        address.parse().map_err(|_| CommandFailure::usage(format!("{what} {given} is not an address")))?;
     let has = |subnet: &Option<Cidr>| subnet.is_some_and(|subnet| subnet.contains(address));
     configs.iter_mut().find(|(subnet, _)| has(subnet)).map(|(_, config)| config).ok_or_else(none)
 }
 
 /// Sets a member of a subnet's configuration. Returns an error if the member already has a value.
-fn set_once(member: &mut String, given: &str, what: &str, subnet: &str) -> Result<(), String> {
+fn set_once(member: &mut String, given: &str, what: &str, subnet: &str) -> Result<(), CommandFailure> {
     match member.is_empty() {
         true => member.push_str(given),
-        false => return Err(format!("cannot configure multiple {what} on the same subnet ({subnet})")),
+        false => {
+            return Err(CommandFailure::usage(format!(
+                "cannot configure multiple {what} on the same subnet ({subnet})"
+            )));
+        }
     }
     Ok(())
 }
@@ -171,7 +176,7 @@ mod tests {
 
     fn of(line: &str) -> Result<Vec<IpamConfig>, String> {
         let line = NetworkCommandLine::try_parse_from(["x"].into_iter().chain(line.split_whitespace()));
-        subnet_configs(&line.map_err(|error| error.to_string())?.addresses)
+        subnet_configs(&line.map_err(|error| error.to_string())?.addresses).map_err(|error| error.to_string())
     }
 
     #[test]

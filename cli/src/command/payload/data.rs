@@ -73,9 +73,9 @@ fn read(source: &mut dyn Read) -> std::io::Result<SensitiveBytes> {
 pub struct Alphabet(Vec<u8>);
 
 impl FromStr for Alphabet {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> anyhow::Result<Self> {
         let of = |keep: fn(&u8) -> bool| (b'!'..=b'~').filter(keep).collect();
         let characters: Vec<u8> = match text {
             "alnum" => of(u8::is_ascii_alphanumeric),
@@ -87,12 +87,12 @@ impl FromStr for Alphabet {
                 Some(own) if own.bytes().all(|byte| (b' '..=b'~').contains(&byte)) => {
                     own.bytes().collect::<BTreeSet<u8>>().into_iter().collect()
                 }
-                Some(_) => return Err("only printable ASCII characters are supported".into()),
-                None => return Err("use alnum, hex, digits, letters, symbols, or chars:CHARACTERS".into()),
+                Some(_) => anyhow::bail!("only printable ASCII characters are supported"),
+                None => anyhow::bail!("use alnum, hex, digits, letters, symbols, or chars:CHARACTERS"),
             },
         };
         if characters.len() < 2 {
-            return Err("at least two different characters are required".into());
+            anyhow::bail!("at least two different characters are required");
         }
         Ok(Self(characters))
     }
@@ -137,7 +137,7 @@ mod tests {
         ];
         for (text, expected) in cases {
             let found = text.parse::<Alphabet>().map(|alphabet| alphabet.0.len());
-            assert_eq!(found, expected.map_err(String::from), "{text}");
+            assert_eq!(found.map_err(|error| error.to_string()), expected.map_err(String::from), "{text}");
         }
     }
 

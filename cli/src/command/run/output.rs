@@ -104,9 +104,7 @@ async fn print_frames(log: &[u8]) -> anyhow::Result<()> {
     let mut frames = LogStreamDecoder::default();
     frames.push(log);
     let mut is_damaged = false;
-    while let Some((output, bytes)) =
-        frames.next_raw().map_err(|text| CommandFailure::new(ExitReason::Failed, text))?
-    {
+    while let Some((output, bytes)) = frames.next_raw()? {
         is_damaged |= has_replaced_bytes(output, &bytes);
         streams::write_output(output, bytes).await?;
     }

@@ -38,12 +38,12 @@ impl LogStreamDecoder {
 
     /// Returns the content of the next frame, including any timestamp and details, or `None` if the frame is
     /// incomplete.
-    pub fn next_raw(&mut self) -> Result<Option<(LogOutput, Vec<u8>)>, String> {
+    pub fn next_raw(&mut self) -> anyhow::Result<Option<(LogOutput, Vec<u8>)>> {
         let rest = &self.received[self.decoded_bytes..];
         let Some((head, rest)) = rest.split_at_checked(HEAD_BYTES) else { return Ok(None) };
         let length = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;
         if length > LOG_STREAM_LINE_BYTES_MAX {
-            return Err(format!("a line of the log is longer than {LOG_STREAM_LINE_BYTES_MAX} bytes"));
+            anyhow::bail!("a line of the log is longer than {LOG_STREAM_LINE_BYTES_MAX} bytes");
         }
         let Some(line) = rest.get(..length) else { return Ok(None) };
         let line = line.to_vec();
@@ -52,14 +52,14 @@ impl LogStreamDecoder {
             0 | 1 => Ok(Some((LogOutput::Stdout, line))),
             2 => Ok(Some((LogOutput::Stderr, line))),
             // A frame of this kind contains an error message of the daemon, for example about missing logs.
-            3 => Err(String::from_utf8_lossy(&line).trim_end().to_owned()),
-            other => Err(format!("unrecognized log stream: {other}")),
+            3 => Err(anyhow::anyhow!("{}", String::from_utf8_lossy(&line).trim_end())),
+            other => Err(anyhow::anyhow!("unrecognized log stream: {other}")),
         }
     }
 
     /// Returns the next log line, or `None` if its frame is incomplete. The request for the stream must have enabled
     /// timestamps and details.
-    pub fn next_line(&mut self) -> Result<Option<ServiceLogLine>, String> {
+    pub fn next_line(&mut self) -> anyhow::Result<Option<ServiceLogLine>> {
         Ok(self.next_raw()?.map(|(output, bytes)| ServiceLogLine::new(output, bytes)))
     }
 }
@@ -177,13 +177,13 @@ mod tests {
     fn error_messages_and_invalid_frames_are_errors() {
         let mut frames = LogStreamDecoder::default();
         frames.push(&frame(3, b"warning: incomplete log stream\n"));
-        assert_eq!(frames.next_line(), Err("warning: incomplete log stream".into()));
+        assert_eq!(frames.next_line().unwrap_err().to_string(), "warning: incomplete log stream");
         let mut frames = LogStreamDecoder::default();
         frames.push(&[1, 0, 0, 0, 255, 255, 255, 255]);
         assert!(frames.next_raw().is_err());
         let mut frames = LogStreamDecoder::default();
         frames.push(&frame(9, b""));
-        assert_eq!(frames.next_raw(), Err("unrecognized log stream: 9".into()));
+        assert_eq!(frames.next_raw().unwrap_err().to_string(), "unrecognized log stream: 9");
     }
 
     proptest! {

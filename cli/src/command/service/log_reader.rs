@@ -202,7 +202,9 @@ impl<'a> ServiceLogReader<'a> {
         let mut frames = LogStreamDecoder::default();
         while let Some(chunk) = stream.chunk().await? {
             frames.push(&chunk);
-            while let Some(line) = frames.next_line().map_err(StreamError::InvalidStream)? {
+            while let Some(line) =
+                frames.next_line().map_err(|error| StreamError::InvalidStream(error.to_string()))?
+            {
                 if !(self.last.is_repeated(&known, &line) && resumed) {
                     let shown = self.format_line(&line).await?;
                     let timestamp = line.timestamp().unwrap_or_default().to_owned();
@@ -317,7 +319,7 @@ pub async fn read_all(client: &ApiClient, path: &str, tty: bool) -> anyhow::Resu
     let mut frames = LogStreamDecoder::default();
     frames.push(&body);
     let mut text = Vec::new();
-    while let Some(line) = frames.next_raw().map_err(|text| CommandFailure::new(ExitReason::Failed, text))? {
+    while let Some(line) = frames.next_raw()? {
         text.extend_from_slice(&line.1);
     }
     Ok(text)

@@ -46,12 +46,14 @@ pub struct Specifier {
 }
 
 impl Specifier {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, CommandFailure> {
         match text.split_once('=') {
             Some((service, count)) if !service.is_empty() && !count.is_empty() => {
                 Ok(Self { service: service.into(), count: count.into() })
             }
-            _ => Err(format!("invalid scale specifier '{text}': use SERVICE=REPLICAS")),
+            _ => {
+                Err(CommandFailure::usage(format!("invalid scale specifier '{text}': use SERVICE=REPLICAS")))
+            }
         }
     }
 }
@@ -61,7 +63,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let mut scaled = Vec::new();
     let parse = |text: &String| match args.automatic.auto {
         Some(_) => Ok(Specifier { service: text.clone(), count: String::new() }),
-        None => Specifier::parse(text).map_err(|error| CommandFailure::new(ExitReason::Usage, error)),
+        None => Specifier::parse(text),
     };
     let specifiers: Vec<Specifier> = args.services.iter().map(parse).collect::<Result<_, _>>()?;
     for Specifier { service, count } in &specifiers {
@@ -146,10 +148,10 @@ mod tests {
     #[test]
     fn specifiers() {
         let specifier = Specifier { service: "web".into(), count: "3".into() };
-        assert_eq!(Specifier::parse("web=3"), Ok(specifier));
+        assert_eq!(Specifier::parse("web=3").unwrap(), specifier);
         for wrong in ["web", "web=", "=3", ""] {
             assert_eq!(
-                Specifier::parse(wrong),
+                Specifier::parse(wrong).map_err(|error| error.to_string()),
                 Err(format!("invalid scale specifier '{wrong}': use SERVICE=REPLICAS"))
             );
         }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::exit::{CommandFailure, ExitReason};
+use crate::stack::StackValueError;
 use crate::stack::{self, ConvertedStack, LoadedStack, StackRequest, Variables};
 
 /// Maximum number of bytes that are read from a file. The loader and the cluster have lower limits, so a file that is
@@ -136,7 +137,7 @@ impl StackInput {
     }
 
     /// Returns the content of a file, or `None` if it does not exist.
-    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, String> {
+    fn read(&self, path: &Path) -> Result<Option<Vec<u8>>, StackValueError> {
         if path == Path::new(STDIN) {
             return Ok(self.stdin.clone());
         }

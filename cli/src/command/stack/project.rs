@@ -69,12 +69,11 @@ pub async fn add_files(
         let path = &current.path;
         let mut large = Vec::new();
         let archive = || {
-            let PackedPath { archive, blobs } =
-                pack(Path::new(&path.source), &hollow).map_err(|error| error.to_string())?;
+            let PackedPath { archive, blobs } = pack(Path::new(&path.source), &hollow)?;
             if bytes + archive.len() > PROJECT_BYTES_MAX {
-                return Err(format!(
+                anyhow::bail!(
                     "does not fit: the small paths and the lists of files of a stack can have at most {PROJECT_BYTES_MAX} bytes"
-                ));
+                );
             }
             bytes += archive.len();
             large = blobs;
@@ -83,7 +82,7 @@ pub async fn add_files(
         match convert(&project, request, &deployed, current, &hollow, archive) {
             Ok(Some(choice)) if client.is_some() => note(&choice),
             Ok(_) => {}
-            Err(reason) => project.error(path, &reason),
+            Err(error) => project.error(path, &error.to_string()),
         }
         if let Some(client) = client.filter(|_| may_write && !large.is_empty() && project.result().is_ok()) {
             upload(client, &path.shown, large)
@@ -117,12 +116,12 @@ fn convert(
     deployed: &DeployedStack,
     ChosenPath { path, content, choice }: &ChosenPath,
     hollow: &BTreeSet<PathBuf>,
-    archive: impl FnOnce() -> Result<Vec<u8>, String>,
-) -> Result<Option<String>, String> {
+    archive: impl FnOnce() -> anyhow::Result<Vec<u8>>,
+) -> anyhow::Result<Option<String>> {
     let ProjectPath { shown, name, .. } = path;
-    let with_advice = |reason: String| {
+    let with_advice = |reason: anyhow::Error| {
         let label = path.label(MountChoice::Host);
-        format!("{reason}. Add the files to the image, or copy them to a node and set {label}")
+        anyhow::anyhow!("{reason}. Add the files to the image, or copy them to a node and set {label}")
     };
     match choice {
         MountChoice::Host => {
@@ -133,9 +132,8 @@ fn convert(
         MountChoice::Files => {
             let archive = archive().map_err(with_advice)?;
             if *content == LocalContent::Missing && deployed.has_other_files(path, &archive) {
-                return Err(
+                anyhow::bail!(
                     "does not exist, but is deployed with files. Restore it, or create an empty folder"
-                        .into(),
                 );
             }
             project.mount_files(request, path, &archive);
@@ -143,7 +141,7 @@ fn convert(
         }
         MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
             let label = path.label(MountChoice::Files);
-            Err(format!("counts as data, but is not a folder. To mount the file, set {label}"))
+            Err(anyhow::anyhow!("counts as data, but is not a folder. To mount the file, set {label}"))
         }
         MountChoice::Data => {
             // The content includes the mount points of the data folders inside this folder.

@@ -74,7 +74,7 @@ pub fn call<'d>(set: FunctionMode, name: &str, arguments: &[TemplateValue<'d>]) 
         "slice" => slice(&arguments[0], &arguments[1..]),
         "print" => print(arguments, false),
         "println" => print(arguments, true),
-        "printf" => printf::printf(text(&arguments[0])?, &arguments[1..]).map_err(FunctionError::from),
+        "printf" => printf::printf(text(&arguments[0])?, &arguments[1..]),
         "json" => json(&arguments[0]),
         "join" => join(&arguments[0], text(&arguments[1])?),
         "split" => split(text(&arguments[0])?, text(&arguments[1])?),

@@ -4,12 +4,13 @@ use std::fmt::Write;
 
 use model::limits::TEMPLATE_OUTPUT_BYTES_MAX;
 
+use super::functions::FunctionError;
 use super::run::{BoundedOutput, too_large};
 use super::value::{TemplateValue, exponential, float};
 
 /// Formats `arguments` with Go's format string `format`. As in Go, a wrong verb or a wrong number of arguments is no
 /// error, but appears in the result: `%!d(string=web)`, `%!d(MISSING)`, `%!(EXTRA int=1)`.
-pub fn printf<'d>(format: &str, arguments: &[TemplateValue<'d>]) -> Result<TemplateValue<'d>, String> {
+pub fn printf<'d>(format: &str, arguments: &[TemplateValue<'d>]) -> Result<TemplateValue<'d>, FunctionError> {
     let mut out = BoundedOutput::default();
     let mut arguments = arguments.iter();
     let mut rest = format;
@@ -30,7 +31,7 @@ pub fn printf<'d>(format: &str, arguments: &[TemplateValue<'d>]) -> Result<Templ
     out.write_str(rest).map_err(|_| too_large())?;
     let extra = arguments.as_slice();
     if !extra.is_empty() {
-        let shown: Result<Vec<String>, String> =
+        let shown: Result<Vec<String>, FunctionError> =
             extra.iter().map(|value| Ok(format!("{}={}", value.kind(), plain(value)?))).collect();
         write!(out, "%!(EXTRA {})", shown?.join(", ")).map_err(|_| too_large())?;
     }
@@ -51,7 +52,7 @@ struct FormatSpec {
 }
 
 impl FormatSpec {
-    fn read(text: &str) -> Result<(Self, &str), String> {
+    fn read(text: &str) -> Result<(Self, &str), FunctionError> {
         let mut spec = Self::default();
         let mut rest = text;
         loop {
@@ -76,7 +77,7 @@ impl FormatSpec {
         Ok((spec, letters.as_str()))
     }
 
-    fn show(&self, verb: char, value: &TemplateValue<'_>) -> Result<String, String> {
+    fn show(&self, verb: char, value: &TemplateValue<'_>) -> Result<String, FunctionError> {
         let cut = |text: String| match self.precision {
             Some(letters) => text.chars().take(letters).collect(),
             None => text,
@@ -159,7 +160,7 @@ impl FormatSpec {
 
 /// Parses the width or precision at the start of `text`. Returns the number, and the text after it. Large numbers are
 /// an error, because Rust's formatting supports at most 16 bits.
-fn amount(text: &str) -> Result<(usize, &str), String> {
+fn amount(text: &str) -> Result<(usize, &str), FunctionError> {
     const AMOUNT_MAX: usize = 60_000;
     const { assert!(AMOUNT_MAX < TEMPLATE_OUTPUT_BYTES_MAX && AMOUNT_MAX < u16::MAX as usize) };
     let end = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -167,7 +168,7 @@ fn amount(text: &str) -> Result<(usize, &str), String> {
     match digits.parse() {
         Ok(amount) if amount <= AMOUNT_MAX => Ok((amount, rest)),
         _ if digits.is_empty() => Ok((0, rest)),
-        _ => Err(format!("width or precision {digits} is larger than {AMOUNT_MAX}")),
+        _ => Err(format!("width or precision {digits} is larger than {AMOUNT_MAX}").into()),
     }
 }
 
@@ -187,7 +188,7 @@ fn rounded(number: f64, digits: usize) -> String {
     }
 }
 
-fn plain(value: &TemplateValue<'_>) -> Result<String, String> {
+fn plain(value: &TemplateValue<'_>) -> Result<String, FunctionError> {
     let mut out = BoundedOutput::default();
     value.write(&mut out).map_err(|_| too_large())?;
     Ok(out.text)

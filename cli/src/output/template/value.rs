@@ -6,6 +6,11 @@ use std::rc::Rc;
 
 use serde_json::{Map, Value as Json};
 
+model::message_error! {
+    /// Why a template cannot read a field of a value.
+    pub struct FieldLookupError;
+}
+
 #[derive(Clone, Debug)]
 pub enum TemplateValue<'d> {
     /// Value of a field such as `.Labels.tier` if the map has no such key. Only maps whose keys users choose, such as
@@ -66,17 +71,17 @@ impl<'d> TemplateValue<'d> {
         Self::Text(TemplateText::Owned(text.into()))
     }
 
-    /// Returns the field `name` of this value, or an error message if the value has no such field.
-    pub fn field(&self, name: &str) -> Result<Self, String> {
+    /// Returns the field `name` of this value, or an error if the value has no such field.
+    pub fn field(&self, name: &str) -> Result<Self, FieldLookupError> {
         match self {
             Self::Map { map, open } => match map.get(name) {
                 Some(Json::Object(map)) => Ok(Self::Map { map, open: OPEN_FIELDS.contains(&name) }),
                 Some(value) => Ok(Self::of(value)),
                 None if *open => Ok(Self::Missing),
-                None => Err(format!("map has no entry for key {name:?}")),
+                None => Err(format!("map has no entry for key {name:?}").into()),
             },
-            Self::Nil | Self::Missing => Err(format!("nil pointer evaluating interface {{}}.{name}")),
-            other => Err(format!("can't evaluate field {name} in type {}", other.kind())),
+            Self::Nil | Self::Missing => Err(format!("nil pointer evaluating interface {{}}.{name}").into()),
+            other => Err(format!("can't evaluate field {name} in type {}", other.kind()).into()),
         }
     }
 

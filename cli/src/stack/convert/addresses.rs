@@ -14,6 +14,7 @@ use model::policy::fixed_address::{FIXED_ADDRESS_LABEL, check_fixed_address};
 
 use super::StackContext;
 use super::value::StackValue;
+use crate::stack::problem::StackValueError;
 
 const KEY: &str = "ipv4_address";
 
@@ -32,8 +33,8 @@ pub fn label(
         let checked = check_modes(service_mode(mode), endpoint, address)
             .and_then(|()| check_subnet(stack, network, address.into()))
             .and_then(|()| check_unique(stack, key, address));
-        if let Err(text) = checked {
-            settings.error(KEY, text);
+        if let Err(error) = checked {
+            settings.error(KEY, error);
         }
         addresses.push(address.to_string());
     }
@@ -43,14 +44,14 @@ pub fn label(
 }
 
 /// Checks that a service with these modes can have a fixed address.
-fn check_modes(mode: ServiceMode, endpoint: EndpointMode, address: Ipv4Addr) -> Result<(), String> {
+fn check_modes(mode: ServiceMode, endpoint: EndpointMode, address: Ipv4Addr) -> Result<(), StackValueError> {
     let spec = ServiceSpec {
         labels: [(FIXED_ADDRESS_LABEL.into(), address.to_string())].into(),
         mode,
         endpoint: Some(EndpointSpec { mode: endpoint, ports: Vec::new() }),
         ..ServiceSpec::default()
     };
-    check_spec(&spec, Default::default()).map_err(|error| error.to_string())
+    check_spec(&spec, Default::default()).map_err(|error| error.to_string().into())
 }
 
 /// Returns a mode with the same number of tasks at a time.
@@ -62,18 +63,18 @@ fn service_mode(mode: &Mode) -> ServiceMode {
     }
 }
 
-fn check_subnet(stack: &StackContext<'_>, key: &str, address: IpAddr) -> Result<(), String> {
+fn check_subnet(stack: &StackContext<'_>, key: &str, address: IpAddr) -> Result<(), StackValueError> {
     let network = stack.file.section("networks").section(key);
     if network.flag("external") == Some(true) {
         return Ok(());
     }
     let mut subnets = network.section("ipam").items("config").filter_map(subnet);
     match subnets.find(|own| own.subnet.contains(address)) {
-        Some(subnet) => check_fixed_address(&subnet, address),
+        Some(subnet) => check_fixed_address(&subnet, address).map_err(|error| error.to_string().into()),
         None => Err(format!(
             "the fixed address {address} is in no subnet of the network `{key}`. Add its subnet to `ipam.config` of \
              the network, or choose another address"
-        )),
+        ).into()),
     }
 }
 
@@ -88,7 +89,7 @@ fn subnet(pool: StackValue<'_>) -> Option<Subnet> {
 }
 
 /// Returns an error if an earlier service in the file has the same address, so that a conflict is reported once.
-fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> Result<(), String> {
+fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> Result<(), StackValueError> {
     let has_address = |service: &StackValue<'_>| {
         let networks = service.section("networks").members();
         networks.iter().any(|(_, settings)| settings.text(KEY).parse() == Ok(address))
@@ -97,7 +98,8 @@ fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> Resul
     match services.iter().take_while(|(other, _)| *other != key).find(|(_, service)| has_address(service)) {
         Some((other, _)) => Err(format!(
             "the service `{other}` already has the fixed address {address}. Choose another address"
-        )),
+        )
+        .into()),
         None => Ok(()),
     }
 }

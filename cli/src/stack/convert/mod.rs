@@ -43,6 +43,8 @@ pub use build::ImageBuild;
 pub(super) use networks::NODE_NETWORKS;
 use value::StackValue;
 
+use super::problem::StackValueError;
+
 /// Maximum length of the names of services and networks. Secrets and configs can have one character more.
 const NAME_CHARACTERS_MAX: usize = 63;
 
@@ -57,7 +59,7 @@ pub struct ConvertedStack {
 }
 
 /// Function that returns the content of a file, or `None` if the file does not exist.
-type ReadBytes<'a> = &'a dyn Fn(&Path) -> Result<Option<Vec<u8>>, String>;
+type ReadBytes<'a> = &'a dyn Fn(&Path) -> Result<Option<Vec<u8>>, StackValueError>;
 
 /// Converts a loaded Compose file to the request that deploys it as the stack `name`.
 pub fn to_request(
@@ -120,11 +122,11 @@ impl StackContext<'_> {
     }
 
     /// Reads a file that the Compose file refers to. The loader has made its path absolute.
-    fn file_content(&self, path: &str) -> Result<Vec<u8>, String> {
+    fn file_content(&self, path: &str) -> Result<Vec<u8>, StackValueError> {
         match (self.read)(Path::new(path)) {
             Ok(Some(content)) => Ok(content),
-            Ok(None) => Err(format!("{path} does not exist")),
-            Err(error) => Err(format!("cannot read {path}: {error}")),
+            Ok(None) => Err(format!("{path} does not exist").into()),
+            Err(error) => Err(format!("cannot read {path}: {error}").into()),
         }
     }
 

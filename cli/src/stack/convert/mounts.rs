@@ -5,6 +5,7 @@ use model::engine_api::container::{BindOptions, Driver, ImageOptions, Mount, Tmp
 use super::StackContext;
 use super::value::StackValue;
 use crate::parse::size;
+use crate::stack::problem::StackValueError;
 
 pub fn mounts(stack: &StackContext<'_>, service: StackValue<'_>) -> Vec<Mount> {
     let mounts = service.items("volumes").map(|volume| mount(stack, volume));
@@ -96,7 +97,7 @@ fn bind_options(bind: StackValue<'_>) -> Option<BindOptions> {
 }
 
 /// Parses an entry of `tmpfs`: a path, optionally with mount options, for example `/run:size=64m,mode=755`.
-fn tmpfs(text: &str) -> Result<Mount, String> {
+fn tmpfs(text: &str) -> Result<Mount, StackValueError> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     let mut tmpfs = TmpfsOptions::default();
     for option in options.split(',').filter(|option| !option.is_empty()) {

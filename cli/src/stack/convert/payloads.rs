@@ -47,7 +47,7 @@ fn data(stack: &StackContext<'_>, payload: StackValue<'_>) -> Option<Sensitive> 
         "file" => stack.file_content(text),
         "environment" => {
             let value = stack.variables.get(text).cloned().map(String::into_bytes);
-            value.ok_or_else(|| format!("the variable {text} is not set"))
+            value.ok_or_else(|| format!("the variable {text} is not set").into())
         }
         _ => Ok(text.as_bytes().to_vec()),
     });

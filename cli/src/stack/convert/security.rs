@@ -4,6 +4,7 @@ use model::engine_api::container::{CredentialSpec, Privileges};
 
 use super::StackContext;
 use super::value::StackValue;
+use crate::stack::problem::StackValueError;
 
 pub fn privileges(stack: &StackContext<'_>, service: StackValue<'_>) -> Privileges {
     let credentials = service.section("credential_spec");
@@ -32,7 +33,9 @@ pub fn options(stack: &StackContext<'_>, service: StackValue<'_>) -> Vec<String>
                 let profile = String::from_utf8(profile).map_err(|_| format!("{path} is not UTF-8 text"))?;
                 Ok(format!("seccomp={profile}"))
             }
-            _ => Err(format!("{name} is unknown. Use no-new-privileges, seccomp, apparmor or label")),
+            _ => Err(StackValueError(format!(
+                "{name} is unknown. Use no-new-privileges, seccomp, apparmor or label"
+            ))),
         }
     })
 }

@@ -12,7 +12,7 @@ use crate::parse::duration::Nanoseconds;
 use crate::parse::{number, size};
 use crate::stack::load::NOWHERE;
 use crate::stack::node::{SourcePosition, YamlNode, YamlValue};
-use crate::stack::problem::Problems;
+use crate::stack::problem::{Problems, StackValueError};
 
 /// A value in the Compose file, usually a mapping. If the file does not contain the value, it is treated like an empty
 /// mapping.
@@ -132,7 +132,7 @@ impl<'a> StackValue<'a> {
             let number = text.parse().ok().filter(|_| !text.starts_with('0'));
             let number = number.or_else(|| i64::try_from(number::unsigned(text, 63).ok()?).ok());
             let number = number.and_then(|number| T::try_from(number).ok());
-            number.ok_or_else(|| format!("{text} is not a whole number in the valid range"))
+            number.ok_or_else(|| StackValueError(format!("{text} is not a whole number in the valid range")))
         })
     }
 

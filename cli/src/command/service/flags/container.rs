@@ -81,8 +81,8 @@ pub struct ContainerFlags {
 pub struct CredentialSpecArg(pub Option<(&'static str, String)>);
 
 impl CredentialSpecArg {
-    fn parse(text: &str) -> Result<Self, String> {
-        crate::parse::service_value::credential_spec(text).map(Self)
+    fn parse(text: &str) -> anyhow::Result<Self> {
+        crate::parse::service_value::credential_spec(text).map(Self).map_err(anyhow::Error::msg)
     }
 
     fn to_spec(&self) -> Option<CredentialSpec> {

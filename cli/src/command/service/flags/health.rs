@@ -68,12 +68,10 @@ pub struct HealthFlags {
 }
 
 /// Parses a duration. Negative durations are an error.
-pub fn non_negative_duration(text: &str) -> Result<Nanoseconds, String> {
-    match text.parse() {
-        Ok(Nanoseconds(value)) if value < 0 => Err("duration cannot be negative".into()),
-        Ok(duration) => Ok(duration),
-        Err(error) => Err(crate::parse::duration::DurationError::to_string(&error)),
-    }
+pub fn non_negative_duration(text: &str) -> anyhow::Result<Nanoseconds> {
+    let duration: Nanoseconds = text.parse()?;
+    anyhow::ensure!(duration.0 >= 0, "duration cannot be negative");
+    Ok(duration)
 }
 
 impl HealthFlags {

@@ -6,14 +6,12 @@ use std::path::PathBuf;
 use clap::{ArgMatches, Args, FromArgMatches};
 use model::engine_api::container::Mount;
 use model::engine_api::task::GenericResource;
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::parse::device::{self, DeviceOption};
 use crate::parse::network::{self, NetworkOption};
 use crate::parse::publish::{self, PublishOption};
 use crate::parse::secret_reference::{self, PayloadReference};
-use crate::parse::service_value::{domain, generic_resource, host, ip, option, placement_preference};
+use crate::parse::service_value::{domain, generic_resource, host, ip, option, placement_preference, typed};
 use crate::parse::ulimit::{self, UlimitOption};
 use crate::parse::{environment, mount, pair};
 
@@ -102,14 +100,6 @@ pub struct RepeatableFlags {
     /// Security options, for example no-new-privileges or seccomp=… (not available in Docker services)
     #[arg(long = "security-opt", value_name = "OPTION")]
     pub security_options: Vec<String>,
-}
-
-/// Returns a parser that converts the value of an option to the API's type `T`. `parse` first converts the text to
-/// JSON.
-fn typed<T: DeserializeOwned + 'static>(
-    parse: fn(&str) -> Result<Value, String>,
-) -> impl Fn(&str) -> Result<T, String> + Clone {
-    move |text| serde_json::from_value(parse(text)?).map_err(|error| error.to_string())
 }
 
 /// `--env-file`, an option of `swarm service create` and `swarm run`. `swarm service update` does not have it.

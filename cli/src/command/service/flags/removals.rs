@@ -101,9 +101,11 @@ pub struct PortRemoval {
 }
 
 impl PortRemoval {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> anyhow::Result<Self> {
         let mode_counts = csv::is_long_form(text) && text.to_lowercase().contains("mode=");
-        publish::parse(text).map(|ports| Self { ports: ports.0, matches_mode: mode_counts })
+        publish::parse(text)
+            .map(|ports| Self { ports: ports.0, matches_mode: mode_counts })
+            .map_err(anyhow::Error::msg)
     }
 
     pub fn matches(&self, port: &Port) -> bool {
