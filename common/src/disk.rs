@@ -14,6 +14,11 @@ use model::identity::token::to_hex;
 use model::limits::STATE_FILE_BYTES_MAX;
 use model::object::task_error::{TaskCause, TaskError};
 
+model::message_error! {
+    /// Why the content of a state file is invalid.
+    struct StateFileDamage;
+}
+
 /// Why a state file could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
@@ -126,7 +131,9 @@ pub fn load(path: &Path, kind: &str) -> Result<Option<(u32, Vec<u8>)>, DiskError
     file.take(STATE_FILE_BYTES_MAX as u64 + 1)
         .read_to_end(&mut bytes)
         .map_err(DiskError::io("read", path))?;
-    parse(&bytes, kind).map(Some).map_err(|reason| DiskError::Damaged { path: path.to_path_buf(), reason })
+    parse(&bytes, kind)
+        .map(Some)
+        .map_err(|reason| DiskError::Damaged { path: path.to_path_buf(), reason: reason.into() })
 }
 
 /// Deletes a state file and the temporary file of an interrupted `save`. Does nothing if they do not exist.
@@ -147,9 +154,9 @@ pub fn sync_dir(folder: &Path) -> Result<(), DiskError> {
     File::open(folder).and_then(|file| file.sync_all()).map_err(DiskError::io("sync", folder))
 }
 
-fn parse(bytes: &[u8], kind: &str) -> Result<(u32, Vec<u8>), String> {
+fn parse(bytes: &[u8], kind: &str) -> Result<(u32, Vec<u8>), StateFileDamage> {
     if bytes.len() > STATE_FILE_BYTES_MAX {
-        return Err(format!("it is larger than {STATE_FILE_BYTES_MAX} bytes"));
+        return Err(format!("it is larger than {STATE_FILE_BYTES_MAX} bytes").into());
     }
     let end = bytes.iter().position(|byte| *byte == b'\n').ok_or("its header is incomplete")?;
     let header = std::str::from_utf8(&bytes[..end]).map_err(|_| "its header is not text")?;
@@ -158,10 +165,10 @@ fn parse(bytes: &[u8], kind: &str) -> Result<(u32, Vec<u8>), String> {
         return Err("its header is invalid".into());
     };
     if found != kind {
-        return Err(format!("it contains '{found}' instead of '{kind}'"));
+        return Err(format!("it contains '{found}' instead of '{kind}'").into());
     }
     if length.parse() != Ok(content.len()) {
-        return Err(format!("it has {} bytes of content instead of {length}", content.len()));
+        return Err(format!("it has {} bytes of content instead of {length}", content.len()).into());
     }
     let format = format.parse().map_err(|_| "its format version is not a number")?;
     if sum != checksum(kind, format, content) {

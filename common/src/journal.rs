@@ -35,6 +35,11 @@ const HEAD_BYTES: usize = 4 + CHECKSUM_BYTES;
 /// Size of the mark after the first line of a journal: the length that is safely on disk, and a checksum.
 const MARK_BYTES: usize = 8 + CHECKSUM_BYTES;
 
+model::message_error! {
+    /// Why the header of a journal is invalid.
+    struct JournalHeaderError;
+}
+
 /// An open journal file. Only one process may have it open.
 #[derive(Debug)]
 pub struct Journal {
@@ -168,7 +173,7 @@ fn read(bytes: &[u8], header: &str) -> ParsedJournal {
             (length, Some(format!("the file has {} bytes instead of {length}", bytes.len())))
         }
         Ok(length) => (length, None),
-        Err(reason) => (bytes.len(), Some(reason)),
+        Err(reason) => (bytes.len(), Some(reason.to_string())),
     };
     let mut records = Vec::new();
     let mut at = header.len() + MARK_BYTES;
@@ -189,10 +194,10 @@ fn read(bytes: &[u8], header: &str) -> ParsedJournal {
 
 /// Returns the acknowledged length, up to which the journal was synced to disk. Returns the reason if this length is
 /// not readable.
-fn acknowledged(bytes: &[u8], header: &str) -> Result<usize, String> {
+fn acknowledged(bytes: &[u8], header: &str) -> Result<usize, JournalHeaderError> {
     let Some(rest) = bytes.strip_prefix(header.as_bytes()) else {
         let found = String::from_utf8_lossy(&bytes[..bytes.len().min(header.len())]);
-        return Err(format!("the file starts with {found:?} instead of {header:?}"));
+        return Err(format!("the file starts with {found:?} instead of {header:?}").into());
     };
     let length = rest.first_chunk().map(|length| u64::from_be_bytes(*length));
     length

@@ -31,6 +31,11 @@ const MANAGER_CALL_WAIT: Duration = Duration::from_millis(1_000);
 /// Maximum time that another manager can take to return its part of the audit log, or its feature level.
 const MANAGER_QUERY_WAIT: Duration = Duration::from_secs(3);
 
+model::message_error! {
+    /// Why another manager has not responded to a query.
+    pub struct ManagerQueryError;
+}
+
 /// Request from one manager to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum ManagerRequest {
@@ -259,9 +264,15 @@ impl Forward {
     }
 
     /// Reads the audit records of another manager. Returns a reason if this fails.
-    pub async fn audit_of(&self, peer: Peer, selection: AuditFilter) -> Result<AuditAnswer, String> {
+    pub async fn audit_of(
+        &self,
+        peer: Peer,
+        selection: AuditFilter,
+    ) -> Result<AuditAnswer, ManagerQueryError> {
         match self.query(peer, ManagerRequest::Audit(selection)).await? {
-            ManagerResponse::Audit(json) => serde_json::from_slice(&json).map_err(|error| error.to_string()),
+            ManagerResponse::Audit(json) => {
+                serde_json::from_slice(&json).map_err(|error| error.to_string().into())
+            }
             _ => Err("unexpected response type".into()),
         }
     }
@@ -275,7 +286,7 @@ impl Forward {
     }
 
     /// Sends a request to a manager that need not be the leader. Returns a reason if this fails.
-    async fn query(&self, peer: Peer, request: ManagerRequest) -> Result<ManagerResponse, String> {
+    async fn query(&self, peer: Peer, request: ManagerRequest) -> Result<ManagerResponse, ManagerQueryError> {
         let exchange = async {
             let opened = self.transport.open(peer, StreamKind::Manager).await;
             let mut stream = opened.map_err(|error| Report(&error).to_string())?;
@@ -284,7 +295,8 @@ impl Forward {
             expect_message(&mut stream.recv, FRAME_BYTES_MAX).await.map_err(describe)
         };
         let result = tokio::time::timeout(MANAGER_QUERY_WAIT, exchange).await;
-        result.unwrap_or_else(|_| Err(format!("no response within {} s", MANAGER_QUERY_WAIT.as_secs())))
+        let late = |_| Err(format!("no response within {} s", MANAGER_QUERY_WAIT.as_secs()));
+        result.unwrap_or_else(late).map_err(ManagerQueryError)
     }
 
     /// Returns the load that the leader knows, as JSON.

@@ -46,8 +46,13 @@ const SECRET_DRIVER_RETRY_MIN: Duration = Duration::from_millis(500);
 /// Maximum pause between two requests for a secret's value that a provider did not return.
 const SECRET_DRIVER_RETRY_MAX: Duration = Duration::from_secs(10);
 
+model::message_error! {
+    /// Why a task does not receive the value of a secret. Users see this text.
+    pub struct WithheldSecret;
+}
+
 /// A requested secret, and its value or the reason why the value is not available yet.
-pub type SecretDriverResult = (PayloadKey, Result<SensitiveBytes, String>);
+pub type SecretDriverResult = (PayloadKey, Result<SensitiveBytes, WithheldSecret>);
 
 /// All secret providers of this manager. Clones are handles to the same state.
 #[derive(Clone, Debug, Default)]
@@ -150,7 +155,7 @@ impl SecretDrivers {
                 &format!("secret {secret}: driver {driver}: {failed}"),
                 WITHHELD_REASON_CHARS_MAX,
             );
-            if responses.send((key, Err(why))).await.is_err() {
+            if responses.send((key, Err(why.into()))).await.is_err() {
                 return;
             }
             tokio::time::sleep(backoff.next_pause()).await;

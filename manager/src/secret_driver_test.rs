@@ -120,7 +120,10 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
         let mut received: BTreeMap<PayloadKey, Result<String, String>> = BTreeMap::new();
         while !(1..=4).all(|number| received.contains_key(&key(number))) {
             let (key, answer) = answered.recv().await.expect("the value is requested");
-            received.insert(key, answer.map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()));
+            received.insert(
+                key,
+                answer.map_err(String::from).map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()),
+            );
         }
         assert_eq!((&received[&key(1)], &received[&key(2)]), (&Ok("one".into()), &Ok("two".into())));
         let unavailable = received[&key(3)].as_ref().unwrap_err();
@@ -135,7 +138,10 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
         let late = provide(&socket("late"), |_| r#"{"Value":"bGF0ZQ=="}"#.into());
         while received[&key(3)].is_err() {
             let (key, answer) = answered.recv().await.expect("the value is requested again");
-            received.insert(key, answer.map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()));
+            received.insert(
+                key,
+                answer.map_err(String::from).map(|value| String::from_utf8(value.reveal().to_vec()).unwrap()),
+            );
         }
         assert_eq!((&received[&key(3)], count.load(Ordering::Relaxed)), (&Ok("late".into()), 2));
         // After the node has started again, its queries have a new number, and their values are requested again.

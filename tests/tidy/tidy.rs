@@ -5,6 +5,7 @@
 
 mod cycles;
 mod dependencies;
+mod errors;
 mod labels;
 mod programs;
 mod proposals;
@@ -88,6 +89,7 @@ fn workspace_follows_all_rules() {
         pure_code_has_no_side_effects(&files),
         external_crates_have_one_owner(&files),
         proposals::changes_are_proposed_in_few_places(&files),
+        errors::errors_have_types(&files),
         labels::only_the_policy_reads_labels(&files),
         dependencies::crates_only_have_allowed_dependencies(&files),
         dependencies::pure_crates_have_no_io_library(&files),

@@ -16,6 +16,11 @@ use worker::runtime::docker::AttachmentSettings;
 
 use super::running::RunningNode;
 
+model::message_error! {
+    /// Why no manager has responded to the request for an attachment.
+    struct AttachRequestError;
+}
+
 /// Attaches a container to the requested networks of the cluster, before the Docker Engine creates this container.
 /// Returns the settings with which the engine must create the container, or `None` if one of the networks does not
 /// exist in the cluster.
@@ -63,7 +68,7 @@ async fn request_from_managers(
                 return Err(ApiError::new(StatusCode::FORBIDDEN, message));
             }
             Ok(AttachResponse::Refused { reason }) => return Err(ApiError::internal(reason)),
-            Ok(AttachResponse::TryAgain { reason: why }) | Err(why) => reason = why,
+            Ok(AttachResponse::TryAgain { reason: why }) | Err(AttachRequestError(why)) => reason = why,
         }
     }
     let names: Vec<&str> = request.networks.iter().map(|network| network.network.as_str()).collect();
@@ -77,11 +82,11 @@ async fn request_from_manager(
     open: &StreamOpener,
     manager: Peer,
     request: &AttachRequest,
-) -> Result<AttachResponse, String> {
+) -> Result<AttachResponse, AttachRequestError> {
     let mut stream = open(manager, StreamKind::Attach).await.map_err(|error| Report(&error).to_string())?;
     let exchange = async {
         write_message(&mut stream.send, request).await?;
         expect_message(&mut stream.recv, FRAME_BYTES_MAX).await
     };
-    exchange.await.map_err(|error| Report(&error).to_string())
+    exchange.await.map_err(|error| Report(&error).to_string().into())
 }

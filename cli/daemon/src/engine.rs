@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use manager::api::EngineQueryError;
 use manager::api::{EngineInfo, describe_engine, ping_engine};
 use model::limits::{DESCRIBE_PERIOD, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
@@ -34,7 +35,7 @@ pub struct EngineWatch {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineState {
     /// Result of the last ping, with the reason if the ping failed. `None` before the first ping.
-    ping: Option<Result<(), String>>,
+    ping: Option<Result<(), EngineQueryError>>,
     /// Time of the first ping in the current series of failures.
     silent_since: Option<Instant>,
     pub is_dead: bool,
@@ -120,13 +121,13 @@ impl EngineWatch {
                 true
             }
             Err(error) => {
-                debug!(error, "docker engine responded to a ping, but did not describe itself");
+                debug!(%error, "docker engine responded to a ping, but did not describe itself");
                 false
             }
         }
     }
 
-    fn note_ping(&self, ping: Result<(), String>) {
+    fn note_ping(&self, ping: Result<(), EngineQueryError>) {
         let ping = Some(ping);
         self.state.send_if_modified(|state| {
             let was_available = state.ping.as_ref().map(Result::is_ok);
@@ -135,7 +136,7 @@ impl EngineWatch {
                     info!(socket = %self.socket.display(), "docker engine responds, this node can run containers");
                 }
                 Some(Err(error)) if was_available != Some(false) => {
-                    warn!(socket = %self.socket.display(), error, "docker engine does not respond, this node cannot run containers");
+                    warn!(socket = %self.socket.display(), %error, "docker engine does not respond, this node cannot run containers");
                 }
                 Some(_) | None => {}
             }

@@ -9,19 +9,24 @@ use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequ
 
 use crate::TransportStream;
 
+model::message_error! {
+    /// Why a blob could not be read or stored.
+    pub struct BlobAccessError from crate::OpenStreamError;
+}
+
 /// Reads and verifies a blob from the first manager that has it. Moves managers that fail to the end of the list, so that
 /// they do not delay the following blobs. The error contains the reason of each manager.
-pub async fn fetch_blob<M: Copy, F: Future<Output = Result<TransportStream, String>>>(
+pub async fn fetch_blob<M: Copy, F: Future<Output = Result<TransportStream, BlobAccessError>>>(
     managers: &mut [M],
     open: impl Fn(M) -> F,
     digest: BlobDigest,
-) -> Result<Vec<u8>, String> {
+) -> Result<Vec<u8>, BlobAccessError> {
     let mut reasons = BTreeSet::new();
     for _ in 0..managers.len() {
         let reason = match exchange(open(managers[0]), &BlobRequest::Read { digest }, None).await {
             Ok((_, Some(blob))) if sha256(&blob) == digest => return Ok(blob),
             Ok(_) => "a manager has sent other data".into(),
-            Err(reason) => reason,
+            Err(error) => error.to_string(),
         };
         reasons.insert(reason);
         managers.rotate_left(1);
@@ -29,16 +34,16 @@ pub async fn fetch_blob<M: Copy, F: Future<Output = Result<TransportStream, Stri
     Err(if reasons.is_empty() {
         "no manager is available".into()
     } else {
-        Vec::from_iter(reasons).join("; ")
+        Vec::from_iter(reasons).join("; ").into()
     })
 }
 
 /// Sends a `Store` request with its blob, or a `Keep` request. Returns the blobs of the request that the manager stores.
 pub async fn request_blobs(
-    open: impl Future<Output = Result<TransportStream, String>>,
+    open: impl Future<Output = Result<TransportStream, BlobAccessError>>,
     request: &BlobRequest,
     blob: Option<&[u8]>,
-) -> Result<BTreeSet<BlobDigest>, String> {
+) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
     match exchange(open, request, blob).await? {
         (BlobResponse::Stored { digests }, _) => Ok(digests),
         (BlobResponse::Found | BlobResponse::Failed { .. }, _) => Err("unexpected response type".into()),
@@ -46,10 +51,10 @@ pub async fn request_blobs(
 }
 
 async fn exchange(
-    open: impl Future<Output = Result<TransportStream, String>>,
+    open: impl Future<Output = Result<TransportStream, BlobAccessError>>,
     request: &BlobRequest,
     blob: Option<&[u8]>,
-) -> Result<(BlobResponse, Option<Vec<u8>>), String> {
+) -> Result<(BlobResponse, Option<Vec<u8>>), BlobAccessError> {
     let exchange = async {
         let mut stream = open.await?;
         let text = |error: MessageError| Report(&error).to_string();
@@ -58,14 +63,15 @@ async fn exchange(
             write_frame(&mut stream.send, blob).await.map_err(text)?;
         }
         match expect_message(&mut stream.recv, BLOB_MESSAGE_BYTES_MAX).await.map_err(text)? {
-            BlobResponse::Failed { reason } => Err(reason),
+            BlobResponse::Failed { reason } => Err(BlobAccessError(reason)),
             stored @ BlobResponse::Stored { .. } => Ok((stored, None)),
             BlobResponse::Found => {
                 Ok((BlobResponse::Found, read_frame(&mut stream.recv, BLOB_BYTES_MAX).await.map_err(text)?))
             }
         }
     };
-    let late = |_| Err(format!("a manager did not respond within {} s", BLOB_REQUEST_TIME_MAX.as_secs()));
+    let late =
+        |_| Err(format!("a manager did not respond within {} s", BLOB_REQUEST_TIME_MAX.as_secs()).into());
     tokio::time::timeout(BLOB_REQUEST_TIME_MAX, exchange).await.unwrap_or_else(late)
 }
 
@@ -79,7 +85,7 @@ mod tests {
     async fn managers_that_fail_hang_or_send_other_data_are_skipped() {
         let open = |manager: &'static str| async move {
             match manager {
-                "down" => return Err("unreachable".to_owned()),
+                "down" => return Err("unreachable".into()),
                 "hangs" => std::future::pending().await,
                 _ => {}
             }
@@ -91,7 +97,7 @@ mod tests {
         let mut managers = ["down", "hangs", "other", "blob"];
         assert_eq!(fetch_blob(&mut managers, open, sha256(b"blob")).await.unwrap(), b"blob");
         assert_eq!(managers[0], "blob");
-        let reasons = fetch_blob(&mut managers, open, sha256(b"lost")).await.unwrap_err();
+        let reasons = fetch_blob(&mut managers, open, sha256(b"lost")).await.unwrap_err().to_string();
         assert_eq!(reasons.split("; ").count(), 3, "{reasons}");
     }
 }

@@ -33,6 +33,11 @@ const EXTERNAL_CA_ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Port of an `https` URL that does not contain a port.
 const HTTPS_PORT: u16 = 443;
 
+model::message_error! {
+    /// Why an external CA has returned no valid certificate.
+    pub struct SigningFailure;
+}
+
 /// A request to an external CA for a node certificate.
 #[derive(Clone, Debug)]
 pub struct ExternalCaRequest {
@@ -61,9 +66,9 @@ pub struct ExternalError {
 pub async fn sign(me: &NodeIdentity, request: ExternalCaRequest) -> Result<String, ExternalError> {
     let outcome = match tokio::time::timeout(EXTERNAL_CA_WAIT, exchange(me, &request)).await {
         Ok(answer) => answer.and_then(|answer| check(&request, answer)),
-        Err(_) => Err(format!("no response within {} s", EXTERNAL_CA_WAIT.as_secs())),
+        Err(_) => Err(format!("no response within {} s", EXTERNAL_CA_WAIT.as_secs()).into()),
     };
-    outcome.map_err(|reason| ExternalError { url: request.url, reason })
+    outcome.map_err(|reason| ExternalError { url: request.url, reason: reason.into() })
 }
 
 /// Response of CFSSL to a `sign` request.
@@ -115,7 +120,7 @@ fn request_pem(der: &[u8]) -> String {
 }
 
 /// Splits an `https` URL into host, port and path.
-fn split_url(url: &str) -> Result<(&str, u16, &str), String> {
+fn split_url(url: &str) -> Result<(&str, u16, &str), SigningFailure> {
     let rest = url.strip_prefix("https://").ok_or("the URL must begin with https://")?;
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let (host, port) = match authority.rsplit_once(':') {
@@ -138,7 +143,7 @@ fn host_header(host: &str, port: u16) -> String {
     if port == HTTPS_PORT { host } else { format!("{host}:{port}") }
 }
 
-async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Response<Bytes>, String> {
+async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Response<Bytes>, SigningFailure> {
     let (host, port, path) = split_url(&request.url)?;
     let mut roots = root_store(me.roots());
     roots.add_parsable_certificates(certificates_from_pem(&request.root_pem).map_err(to_text)?);
@@ -161,40 +166,39 @@ async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Resp
     http_client::receive(response, EXTERNAL_CA_ANSWER_BYTES_MAX).await.map_err(to_text)
 }
 
-fn to_text(error: impl std::fmt::Display) -> String {
-    error.to_string()
+fn to_text(error: impl std::fmt::Display) -> SigningFailure {
+    SigningFailure(error.to_string())
 }
 
 /// Parses the HTTP response and returns its certificate in PEM format. Fails if the certificate does not match the
 /// node, role, cluster, key or root certificate of the request.
-fn check(request: &ExternalCaRequest, answer: Response<Bytes>) -> Result<String, String> {
+fn check(request: &ExternalCaRequest, answer: Response<Bytes>) -> Result<String, SigningFailure> {
     let leaf = parse_response(answer.status().as_u16(), answer.body())?;
     let wrong = |error: &dyn std::fmt::Display| format!("the returned certificate is invalid: {error}");
     let chain = certificates_from_pem(&leaf).map_err(|error| wrong(&error))?;
     let roots = certificates_from_pem(&request.root_pem).map_err(|error| wrong(&error))?;
     let facts = NodeCertificate::from_der(&chain[0]).map_err(|error| wrong(&error))?;
     if (facts.node, facts.cluster, facts.role) != (request.node, request.cluster, request.role) {
-        return Err(wrong(&"it is for another node, cluster or role"));
+        return Err(wrong(&"it is for another node, cluster or role").into());
     }
     let (_, csr) = X509CertificationRequest::from_der(&request.csr).map_err(|error| wrong(&error))?;
     if csr.certification_request_info.subject_pki.subject_public_key.data != facts.public_key {
-        return Err(wrong(&"it is for another key"));
+        return Err(wrong(&"it is for another key").into());
     }
     check_chain(&facts, &chain, &roots).map_err(|reason| wrong(&reason))?;
-    debug_assert!(!root_store(&roots).is_empty());
     Ok(leaf)
 }
 
 /// Parses a response of CFSSL and returns the certificate in PEM format.
-pub fn parse_response(status: u16, body: &[u8]) -> Result<String, String> {
+pub fn parse_response(status: u16, body: &[u8]) -> Result<String, SigningFailure> {
     let body: Result<CfsslResponse, _> = serde_json::from_slice(body);
     match body {
         Ok(CfsslResponse { success: true, result: Some(signed), .. }) => Ok(signed.certificate),
         Ok(CfsslResponse { errors, .. }) => {
             let messages: Vec<String> = errors.into_iter().map(|error| printable(&error.message)).collect();
-            Err(format!("the request was rejected (HTTP {status}): {}", messages.join("; ")))
+            Err(format!("the request was rejected (HTTP {status}): {}", messages.join("; ")).into())
         }
-        Err(_) => Err(format!("the response is not in CFSSL's format (HTTP {status})")),
+        Err(_) => Err(format!("the response is not in CFSSL's format (HTTP {status})").into()),
     }
 }
 
@@ -225,7 +229,7 @@ mod tests {
             ("https:///x",                                Err("the URL has no valid host".into())),
             ("https://user@ca/x",                         Err("the URL has no valid host".into())),
             ("https://ca/x HTTP/1.1\r\nEvil: 1",          Err("the URL has no valid host".into())),
-            ("https://ca:x/",                             Err("invalid port x".to_string())),
+            ("https://ca:x/",                             Err("invalid port x".into())),
         ];
         for (url, expected) in cases {
             assert_eq!(split_url(url), expected, "{url}");
@@ -286,7 +290,7 @@ mod tests {
             (500, "html", Err("the response is not in CFSSL's format (HTTP 500)")),
         ];
         for (status, answer, expected) in cases {
-            let found = parse_response(status, answer.as_bytes());
+            let found = parse_response(status, answer.as_bytes()).map_err(String::from);
             assert_eq!(found.as_deref().map_err(String::as_str), expected, "{answer}");
         }
     }

@@ -32,6 +32,8 @@ use model::time::Timestamp;
 use model::wire::attach::AttachRequest;
 use model::wire::join::KnownManager;
 use model::wire::logs::LogRequest;
+use transport::blob_client::BlobAccessError;
+use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, TransportStream};
 
 use crate::audit::select::AuditFilter;
@@ -204,7 +206,7 @@ pub trait ClusterControl: VolumeNodes + 'static {
     fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>>;
 
     /// Syncs a blob to the disks of a majority of the managers. Otherwise, returns the reasons of the managers.
-    fn store_blob(&self, _: Bytes) -> BoxFuture<'_, Result<BlobDigest, String>> {
+    fn store_blob(&self, _: Bytes) -> BoxFuture<'_, Result<BlobDigest, BlobAccessError>> {
         Box::pin(std::future::ready(Err("blobs are not supported".into())))
     }
 
@@ -224,7 +226,7 @@ pub trait ClusterControl: VolumeNodes + 'static {
         &'a self,
         _external: Vec<&'a ExternalAuthority>,
         _root_pem: &'a str,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), SigningFailure>> {
         Box::pin(std::future::ready(Err("external CAs are not supported".into())))
     }
 

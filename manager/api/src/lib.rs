@@ -63,9 +63,9 @@ pub use access::proposal::{Proposer, admit};
 pub use blobs::needed_blobs;
 pub use cluster::rules as cluster_rules;
 pub use container::serve::TaskContainerServer;
-pub use engine::describe::{EngineInfo, describe_engine, ping_engine};
-pub use engine::fetch::{ImageFetch, ImageFetcher};
-pub use engine::image_content::image_content;
+pub use engine::describe::{EngineInfo, EngineQueryError, describe_engine, ping_engine};
+pub use engine::fetch::{ImageFetch, ImageFetchFailure, ImageFetcher};
+pub use engine::image_content::{ImageLookupError, image_content};
 pub use engine::proxy::EngineSettings;
 pub use engine::remote as node_engine;
 pub use host::{

@@ -22,6 +22,7 @@ use crate::context::ApiContext;
 use crate::engine::exchange::{exchange, start_http, with_uri};
 use crate::engine::proxy::EngineProxy;
 use crate::host::{ApiHost, ClusterControl};
+use crate::http::body::ReadResponseError;
 use crate::http::body::{HttpBody, empty_body, read_response_body};
 use crate::http::connection::ApiClientConnection;
 use crate::http::error::ApiError;
@@ -206,7 +207,7 @@ pub(crate) async fn read_document(response: Response<HttpBody>) -> Result<Value,
 
 /// Parses the response of a node. Rejects a response that would need far more memory than its text, for example because
 /// it contains millions of small objects.
-fn parse_document(json: &[u8]) -> Result<Value, String> {
+fn parse_document(json: &[u8]) -> Result<Value, ReadResponseError> {
     let memory = |byte: &u8| match byte {
         b'{' => 640, // even a small object has space for 11 fields
         b'[' | b',' => 128,
@@ -215,7 +216,7 @@ fn parse_document(json: &[u8]) -> Result<Value, String> {
     if json.iter().map(memory).sum::<u64>() > CLUSTER_VIEW_DOCUMENT_MEMORY_MAX {
         return Err("the response contains too many values".into());
     }
-    serde_json::from_slice(json).map_err(|error| format!("invalid response: {error}"))
+    serde_json::from_slice(json).map_err(|error| format!("invalid response: {error}").into())
 }
 
 #[cfg(test)]

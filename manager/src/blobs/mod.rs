@@ -22,6 +22,7 @@ use model::object::NodeId;
 use model::object::project_blobs::BlobDigest;
 use model::time::Monotonic;
 use tokio::sync::Semaphore;
+use transport::blob_client::BlobAccessError;
 
 pub use self::serve::{BlobAccess, has_task_with_blob};
 
@@ -52,7 +53,7 @@ impl LocalBlobs {
     }
 
     /// Writes a blob and syncs it.
-    pub async fn store(self: &Arc<Self>, blob: Bytes) -> Result<BTreeSet<BlobDigest>, String> {
+    pub async fn store(self: &Arc<Self>, blob: Bytes) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
         let digest = self.on_disk(move |blobs| blobs.folder.write(&blob)).await?;
         self.keep([digest].into()).await
     }
@@ -61,7 +62,7 @@ impl LocalBlobs {
     pub async fn keep(
         self: &Arc<Self>,
         mut digests: BTreeSet<BlobDigest>,
-    ) -> Result<BTreeSet<BlobDigest>, String> {
+    ) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
         self.on_disk(move |blobs| {
             let mut unused_since = blobs.unused_since.lock().expect("no holder panics");
             unused_since.retain(|digest, _| !digests.contains(digest));
@@ -71,11 +72,11 @@ impl LocalBlobs {
         .await
     }
 
-    pub async fn list(self: &Arc<Self>) -> Result<BTreeSet<BlobDigest>, String> {
+    pub async fn list(self: &Arc<Self>) -> Result<BTreeSet<BlobDigest>, BlobAccessError> {
         self.on_disk(|blobs| blobs.folder.list()).await
     }
 
-    pub async fn remove_incomplete(self: &Arc<Self>) -> Result<(), String> {
+    pub async fn remove_incomplete(self: &Arc<Self>) -> Result<(), BlobAccessError> {
         self.on_disk(|blobs| blobs.folder.remove_incomplete()).await
     }
 
@@ -84,7 +85,7 @@ impl LocalBlobs {
         self: &Arc<Self>,
         needed: BTreeSet<BlobDigest>,
         now: Monotonic,
-    ) -> Result<(), String> {
+    ) -> Result<(), BlobAccessError> {
         self.on_disk(move |blobs| {
             let mut unused_since = blobs.unused_since.lock().expect("no holder panics");
             let unused = &blobs.folder.list()? - &needed;
@@ -103,12 +104,12 @@ impl LocalBlobs {
     async fn on_disk<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, String> {
+    ) -> Result<T, BlobAccessError> {
         let blobs = self.clone();
         let result = tokio::task::spawn_blocking(move || work(&blobs)).await;
         result
             .unwrap_or_else(|error| Err(io::Error::other(error)))
-            .map_err(|error| Report(&error).to_string())
+            .map_err(|error| Report(&error).to_string().into())
     }
 }
 

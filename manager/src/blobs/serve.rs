@@ -9,6 +9,7 @@ use model::object::{NodeId, PayloadKind};
 use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
 use tracing::warn;
 use transport::TransportStream;
+use transport::blob_client::BlobAccessError;
 
 use super::LocalBlobs;
 use crate::dispatch::payloads;
@@ -68,12 +69,12 @@ impl LocalBlobs {
         };
         let response = match stored {
             Ok(digests) => BlobResponse::Stored { digests },
-            Err(reason) => BlobResponse::Failed { reason },
+            Err(reason) => BlobResponse::Failed { reason: reason.into() },
         };
         write_message(&mut stream.send, &response).await
     }
 
-    async fn read(self: &Arc<Self>, digest: BlobDigest) -> Result<Vec<u8>, String> {
+    async fn read(self: &Arc<Self>, digest: BlobDigest) -> Result<Vec<u8>, BlobAccessError> {
         let read = self.on_disk(move |blobs| {
             blobs.folder.contains(&digest).then(|| blobs.folder.read(&digest)).transpose()
         });

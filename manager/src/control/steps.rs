@@ -12,6 +12,11 @@ use super::PlannedRoleStep;
 use crate::decide::roles::RoleStep;
 use crate::forward::Forward;
 
+model::message_error! {
+    /// Why a change of the Raft group has failed.
+    struct RoleStepError;
+}
+
 pub struct RoleStepRunner {
     forward: Forward,
     tasks: BackgroundTasks,
@@ -36,7 +41,7 @@ impl RoleStepRunner {
             };
             match &result {
                 Ok(()) => info!(step = name, "role step completed"),
-                Err(reason) => warn!(step = name, reason, "role step failed"),
+                Err(reason) => warn!(step = name, %reason, "role step failed"),
             }
             result.is_ok()
         }));
@@ -60,7 +65,7 @@ impl RoleStepRunner {
     }
 }
 
-async fn carry_out(forward: &Forward, planned: PlannedRoleStep) -> Result<(), String> {
+async fn carry_out(forward: &Forward, planned: PlannedRoleStep) -> Result<(), RoleStepError> {
     let raft = &forward.raft;
     let changed = match planned.step {
         RoleStep::Admit { .. } | RoleStep::Dismiss { .. } => Ok(()),

@@ -181,7 +181,9 @@ impl VolumeJobControl {
 /// Returns why a job must not continue. The write of a step has its own check.
 fn danger(tables: &Tables, stored: &StoredJob, progress: &JobProgress) -> Option<String> {
     match progress {
-        JobProgress::Written { .. } | JobProgress::Working => volume_jobs::check(tables, stored).err(),
+        JobProgress::Written { .. } | JobProgress::Working => {
+            volume_jobs::check(tables, stored).err().map(String::from)
+        }
         JobProgress::Unwritten { .. } => None,
     }
 }

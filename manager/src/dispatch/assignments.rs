@@ -27,6 +27,7 @@ use super::affected::AffectedPart;
 use super::payloads::{self, ProviderQuery};
 use super::{attached, mesh};
 use crate::decide::place;
+use crate::secret_driver::WithheldSecret;
 use crate::store::Tables;
 
 /// Maximum number of secrets for which a node receives the reason why their provider has not returned the value. The
@@ -232,7 +233,7 @@ impl SentAssignments {
     }
 
     /// Stores the response of a secret provider. The next update sends it to the node.
-    pub fn provider_responded(&mut self, key: PayloadKey, answer: Result<SensitiveBytes, String>) {
+    pub fn provider_responded(&mut self, key: PayloadKey, answer: Result<SensitiveBytes, WithheldSecret>) {
         if self.payloads.contains(&key) {
             return;
         }
@@ -241,7 +242,7 @@ impl SentAssignments {
                 self.provider_errors.remove(&key);
                 self.provided.insert(key, value);
             }
-            Err(why) => drop(self.provider_errors.insert(key, why)),
+            Err(why) => drop(self.provider_errors.insert(key, why.into())),
         }
     }
 

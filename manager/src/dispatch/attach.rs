@@ -96,7 +96,7 @@ fn new_attachment(
         }
         // The request can contain the same network twice, by its name and by its ID.
         if !networks.iter().any(|known| known.network == network.id) {
-            let address = free_address(tables, network, id.0).map_err(refused)?;
+            let address = free_address(tables, network, id.0).map_err(|error| refused(error.to_string()))?;
             networks.push(AttachedNetwork { network: network.id, address, aliases: wanted.aliases.clone() });
         }
     }

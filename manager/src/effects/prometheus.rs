@@ -16,6 +16,7 @@ use transport::outside_http::OutsideClient;
 
 use crate::api::ClusterControl;
 use crate::rollout::QueryCheck;
+use crate::scaling::PrometheusQueryError;
 use crate::store::Tables;
 
 const QUERY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -28,11 +29,11 @@ pub async fn query_versions(control: &dyn ClusterControl, check: &QueryCheck) ->
     // Without old tasks to compare with, only the limit applies.
     let old = if let Some(old) = &check.old { query(control, old).await } else { Ok(0.0) };
     let both = query(control, &check.new).await.and_then(|new| Ok((old?, new)));
-    both.inspect_err(|error| warn!(service.id = %check.service, error, "query of a rollout failed")).ok()
+    both.inspect_err(|error| warn!(service.id = %check.service, %error, "query of a rollout failed")).ok()
 }
 
 /// Returns the URL of the server, or an error for users.
-fn server(tables: &Tables) -> Result<Uri, String> {
+fn server(tables: &Tables) -> Result<Uri, PrometheusQueryError> {
     let url = tables.cluster().and_then(|cluster| cluster.spec.labels.policy().prometheus.as_ref());
     let url = url.and_then(|url| url.parse::<Uri>().ok()).filter(|url| url.host().is_some());
     url.ok_or_else(|| {
@@ -41,7 +42,7 @@ fn server(tables: &Tables) -> Result<Uri, String> {
 }
 
 /// Returns the single number that is the result of a query.
-pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, String> {
+pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, PrometheusQueryError> {
     let server = server(&control.local_tables())?;
     let host = server.authority().map_or("", |authority| authority.as_str());
     let scheme = server.scheme_str().unwrap_or("http");
@@ -57,15 +58,16 @@ pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, Str
     match serde_json::from_slice(response.body()) {
         Ok(document) => number(&document),
         Err(_) => {
-            Err(format!("{host} has responded with the status {}, and not with JSON", response.status()))
+            Err(format!("{host} has responded with the status {}, and not with JSON", response.status())
+                .into())
         }
     }
 }
 
 /// An empty result is an error instead of zero, because a stopped exporter must not stop a service.
-fn number(document: &Value) -> Result<f64, String> {
+fn number(document: &Value) -> Result<f64, PrometheusQueryError> {
     if let Some(message) = document["error"].as_str() {
-        return Err(foreign_text::clean(message, MESSAGE_CHARS_MAX));
+        return Err(foreign_text::clean(message, MESSAGE_CHARS_MAX).into());
     }
     let result = &document["data"]["result"];
     let sample = match (document["data"]["resultType"].as_str(), result.as_array().map(Vec::as_slice)) {

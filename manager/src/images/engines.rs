@@ -18,6 +18,7 @@ use tokio::sync::Mutex;
 use transport::StreamKind;
 
 use super::distribute::ImageNodes;
+use crate::api::ImageLookupError;
 use crate::api::image_content;
 use crate::api::node_engine::{self, NodeEngineError};
 
@@ -46,7 +47,7 @@ pub async fn find(
     image: &str,
     stored: Option<ImageContent>,
     cache: &ContentCache,
-) -> Result<FoundImage, String> {
+) -> Result<FoundImage, ImageLookupError> {
     let tables = nodes.tables();
     let others = tables.managers().filter(|node| node.status.state != NodeState::Down).map(|node| node.id);
     let others = others.filter(|id| *id != nodes.me());
@@ -76,7 +77,7 @@ async fn content_of(
     manager: NodeId,
     image: &EngineImage,
     cache: &ContentCache,
-) -> Result<ImageContent, String> {
+) -> Result<ImageContent, ImageLookupError> {
     // Many nodes can request the same image at the same time. The lock ensures that it is read only once.
     let mut cache = cache.lock().await;
     if let Some(content) = cache.get(&image.id) {

@@ -15,6 +15,7 @@ use model::object::project_blobs::{BlobDigest, sha256};
 use model::object::{NodeId, NodeRole, Version};
 use model::wire::blobs::{BLOB_DIGESTS_MAX, BlobRequest};
 use tracing::warn;
+use transport::blob_client::BlobAccessError;
 use transport::blob_client::{fetch_blob, request_blobs};
 use transport::{PeerIdentity, StreamKind, TransportStream};
 
@@ -49,7 +50,7 @@ impl ManagerHandle {
     }
 
     /// Sends a blob to all voters, and returns as soon as a majority has stored it.
-    pub(super) async fn store_on_majority(&self, blob: Bytes) -> Result<BlobDigest, String> {
+    pub(super) async fn store_on_majority(&self, blob: Bytes) -> Result<BlobDigest, BlobAccessError> {
         let (digest, blob) = (sha256(&blob), &blob);
         let mut copies = BlobCopies { voters: self.voters(), ..BlobCopies::default() };
         let store = |node: NodeId| async move {
@@ -71,7 +72,7 @@ impl ManagerHandle {
                 return Ok(digest);
             }
         }
-        Err(reasons.join("; "))
+        Err(reasons.join("; ").into())
     }
 
     pub(super) async fn keep_on_all(&self, digests: &BTreeSet<BlobDigest>) -> BlobCopies {
@@ -96,7 +97,7 @@ impl ManagerHandle {
     }
 
     /// Copies the blobs that this manager lacks from other managers. The error is the reason for one of the failures.
-    pub(super) async fn fetch_missing(&self, needed: &BTreeSet<BlobDigest>) -> Result<(), String> {
+    pub(super) async fn fetch_missing(&self, needed: &BTreeSet<BlobDigest>) -> Result<(), BlobAccessError> {
         let missing = needed - &self.blobs.list().await?;
         let copies = self.keep_on_all(&missing).await;
         let mut managers = self.members();
@@ -137,7 +138,7 @@ impl ManagerHandle {
         }
     }
 
-    async fn check_blobs(&self) -> Result<(), String> {
+    async fn check_blobs(&self) -> Result<(), BlobAccessError> {
         // An outdated state may lack the config of a blob, so nothing is deleted without a leader.
         let is_current = !self.blobs.list().await?.is_empty() && self.forward.catch_up().await.is_ok();
         let (tables, now) = (self.local_tables(), self.forward.clock.monotonic());
@@ -163,11 +164,11 @@ impl ManagerHandle {
         }
     }
 
-    async fn open_blobs(&self, node: NodeId) -> Result<TransportStream, String> {
+    async fn open_blobs(&self, node: NodeId) -> Result<TransportStream, BlobAccessError> {
         if !self.reachable(node) {
             return Err("the manager is unreachable".into());
         }
-        self.open_node(node, StreamKind::Blob).await.map_err(|error| error.to_string())
+        Ok(self.open_node(node, StreamKind::Blob).await?)
     }
 
     fn members(&self) -> Vec<NodeId> {

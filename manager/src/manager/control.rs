@@ -20,6 +20,8 @@ use model::object::{FeatureLevel, Node, NodeId, NodeState, Version};
 use model::random::SystemRandom;
 use model::time::Timestamp;
 use model::wire::logs::LogRequest;
+use transport::blob_client::BlobAccessError;
+use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::ManagerHandle;
@@ -156,7 +158,7 @@ impl ClusterControl for ManagerHandle {
         Box::new(self.images.permit_fetch(node, image))
     }
 
-    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, Result<BlobDigest, String>> {
+    fn store_blob(&self, blob: Bytes) -> BoxFuture<'_, Result<BlobDigest, BlobAccessError>> {
         Box::pin(self.store_on_majority(blob))
     }
 
@@ -177,9 +179,9 @@ impl ClusterControl for ManagerHandle {
         &'a self,
         external: Vec<&'a ExternalAuthority>,
         root_pem: &'a str,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), SigningFailure>> {
         Box::pin(async move {
-            let text = |error: &dyn std::error::Error| Report(error).to_string();
+            let text = |error: &dyn std::error::Error| SigningFailure(Report(error).to_string());
             let identity = self.identity.borrow().clone();
             let key = NodeKey::generate().map_err(|error| text(&error))?;
             let csr = key.signing_request().map_err(|error| text(&error))?;
@@ -214,7 +216,7 @@ impl ClusterControl for ManagerHandle {
                         self.gossip.member(id).ok_or_else(|| "gossip does not know the node".to_owned());
                     let answer = match member {
                         Ok(member) => self.forward.audit_of(member.id.peer(), selection).await,
-                        Err(reason) => Err(reason),
+                        Err(reason) => Err(reason.into()),
                     };
                     match answer {
                         Ok(mut answer) => {

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use transport::TransportStream;
 
 use super::ManagerHandle;
+use crate::decide::leases::LeaseRefusal;
 
 impl ManagerHandle {
     pub(super) async fn serve_lease(
@@ -18,14 +19,14 @@ impl ManagerHandle {
             let request = expect_message(&mut stream.recv, LEASE_MESSAGE_BYTES_MAX).await?;
             let response = match self.grant_lease(node, request).await {
                 Ok(()) => LeaseResponse::Granted,
-                Err(reason) => LeaseResponse::Refused { reason },
+                Err(reason) => LeaseResponse::Refused { reason: reason.into() },
             };
             write_message(&mut stream.send, &response).await
         };
         timeout(LEASE_REQUEST_WAIT, exchange).await.map_err(|_| MessageError::Ended)?
     }
 
-    async fn grant_lease(&self, node: NodeId, request: LeaseRequest) -> Result<(), String> {
+    async fn grant_lease(&self, node: NodeId, request: LeaseRequest) -> Result<(), LeaseRefusal> {
         let (raft, store) = (&self.forward.raft, &self.forward.store);
         // A leader that was replaced without noticing must not extend a lease.
         let version = raft.read_index().await.map_err(|_| "the managers have no leader")?;

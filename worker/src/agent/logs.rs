@@ -8,6 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use common::frame::{MessageError, read_message, write_message};
+use common::process_tasks::ReadLogError;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, FuturesUnordered, StreamExt};
 use model::limits::LOG_MESSAGE_BYTES_MAX;
@@ -113,7 +114,7 @@ pub(crate) fn of_task(
     agent: AgentHandle,
     task: TaskId,
     request: LogRequest,
-) -> BoxStream<'static, Result<LogLine, String>> {
+) -> BoxStream<'static, Result<LogLine, ReadLogError>> {
     let first = async move { first_event(&agent, task, &request).await };
     let lines = stream::once(first).flat_map(|event| match event {
         NextLogEvent::Line(line, lines) => {
@@ -122,7 +123,7 @@ pub(crate) fn of_task(
         }
         NextLogEvent::Ended(error) => stream::iter(error.map(Err)).boxed(),
     });
-    lines.boxed()
+    lines.map(|line| line.map_err(ReadLogError)).boxed()
 }
 
 async fn first_event(agent: &AgentHandle, task: TaskId, request: &LogRequest) -> NextLogEvent {

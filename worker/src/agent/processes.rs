@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use common::process_tasks::ReadLogError;
 use common::process_tasks::{
     CommandSession, ProcessTask, ProcessTaskError, ProcessTasks, TaskCommand, TaskProcess, TaskUsage,
 };
@@ -78,7 +79,7 @@ impl ProcessTasks for AgentHandle {
         self.with_process_runtime(task, async move |runtime| runtime.send_signal(task, &signal).await).boxed()
     }
 
-    fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, Result<LogLine, String>> {
+    fn logs(&self, task: TaskId, request: LogRequest) -> BoxStream<'static, Result<LogLine, ReadLogError>> {
         super::logs::of_task(self.clone(), task, request)
     }
 }

@@ -18,7 +18,7 @@ use crate::folder::handle::invalid;
 
 model::message_error! {
     /// Why the blobs of project files could not be downloaded.
-    pub struct ProjectDownloadError;
+    pub struct ProjectDownloadError from transport::blob_client::BlobAccessError;
 }
 
 /// The exclusive use of the node's folder for downloaded blobs.
@@ -47,7 +47,7 @@ impl BlobDownload<'_> {
         open: &StreamOpener,
     ) -> Result<(), ProjectDownloadError> {
         let open = |peer| async move {
-            open(peer, StreamKind::Blob).await.map_err(|error| Report(&error).to_string())
+            open(peer, StreamKind::Blob).await.map_err(|error| Report(&error).to_string().into())
         };
         for digest in digests.iter().filter(|digest| !self.folder.contains(digest)) {
             let (blob, folder) = (fetch_blob(&mut managers, open, *digest).await?, self.folder.clone());

@@ -92,7 +92,7 @@ impl ProjectFolders {
             if folder.try_exists()? {
                 continue;
             }
-            let archive = ProjectArchive::decode(bytes).map_err(|reason| invalid(&reason))?;
+            let archive = ProjectArchive::decode(bytes).map_err(|reason| invalid(&reason.to_string()))?;
             if !ProjectFolderName::parse(&claim.name)
                 .is_some_and(|name| name.has_content(!claim.is_writable, bytes))
             {

@@ -79,7 +79,7 @@ pub fn seed_volume(data: &Path, archive: &[u8], blobs: &BlobFolder) -> io::Resul
         return Ok(());
     }
     if needs_seed(data)? {
-        let archive = ProjectArchive::decode(archive).map_err(|reason| invalid(&reason))?;
+        let archive = ProjectArchive::decode(archive).map_err(|reason| invalid(&reason.to_string()))?;
         remove(&incomplete)?;
         unpack(&archive, blobs, &incomplete).inspect_err(|_| drop(remove(&incomplete)))?;
         // The kernel only replaces an empty folder, and only with another folder.

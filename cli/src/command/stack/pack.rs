@@ -97,7 +97,7 @@ pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<PackedPath, PackEr
         .filter_map(|path| path.strip_prefix(top).ok())
         .for_each(|path| add_folders(&mut archive, path));
     let blobs = archive.move_content_to_blobs();
-    archive.check().map_err(PackError::Invalid)?;
+    archive.check().map_err(|error| PackError::Invalid(error.to_string()))?;
     let archive = codec::encode(&archive);
     (archive.len() <= ARCHIVE_BYTES_MAX)
         .then_some(PackedPath { archive, blobs })

@@ -13,6 +13,11 @@ use super::template::{ExpandError, PayloadLookup, TemplateScope, TemplateValues,
 /// Maximum size of a templated secret or config after its template has been expanded.
 const PAYLOAD_FILLED_BYTES_MAX: usize = 2 << 20;
 
+crate::message_error! {
+    /// Why the template of a secret or config cannot be expanded.
+    pub struct PayloadTemplateError;
+}
+
 /// Values that the template of a secret or config can refer to.
 pub struct PayloadTemplateValues<'a> {
     pub values: TemplateValues<'a>,
@@ -29,7 +34,7 @@ pub fn expand_payload(
     kind: PayloadKind,
     template: &SensitiveBytes,
     known: &PayloadTemplateValues<'_>,
-) -> Result<SensitiveBytes, String> {
+) -> Result<SensitiveBytes, PayloadTemplateError> {
     let text = std::str::from_utf8(template.reveal()).map_err(|_| "the template is not UTF-8 text")?;
     let lookup = |function: &str, name: &str| known.look_up(function, name);
     let lookup: &PayloadLookup<'_> = &lookup;

@@ -20,6 +20,11 @@ pub const ARCHIVE_ENTRIES_MAX: usize = 5_000;
 /// Maximum length of a path in an archive, and of the target of a link.
 const PATH_BYTES_MAX: usize = 1024;
 
+crate::message_error! {
+    /// Why an archive of project files is rejected.
+    pub struct InvalidProjectArchive;
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProjectArchive {
     /// Entries by their relative path. The mounted file or folder itself has the empty path. A folder precedes its content.
@@ -65,14 +70,14 @@ impl ProjectContent {
 
 impl ProjectArchive {
     /// Decodes and checks an archive. The error is the reason why the archive is invalid.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, InvalidProjectArchive> {
         let archive: Self = codec::decode(bytes).map_err(|_| "it is not an archive of project files")?;
         archive.check().map(|()| archive)
     }
 
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), InvalidProjectArchive> {
         if self.entries.len() > ARCHIVE_ENTRIES_MAX {
-            return Err(format!("it has more than {ARCHIVE_ENTRIES_MAX} files"));
+            return Err(format!("it has more than {ARCHIVE_ENTRIES_MAX} files").into());
         }
         // The engine would follow a link at the top, and mount its target on the node.
         if self.entries.get("").is_none_or(|top| matches!(top.content, ProjectContent::Link(_))) {
@@ -86,7 +91,9 @@ impl ProjectArchive {
                 && self.entries.get(parent).is_some_and(|parent| parent.content == ProjectContent::Folder)
                 && !matches!(&entry.content, ProjectContent::Link(target) if !is_text(target));
             if !is_valid {
-                return Err(format!("the path {:?} is invalid", path.chars().take(100).collect::<String>()));
+                return Err(
+                    format!("the path {:?} is invalid", path.chars().take(100).collect::<String>()).into()
+                );
             }
         }
         self.check_blobs()

@@ -14,6 +14,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
+use super::project_archive::InvalidProjectArchive;
 use super::project_archive::{ProjectArchive, ProjectContent};
 use super::sensitive::SensitiveBytes;
 use super::{Payload, PayloadKind};
@@ -76,7 +77,7 @@ impl ProjectArchive {
     }
 
     /// Checks that the number of blobs matches the size of the files.
-    pub(super) fn check_blobs(&self) -> Result<(), String> {
+    pub(super) fn check_blobs(&self) -> Result<(), InvalidProjectArchive> {
         let sizes = self.entries.values().map(|entry| match entry.content {
             ProjectContent::StoredFile { bytes, .. } => bytes,
             ProjectContent::Folder | ProjectContent::File(_) | ProjectContent::Link(_) => 0,

@@ -24,6 +24,11 @@ pub(super) const LABELS: &[Label] = &[Label {
     read: LabelReader::Whole(|policy, text| set_list(&mut policy.fixed_addresses, parse_addresses(text))),
 }];
 
+crate::message_error! {
+    /// Why a task cannot have a fixed address.
+    pub struct InvalidFixedAddress;
+}
+
 fn parse_addresses(text: &str) -> Option<Vec<IpAddr>> {
     text.split(',').map(|address| address.trim().parse().ok().map(IpAddr::V4)).collect()
 }
@@ -40,7 +45,7 @@ pub fn remove_fixed_addresses(labels: &mut Labels) {
 
 /// Checks that a service can have `address`, which `subnet` contains. As in Docker, the address can be outside of the
 /// range for automatic addresses. The error is a message for users.
-pub fn check_fixed_address(subnet: &Subnet, address: IpAddr) -> Result<(), String> {
+pub fn check_fixed_address(subnet: &Subnet, address: IpAddr) -> Result<(), InvalidFixedAddress> {
     let purpose = match to_number(address) {
         number if number == subnet.subnet.first() => "the first address",
         number if number == subnet.subnet.last() => "the broadcast address",
@@ -51,5 +56,6 @@ pub fn check_fixed_address(subnet: &Subnet, address: IpAddr) -> Result<(), Strin
     Err(format!(
         "the fixed address {address} is {purpose} of the subnet {}. Choose another address",
         subnet.subnet
-    ))
+    )
+    .into())
 }

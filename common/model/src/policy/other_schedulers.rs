@@ -15,6 +15,11 @@ use crate::object::{ServiceMode, ServiceSpec};
 const CRONJOB_PREFIX: &str = "swarm.cronjob.";
 const OFELIA_PREFIX: &str = "ofelia.job-";
 
+crate::message_error! {
+    /// Why the labels of another scheduler cannot be converted to a job.
+    pub struct SchedulerLabelError;
+}
+
 /// Which labels of other schedulers the cluster uses. By default it uses none, because jobs would run twice while the
 /// other scheduler is still running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +50,7 @@ words!(JobTool, "scheduler", "swarm-cronjob or ofelia", Cronjob = "swarm-cronjob
 pub struct ForeignJob {
     pub tool: JobTool,
     /// The error lists the labels that are invalid or unsupported.
-    pub policy: Result<JobPolicy, String>,
+    pub policy: Result<JobPolicy, SchedulerLabelError>,
 }
 
 /// Labels of one scheduler, without their common prefix.
@@ -68,7 +73,7 @@ pub fn foreign_job(spec: &ServiceSpec) -> Option<ForeignJob> {
         .then(|| ForeignJob { tool: JobTool::Ofelia, policy: ofelia_policy(spec, &ofelia) })
 }
 
-fn cronjob_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPolicy, String> {
+fn cronjob_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPolicy, SchedulerLabelError> {
     let count = |text: &str| text.parse::<u64>().ok().filter(|count| (1..=RUN_TASKS_MAX).contains(count));
     check(CRONJOB_PREFIX, labels, |name, value| match name {
         "schedule" => value.parse::<CronSchedule>().is_ok(),
@@ -84,7 +89,7 @@ fn cronjob_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPoli
 }
 
 /// Supports one job of the type `job-run` that starts the container with the labels.
-fn ofelia_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPolicy, String> {
+fn ofelia_policy(spec: &ServiceSpec, labels: &ToolLabels<'_>) -> Result<JobPolicy, SchedulerLabelError> {
     let job = labels.keys().find_map(|name| name.strip_prefix("run.")?.strip_suffix(".schedule"));
     let prefix = format!("run.{}.", job.unwrap_or_default());
     check(OFELIA_PREFIX, labels, |name, value| match name.strip_prefix(&prefix) {
@@ -114,13 +119,13 @@ fn policy(
     schedule: &str,
     overlap: OverlapPolicy,
     tasks: u64,
-) -> Result<JobPolicy, String> {
+) -> Result<JobPolicy, SchedulerLabelError> {
     let mode = match spec.mode {
         ServiceMode::Replicated { .. } => {
             ServiceMode::ReplicatedJob { concurrent_max: tasks, completions: tasks }
         }
         ServiceMode::ReplicatedJob { completions, .. } if completions > RUN_TASKS_MAX => {
-            return Err(format!("a scheduled job can have at most {RUN_TASKS_MAX} tasks"));
+            return Err(format!("a scheduled job can have at most {RUN_TASKS_MAX} tasks").into());
         }
         ServiceMode::ReplicatedJob { .. } => spec.mode,
         ServiceMode::Global | ServiceMode::GlobalJob => ServiceMode::GlobalJob,
@@ -135,10 +140,14 @@ fn check(
     prefix: &str,
     labels: &ToolLabels<'_>,
     is_supported: impl Fn(&str, &str) -> bool,
-) -> Result<(), String> {
+) -> Result<(), SchedulerLabelError> {
     let wrong = labels.iter().filter(|(name, value)| !is_supported(name, value));
     let names: Vec<String> = wrong.map(|(name, _)| format!("{prefix}{name}")).collect();
-    if names.is_empty() { Ok(()) } else { Err(format!("unsupported labels or values: {}", names.join(", "))) }
+    if names.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("unsupported labels or values: {}", names.join(", ")).into())
+    }
 }
 
 fn with_prefix<'a>(labels: &'a BTreeMap<String, String>, prefix: &str) -> ToolLabels<'a> {
@@ -200,7 +209,7 @@ mod tests {
                 })) => {
                     format!("{schedule}, {overlap}, {completions}")
                 }
-                Some(other) => other.unwrap_err(),
+                Some(other) => other.unwrap_err().to_string(),
                 None => "no job".into(),
             };
             assert!(found.ends_with(expected), "{further}: {found}");

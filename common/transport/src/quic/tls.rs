@@ -59,6 +59,11 @@ const JOIN_CLIENT_IDLE: Duration = Duration::from_secs(30);
 /// three times this value.
 const INITIAL_ROUND_TRIP: Duration = Duration::from_millis(50);
 
+model::message_error! {
+    /// Why the TLS settings of QUIC cannot be created.
+    pub struct QuicSettingsError;
+}
+
 /// Why TLS could not be configured with the certificate of a node.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot set up TLS with the certificate of node {node}: {reason}")]
@@ -125,9 +130,9 @@ impl TlsConfigs {
         idle: Duration,
         key_lookup: &SharedKeyLookup,
     ) -> Result<Self, TlsError> {
-        let failed = |reason: String| TlsError { node: identity.node, reason };
+        let failed = |error: QuicSettingsError| TlsError { node: identity.node, reason: error.into() };
         let strict = ClientChainVerifier::or_anonymous(root_store(identity.roots()))
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| failed(error.to_string().into()))?;
         let client = |protocol| {
             member_client(identity, protocol, clock.clone(), idle, key_lookup.clone()).map_err(failed)
         };
@@ -202,7 +207,7 @@ pub(super) fn lift_limits(connection: &quinn::Connection) {
 /// Returns the configuration with which a new node connects to a manager. The manager's certificate must have been
 /// issued by one of the `roots`. `None` accepts every certificate, which is only safe for fetching the root
 /// certificate, because the new node then compares the root certificate with the digest in its join token.
-pub(super) fn join_client(roots: Option<RootCertStore>) -> Result<quinn::ClientConfig, String> {
+pub(super) fn join_client(roots: Option<RootCertStore>) -> Result<quinn::ClientConfig, QuicSettingsError> {
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
         Some(roots) => Arc::new(ServerChainVerifier::trusting(roots).map_err(|error| error.to_string())?),
         None => Arc::new(AnyCertificate),
@@ -227,7 +232,7 @@ fn server(
     idle: Duration,
     strict: ClientChainVerifier,
     key_lookup: SharedKeyLookup,
-) -> Result<quinn::ServerConfig, String> {
+) -> Result<quinn::ServerConfig, QuicSettingsError> {
     let verifier = Arc::new(MemberVerifier { strict, key_lookup });
     let mut tls = rustls::ServerConfig::builder_with_details(provider(), Arc::new(ClockTime(clock)))
         .with_protocol_versions(&[&rustls::version::TLS13])
@@ -260,7 +265,7 @@ fn member_client(
     clock: Arc<dyn Clock>,
     idle: Duration,
     key_lookup: SharedKeyLookup,
-) -> Result<quinn::ClientConfig, String> {
+) -> Result<quinn::ClientConfig, QuicSettingsError> {
     let chain =
         ServerChainVerifier::trusting(root_store(identity.roots())).map_err(|error| error.to_string())?;
     let mut tls = rustls::ClientConfig::builder_with_details(provider(), Arc::new(ClockTime(clock)))
@@ -281,7 +286,7 @@ fn client(
     tls: &mut rustls::ClientConfig,
     protocol: &[u8],
     idle: Duration,
-) -> Result<quinn::ClientConfig, String> {
+) -> Result<quinn::ClientConfig, QuicSettingsError> {
     tls.alpn_protocols = vec![protocol.to_vec()];
     tls.resumption = Resumption::disabled();
     let crypto = QuicClientConfig::try_from(tls.clone()).map_err(|error| error.to_string())?;
@@ -294,7 +299,7 @@ fn client(
     Ok(config)
 }
 
-fn limits(idle: Duration) -> Result<TransportConfig, String> {
+fn limits(idle: Duration) -> Result<TransportConfig, QuicSettingsError> {
     let mut config = TransportConfig::default();
     let idle = IdleTimeout::try_from(idle).map_err(|_| format!("invalid idle timeout: {idle:?}"))?;
     config.max_idle_timeout(Some(idle));

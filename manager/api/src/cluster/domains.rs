@@ -21,6 +21,11 @@ use crate::http::response::{self, ApiResult};
 /// Maximum size of the settings of the ACME account. Larger ones are rejected.
 const ACCOUNT_BYTES_MAX: usize = 32 << 10;
 
+model::message_error! {
+    /// Why new settings are rejected.
+    struct InvalidHttpSettings;
+}
+
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(&*context.host, call.query()).await?;
     let status = http::status(&view.tables, context.control()?.now());
@@ -53,7 +58,7 @@ fn retry_now(stored: &ManagedCertificate) -> ProposedChange {
     ProposedChange::ManagedCertificate(ObjectWrite::update(next))
 }
 
-fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), String> {
+fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), InvalidHttpSettings> {
     let settings = &mut state.settings;
     settings.http_port = request.http_port.unwrap_or(settings.http_port);
     settings.https_port = request.https_port.unwrap_or(settings.https_port);
@@ -78,7 +83,7 @@ fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), Str
     Ok(())
 }
 
-fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> Result<AcmeAccount, String> {
+fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> Result<AcmeAccount, InvalidHttpSettings> {
     let AcmeRequest { directory, email, roots, challenge, dns_program } = request.clone();
     let challenge = (!challenge.is_empty()).then(|| challenge.parse::<ChallengeKind>());
     let challenge = challenge.transpose().map_err(|error| error.to_string())?;

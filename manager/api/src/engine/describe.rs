@@ -16,6 +16,11 @@ use crate::engine::proxy::{EngineProxy, EngineSettings};
 /// start or stop.
 const ENGINE_DESCRIBE_TIME_MAX: Duration = Duration::from_secs(30);
 
+model::message_error! {
+    /// Why the Docker Engine of this node has not responded to a query.
+    pub struct EngineQueryError;
+}
+
 /// Description of a Docker Engine for the cluster, and the folder in which the engine stores its data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EngineInfo {
@@ -44,15 +49,15 @@ struct Plugins {
 }
 
 /// Checks that the Docker Engine at `socket` responds. Otherwise, returns the reason.
-pub async fn ping_engine(socket: &Path) -> Result<(), String> {
-    engine_at(socket).ping(ENGINE_SILENCE_MAX).await.map_err(|error| Report(&error).to_string())
+pub async fn ping_engine(socket: &Path) -> Result<(), EngineQueryError> {
+    engine_at(socket).ping(ENGINE_SILENCE_MAX).await.map_err(|error| Report(&error).to_string().into())
 }
 
 /// Queries the description of the Docker Engine at `socket`. Do not use this as a health check: a busy engine responds
 /// much faster to `ping_engine`.
-pub async fn describe_engine(socket: &Path) -> Result<EngineInfo, String> {
+pub async fn describe_engine(socket: &Path) -> Result<EngineInfo, EngineQueryError> {
     let info = engine_at(socket).get_json_within(ENGINE_DESCRIBE_TIME_MAX, "/info").await;
-    info.map(describe).map_err(|error| Report(&error).to_string())
+    info.map(describe).map_err(|error| Report(&error).to_string().into())
 }
 
 fn engine_at(socket: &Path) -> EngineProxy {

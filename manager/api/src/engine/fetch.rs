@@ -20,6 +20,11 @@ use crate::http::response::{self, ApiResult, BodyChunk};
 /// kind `Engine`.
 pub(crate) const FETCH_PATH: [&str; 4] = ["swarm", "x", "images", "fetch"];
 
+model::message_error! {
+    /// Why this node could not fetch an image.
+    pub struct ImageFetchFailure;
+}
+
 /// An order to receive an image from another node.
 pub struct ImageFetch {
     /// Reference with a digest, such as `shop:1@sha256:…`.
@@ -34,7 +39,8 @@ pub struct ImageFetch {
 
 /// Receives an image from another node, or returns the reason for a failure. If the engine already has the image, the
 /// function returns immediately. Dropping the future aborts the transfer.
-pub type ImageFetcher = Arc<dyn Fn(ImageFetch) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+pub type ImageFetcher =
+    Arc<dyn Fn(ImageFetch) -> BoxFuture<'static, Result<(), ImageFetchFailure>> + Send + Sync>;
 
 /// Starts the transfer, and returns a response that streams its progress. If the manager closes the stream, the transfer
 /// is aborted.
@@ -67,7 +73,9 @@ async fn fetch(fetcher: &ImageFetcher, image: String, manager: NodeId, lines: &m
     let (result, ()) = tokio::join!(fetcher(ImageFetch { image, manager, progress }), forward);
     let last = match result {
         Ok(()) => ImagePushEvent { state: ImagePushState::Complete, ..ImagePushEvent::default() },
-        Err(error) => ImagePushEvent { state: ImagePushState::Failed, error, ..ImagePushEvent::default() },
+        Err(error) => {
+            ImagePushEvent { state: ImagePushState::Failed, error: error.into(), ..ImagePushEvent::default() }
+        }
     };
     let _ = lines.send(Ok(line(&last))).await;
 }

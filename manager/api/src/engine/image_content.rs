@@ -18,6 +18,11 @@ use tokio::time::timeout;
 /// files can then be larger by this factor.
 const IMAGE_COMPRESSION_MAX: u64 = 20;
 
+model::message_error! {
+    /// Why an image or its content could not be found.
+    pub struct ImageLookupError;
+}
+
 /// Returns the content of an image. `export` requests the archive of the image from its engine. It is only used for the
 /// containerd image store, which does not report the digest of the image's configuration in any other way. Reading a large
 /// image takes at most `time_max`.
@@ -25,7 +30,7 @@ pub async fn image_content<E: std::fmt::Display>(
     image: &EngineImage,
     export: impl Future<Output = Result<Response<Incoming>, E>>,
     time_max: Duration,
-) -> Result<ImageContent, String> {
+) -> Result<ImageContent, ImageLookupError> {
     let id = parse_digest(&image.id).ok_or_else(|| format!("the image has the invalid ID {:?}", image.id))?;
     if image.descriptor.is_none() {
         return Ok(ImageContent { config: id, manifest: None, unpacked_bytes: image.size });

@@ -26,6 +26,7 @@ use crate::engine::fetch::{FETCH_PATH, line};
 use crate::engine::proxy::EngineError;
 use crate::engine::remote::{self, image_path};
 use crate::host::ClusterControl;
+use crate::http::body::ReadResponseError;
 use crate::http::error::ApiError;
 use crate::http::request::{Query, shortened};
 use crate::http::response::{self, ApiResult, BodyChunk};
@@ -129,7 +130,7 @@ impl ImagePush {
             Err(error) => return forward(failed(error.to_string())).await,
         };
         loop {
-            let event = events.next().await.unwrap_or_else(failed);
+            let event = events.next().await.unwrap_or_else(|error| failed(error.to_string()));
             let is_final = event.state.is_final();
             forward(event).await;
             if is_final {
@@ -146,11 +147,12 @@ struct ProgressReader {
 }
 
 impl ProgressReader {
-    async fn next(&mut self) -> Result<ImagePushEvent, String> {
+    async fn next(&mut self) -> Result<ImagePushEvent, ReadResponseError> {
         loop {
             if let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = self.received.drain(..=end).collect();
-                return serde_json::from_slice(&line).map_err(|error| format!("invalid progress: {error}"));
+                return serde_json::from_slice(&line)
+                    .map_err(|error| format!("invalid progress: {error}").into());
             }
             if self.received.len() > IMAGE_PUSH_LINE_BYTES_MAX {
                 return Err("invalid progress: the line is too long".into());

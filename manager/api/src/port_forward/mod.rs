@@ -31,6 +31,11 @@ use crate::http::request::shortened;
 use crate::http::response::{self, ApiResult};
 use crate::lookup;
 
+model::message_error! {
+    /// Why no connection to a port of a task could be opened.
+    pub struct ConnectToTaskError from transport::OpenStreamError;
+}
+
 /// Handles `POST /swarm/x/services/{name}/connect?port=80`, which connects the client to a running task of the service.
 /// Tries tasks that are ready first.
 pub(crate) async fn to_service(context: &ApiContext, call: ApiCall) -> ApiResult {
@@ -92,7 +97,7 @@ pub async fn open(
     task: &Task,
     target: u16,
     client: SocketAddr,
-) -> Result<TransportStream, String> {
+) -> Result<TransportStream, ConnectToTaskError> {
     let node = task.node.ok_or("the task has no node")?;
     let request = MeshRequest {
         service: task.service,
@@ -104,11 +109,11 @@ pub async fn open(
     };
     let failed = |error: MessageError| Report(&error).to_string();
     let exchange = async {
-        let mut stream = control.open_mesh(node).await.map_err(|error| error.to_string())?;
+        let mut stream = control.open_mesh(node).await?;
         write_message(&mut stream.send, &request).await.map_err(failed)?;
         match expect_message(&mut stream.recv, MESH_ANSWER_BYTES_MAX).await.map_err(failed)? {
             MeshResponse::Open => Ok(stream),
-            MeshResponse::Refused { reason } => Err(reason),
+            MeshResponse::Refused { reason } => Err(ConnectToTaskError(reason)),
         }
     };
     let result = tokio::time::timeout(MESH_ANSWER_WAIT, exchange).await;

@@ -59,6 +59,11 @@ const API_FAILING_ADDRESSES_MAX: usize = 4_096;
 /// it.
 const OWN_ADDRESSES_MAX: usize = 64;
 
+model::message_error! {
+    /// Why the API has no certificate for a connection.
+    struct ServerCertificateError;
+}
+
 /// Listener of the API on TCP, with its server certificate and its limits.
 pub(crate) struct TcpApiServer {
     router: Arc<Router>,
@@ -199,7 +204,7 @@ impl TcpApiServer {
         match self.certificate(&*control, stream.local_addr()?.ip()) {
             Ok(tls) => tls.accept(stream).await.map(Some),
             Err(reason) => {
-                warn!(%addr, reason, "rejected API connection, no server certificate");
+                warn!(%addr, %reason, "rejected API connection, no server certificate");
                 Ok(None)
             }
         }
@@ -258,7 +263,11 @@ impl TcpApiServer {
     /// Returns the TLS server with its current certificate. Issues a new certificate after half of its validity, after
     /// a change of the cluster's root CA, or if this machine has a new name or address. `own` is the address of this
     /// machine to which the client has connected.
-    fn certificate(&self, control: &dyn ClusterControl, own: IpAddr) -> Result<TlsServer, String> {
+    fn certificate(
+        &self,
+        control: &dyn ClusterControl,
+        own: IpAddr,
+    ) -> Result<TlsServer, ServerCertificateError> {
         let tables = control.local_tables();
         let cluster = tables.cluster().ok_or("this manager has not received the cluster state yet")?;
         let (roots, issuer) = (trusted_roots(cluster), &cluster.authority.certificate_pem);

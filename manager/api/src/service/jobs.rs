@@ -108,9 +108,11 @@ fn describe(tables: &Tables, service: &Service) -> Option<ScheduledJob> {
         ..Default::default()
     };
     let Some(policy) = schedule::policy(tables, service.spec()) else {
-        let problem =
-            foreign?.policy.err().unwrap_or_else(|| format!("the labels of {} are turned off", job.source));
-        return Some(ScheduledJob { problem, ..job });
+        let problem = foreign?
+            .policy
+            .err()
+            .unwrap_or_else(|| format!("the labels of {} are turned off", job.source).into());
+        return Some(ScheduledJob { problem: problem.into(), ..job });
     };
     let (zone, times) = split_time_zone(&policy.schedule);
     let status = service.schedule.as_deref();

@@ -52,7 +52,7 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         if !backup::has_room(tables, copy.node) {
             return Err(refused("too many backups are in progress: see `swarm volume ls`".to_owned()));
         }
-        Ok((volume_jobs::start(tables, job, control.now()).map_err(refused)?, ()))
+        Ok((volume_jobs::start(tables, job, control.now()).map_err(|refusal| refused(refusal.into()))?, ()))
     })
     .await?;
     jobs::started(id)
@@ -147,7 +147,8 @@ pub(crate) async fn restore(context: &ApiContext, mut call: ApiCall) -> ApiResul
     };
     let id = change(&*control, &call.caller, |tables| {
         let copy = restored_copy(tables, &request)?;
-        restore::start(tables, copy, job.clone(), control.now(), &mut SystemRandom).map_err(refused)
+        restore::start(tables, copy, job.clone(), control.now(), &mut SystemRandom)
+            .map_err(|refusal| refused(refusal.into()))
     })
     .await?;
     jobs::started(id)
@@ -193,7 +194,10 @@ async fn select_backup<'a>(
     };
     let (name, size) =
         backups.iter().find(|(name, size)| Some(name) == wanted && *size > 0).ok_or_else(|| {
-            refused(format!("the backup is empty, or is not one of `swarm volume backups --target {target}`"))
+            refused(
+                format!("the backup is empty, or is not one of `swarm volume backups --target {target}`")
+                    .into(),
+            )
         })?;
     Ok((storage, copy.clone(), shown(&target, name, *size)))
 }

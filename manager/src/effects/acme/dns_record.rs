@@ -12,6 +12,11 @@ use crate::control::CertificateRequest;
 /// Maximum time of one call of the program, which then counts as failed.
 const PROGRAM_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 
+model::message_error! {
+    /// Why the program has not changed the DNS record.
+    pub struct DnsProgramError;
+}
+
 /// Also removes the record if it is dropped, because the order has timed out or the term has ended.
 pub struct DnsRecord {
     call: ProgramCall,
@@ -33,7 +38,7 @@ impl DnsRecord {
         Self { call, cleanups: Some(cleanups) }
     }
 
-    pub async fn present(&self) -> Result<(), String> {
+    pub async fn present(&self) -> Result<(), DnsProgramError> {
         self.call.run("present").await
     }
 
@@ -54,19 +59,19 @@ impl Drop for DnsRecord {
 impl ProgramCall {
     async fn clean_up(self) {
         if let Err(error) = self.run("cleanup").await {
-            warn!(record = self.name, error, "cannot remove the DNS record of a challenge");
+            warn!(record = self.name, %error, "cannot remove the DNS record of a challenge");
         }
     }
 
     /// The output of the program is dropped, because it can contain credentials.
-    async fn run(&self, action: &str) -> Result<(), String> {
+    async fn run(&self, action: &str) -> Result<(), DnsProgramError> {
         let mut command = tokio::process::Command::new(&self.program);
         command.args([action, &self.name, &self.value]).kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         match timeout(PROGRAM_TIME_MAX, command.status()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(Ok(status)) => Err(format!("the DNS program has ended with {status}")),
-            Ok(Err(error)) => Err(format!("cannot start the DNS program on the leader: {error}")),
+            Ok(Ok(status)) => Err(format!("the DNS program has ended with {status}").into()),
+            Ok(Err(error)) => Err(format!("cannot start the DNS program on the leader: {error}").into()),
             Err(_) => Err("the DNS program took too long".into()),
         }
     }

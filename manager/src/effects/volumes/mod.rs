@@ -19,7 +19,7 @@ use tokio::time::timeout;
 use super::StepReporter;
 use crate::api::ClusterControl;
 use crate::control::EffectEvent;
-use crate::decide::volume_jobs::{JobStep, StoredJob};
+use crate::decide::volume_jobs::{JobRefusal, JobStep, StoredJob};
 
 /// Interval at which the progress of a job is stored.
 const PROGRESS_PERIOD: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ const BACKUP_TIME_MAX: Duration = Duration::from_secs(48 * 3_600);
 
 model::message_error! {
     /// Why a job has failed. The job stores this text for users.
-    struct VolumeJobFailure from NodeOrderError, BackupStorageError;
+    struct VolumeJobFailure from JobRefusal, NodeOrderError, BackupStorageError;
 }
 
 pub(super) struct JobRunner {

@@ -13,6 +13,11 @@ use model::wire::lease::{LEASE_TAKEOVER_WAIT, LeaseAction, LeaseRequest};
 
 use crate::store::Tables;
 
+model::message_error! {
+    /// Why a task does not get the lease of its data.
+    pub struct LeaseRefusal;
+}
+
 /// The leases that this manager has granted in one term.
 #[derive(Debug, Default)]
 pub struct LeaseTable {
@@ -46,7 +51,7 @@ impl LeaseTable {
         node: NodeId,
         LeaseRequest { task, action }: LeaseRequest,
         now: Monotonic,
-    ) -> Result<(), String> {
+    ) -> Result<(), LeaseRefusal> {
         self.holders.retain(|_, holder| holder.until > now);
         if action == LeaseAction::Release {
             self.holders.retain(|_, holder| (holder.task, holder.node) != (task, node));
@@ -66,11 +71,11 @@ impl LeaseTable {
                         tables.tasks.get(holder.task).and_then(|task| tables.services.get(task.service));
                     let name = service.map_or("a removed service", |service| service.name());
                     let node = tables.hostname_or_id(holder.node);
-                    return Err(format!("a task of {name} on {node} has the lease of the {data}"));
+                    return Err(format!("a task of {name} on {node} has the lease of the {data}").into());
                 }
                 None if action == LeaseAction::Acquire && now < self.unknown_until => {
                     let seconds = LEASE_TAKEOVER_WAIT.as_secs();
-                    return Err(format!("the leader was elected less than {seconds} s ago"));
+                    return Err(format!("the leader was elected less than {seconds} s ago").into());
                 }
                 Some(_) | None => {}
             }

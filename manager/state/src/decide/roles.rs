@@ -20,6 +20,11 @@ use model::object::{FeatureLevel, Node, NodeId, NodeRole};
 use super::NodeReason;
 use crate::store::Tables;
 
+model::message_error! {
+    /// Why a member cannot leave the Raft group now.
+    struct RemovalRefusal;
+}
+
 /// One member of the Raft group, as the leader sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMember {
@@ -114,13 +119,13 @@ fn removal(snapshot: &Tables, group: &RaftMembership, waiting: &mut Vec<NodeReas
     for member in leavers {
         match remove(member, group) {
             Ok(step) => return Some(step),
-            Err(text) => waiting.push(NodeReason { node: member.node, text }),
+            Err(text) => waiting.push(NodeReason { node: member.node, text: text.into() }),
         }
     }
     None
 }
 
-fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, String> {
+fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, RemovalRefusal> {
     if !member.voter {
         return Ok(RoleStep::Remove { raft_id: member.raft_id });
     }
@@ -132,7 +137,8 @@ fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, Stri
     if reachable < left / 2 + 1 {
         return Err(format!(
             "removing it would lose quorum: only {reachable} of the other {left} managers are reachable"
-        ));
+        )
+        .into());
     }
     if member.raft_id != group.me {
         return Ok(RoleStep::Remove { raft_id: member.raft_id });

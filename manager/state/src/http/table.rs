@@ -29,6 +29,11 @@ const SECRET_CERTIFICATES_BYTES_MAX: usize = 3 << 20;
 /// Maximum size of the secrets in one label.
 const SECRET_BYTES_MAX: usize = 32 << 10;
 
+model::message_error! {
+    /// Why the secrets of a route cannot be used.
+    struct RouteSecretError;
+}
+
 /// The certificate of a domain. It can have a problem and still be in use.
 #[derive(Default)]
 struct CertificateStatus {
@@ -142,7 +147,7 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
             let users = read_secrets(tables, service, &one.auth_secrets).and_then(|text| {
                 parse_users(text.reveal()).ok_or_else(|| {
                     let name = one.auth_secrets.join(",");
-                    format!("secret {name} is no list of users: create it with `htpasswd -nB USER`")
+                    format!("secret {name} is no list of users: create it with `htpasswd -nB USER`").into()
                 })
             });
             match users {
@@ -166,7 +171,10 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
         if !one.tls_secrets.is_empty() && !certificates.contains_key(&one.route.host) {
             let found =
                 secret_certificate(tables, service, one, SECRET_CERTIFICATES_BYTES_MAX - certificate_bytes)
-                    .unwrap_or_else(|problem| CertificateStatus { current: None, problem: Some(problem) });
+                    .unwrap_or_else(|problem| CertificateStatus {
+                        current: None,
+                        problem: Some(problem.into()),
+                    });
             certificate_bytes += found.current.as_ref().map_or(0, |(pem, _)| pem.reveal().len());
             certificates.insert(one.route.host.clone(), found);
         }
@@ -187,7 +195,7 @@ fn secret_certificate(
     service: &Service,
     one: &RequestedRoute,
     bytes_max: usize,
-) -> Result<CertificateStatus, String> {
+) -> Result<CertificateStatus, RouteSecretError> {
     let (pem, name) = (read_secrets(tables, service, &one.tls_secrets)?, one.tls_secrets.join(","));
     if pem.reveal().len() > bytes_max {
         return Err("the certificates of all routes are too large: remove some domains".into());
@@ -201,7 +209,7 @@ fn secret_certificate(
 }
 
 /// Returns the newest values of the secrets, one after the other.
-fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<Sensitive, String> {
+fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<Sensitive, RouteSecretError> {
     let mut values = Vec::new();
     for name in names {
         let secret = candidates(service, name)
@@ -213,13 +221,13 @@ fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<
             let name = &secret.spec.name;
             return Err(format!(
                 "secret {name} has a value from an operator, but the service is privileged: run `swarm secret rotate {name}`"
-            ));
+            ).into());
         }
         values.push(secret.newest().data.reveal());
     }
     let bytes = Zeroizing::new(values.join(&b'\n'));
     let text = std::str::from_utf8(&bytes).ok().filter(|text| text.len() <= SECRET_BYTES_MAX);
     text.map(|text| Sensitive::new(text.into())).ok_or_else(|| {
-        format!("secret {} must be a text of at most {SECRET_BYTES_MAX} bytes", names.join(","))
+        format!("secret {} must be a text of at most {SECRET_BYTES_MAX} bytes", names.join(",")).into()
     })
 }

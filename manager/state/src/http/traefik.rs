@@ -18,6 +18,11 @@ use super::{RequestedRoute, SERVICE_ROUTES_MAX, labels};
 /// Maximum number of middlewares of a router. With more, its routes are closed.
 const MIDDLEWARES_MAX: usize = 16;
 
+model::message_error! {
+    /// Why labels for Traefik cannot be converted to a route.
+    struct TraefikLabelError;
+}
+
 /// The options of a router, a service or a middleware, with their names in lower case.
 type TraefikOptions<'a> = BTreeMap<String, &'a str>;
 pub type TraefikObjects<'a> = BTreeMap<String, TraefikOptions<'a>>;
@@ -79,7 +84,7 @@ pub fn routes(service: &Service, shared: &TraefikObjects<'_>) -> Vec<RequestedRo
             add_middlewares(route, &router, middleware),
         ];
         if let Some(what) = results.into_iter().find_map(Result::err) {
-            let what: String = what.chars().take(200).collect();
+            let what: String = what.to_string().chars().take(200).collect();
             template.close(format!(
                 "router {name:.64} uses {what}, which is not supported: see `swarm help https`"
             ));
@@ -124,14 +129,14 @@ fn names(options: &TraefikOptions<'_>, option: &str) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect()
 }
 
-fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), String> {
+fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), TraefikLabelError> {
     let (mut has_tls, mut is_plain) = (false, false);
     for (option, value) in router {
         match option.as_str() {
             "rule" | "entrypoints" | "middlewares" | "service" | "priority" => {}
             "tls" => has_tls |= !value.eq_ignore_ascii_case("false"),
             _ if option == "tls.certresolver" || option.starts_with("tls.domains[") => has_tls = true,
-            _ => return Err(format!("the option {option}")),
+            _ => return Err(format!("the option {option}").into()),
         }
     }
     let mut is_secure = has_tls;
@@ -139,7 +144,7 @@ fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), 
         match name.as_str() {
             "web" | "http" => is_plain = !has_tls,
             "websecure" | "web-secure" | "https" => is_secure = true,
-            _ => return Err(format!("the entry point {name}")),
+            _ => return Err(format!("the entry point {name}").into()),
         }
     }
     route.schemes = match (is_plain, is_secure) {
@@ -154,7 +159,7 @@ fn set_backend(
     route: &mut HttpRoute,
     router: &TraefikOptions<'_>,
     backends: &TraefikObjects<'_>,
-) -> Result<(), String> {
+) -> Result<(), TraefikLabelError> {
     let backend = match names(router, "service").first() {
         Some(name) => Some(backends.get(name).ok_or(format!("the service {name}"))?),
         None if backends.len() > 1 => return Err("several services without selecting one".into()),
@@ -167,7 +172,7 @@ fn set_backend(
             ("passhostheader", value) if is_true(value) => {}
             (name, value) if name.starts_with("sticky") => route.is_sticky |= value != "false",
             (name, _) if name.starts_with("healthcheck.") || name.starts_with("responseforwarding.") => {}
-            _ => return Err(format!("the option {option}")),
+            _ => return Err(format!("the option {option}").into()),
         }
     }
     Ok(())
@@ -178,7 +183,7 @@ fn add_middlewares<'a>(
     route: &mut HttpRoute,
     router: &TraefikOptions<'_>,
     find: impl Fn(&str) -> Option<&'a TraefikOptions<'a>>,
-) -> Result<(), String> {
+) -> Result<(), TraefikLabelError> {
     let mut waiting: Vec<String> = names(router, "middlewares").into_iter().rev().collect();
     for _ in 0..MIDDLEWARES_MAX {
         let Some(name) = waiting.pop() else { break };
@@ -186,11 +191,11 @@ fn add_middlewares<'a>(
         add_middleware(route, options).map_err(|what| format!("{what} in middleware {name}"))?;
         waiting.extend(names(options, "chain.middlewares").into_iter().rev());
     }
-    if waiting.is_empty() { Ok(()) } else { Err(format!("more than {MIDDLEWARES_MAX} middlewares")) }
+    if waiting.is_empty() { Ok(()) } else { Err(format!("more than {MIDDLEWARES_MAX} middlewares").into()) }
 }
 
 /// Returns the name of an option that is not supported, or whose value is not.
-fn add_middleware(route: &mut HttpRoute, options: &TraefikOptions<'_>) -> Result<(), String> {
+fn add_middleware(route: &mut HttpRoute, options: &TraefikOptions<'_>) -> Result<(), TraefikLabelError> {
     for (option, value) in options {
         add_option(route, options, option, value).ok_or_else(|| match option.as_str() {
             "basicauth.users" => "a second list of users, or a hash that is neither bcrypt nor $apr1$".into(),

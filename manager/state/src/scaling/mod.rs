@@ -25,8 +25,13 @@ pub use self::signals::{ServiceUsage, TaskUsage};
 use crate::decide::ServicePhase;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
+model::message_error! {
+    /// Why a PromQL query has no result.
+    pub struct PrometheusQueryError;
+}
+
 /// The result of the PromQL query of a service, or why there is none.
-pub type QueryResult = Result<f64, String>;
+pub type QueryResult = Result<f64, PrometheusQueryError>;
 
 /// The state of automatic scaling during one term of a leader.
 #[derive(Default)]
@@ -108,7 +113,7 @@ fn decide_service(
     }
     // Only the first error is stored, because a text that changes would cause a write in each period.
     match &scaler.query {
-        Some(Err(error)) => drop(status.query_failure.get_or_insert_with(|| (wall, error.clone()))),
+        Some(Err(error)) => drop(status.query_failure.get_or_insert_with(|| (wall, error.clone().into()))),
         None if scaler.policy.query.is_some() => {}
         Some(Ok(_)) | None => status.query_failure = None,
     }

@@ -80,7 +80,8 @@ impl ServingHelper {
                 output.flush()?;
             }
             HelperRequest::Compare { archive, mount_points, mut verified } => {
-                let archive = ProjectArchive::decode(&archive).map_err(|reason| invalid(&reason))?;
+                let archive =
+                    ProjectArchive::decode(&archive).map_err(|reason| invalid(&reason.to_string()))?;
                 let changed = changed_files(&archive, folder, &mount_points, &mut verified);
                 return Ok(HelperResponse::Compared { changed, verified });
             }

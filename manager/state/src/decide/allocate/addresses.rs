@@ -27,6 +27,11 @@ use super::space::AddressSpace;
 use crate::store::Tables;
 use crate::store::addresses::{AddressHolder, of_service, of_task};
 
+model::message_error! {
+    /// Why a network cannot provide an address.
+    pub struct AllocateAddressError;
+}
+
 #[derive(Debug, Default)]
 pub struct AddressAllocator {
     /// Address ranges of the networks on which an address has been requested.
@@ -131,17 +136,17 @@ impl AddressAllocator {
         pass: &PlanningPass,
         service: &Service,
         network: NetworkId,
-    ) -> Result<IpAddr, String> {
+    ) -> Result<IpAddr, AllocateAddressError> {
         if let Some(address) = fixed_address(pass.tables(), service.spec(), network) {
             let is_other = |holder: AddressHolder| holder != AddressHolder::Service(service.id);
             let is_taken = holders(pass, network, address).any(is_other);
-            return if is_taken { Err(fixed_address_in_use(address)) } else { Ok(address) };
+            return if is_taken { Err(fixed_address_in_use(address).into()) } else { Ok(address) };
         }
         // After a rollback, another service can request the address that this service has kept.
         let is_requested = |address| pass.tables().addresses().requesters(address).next().is_some();
         let kept = service.virtual_ips.iter().find(|(of, address)| *of == network && !is_requested(*address));
         let address = kept.map(|(_, address)| *address).or_else(|| self.next(pass, network));
-        address.ok_or_else(|| no_address(pass.tables(), network))
+        address.ok_or_else(|| no_address(pass.tables(), network).into())
     }
 
     /// Assigns addresses to new tasks, and to services and tasks that can use released addresses. Returns the tasks
@@ -269,12 +274,12 @@ impl AddressAllocator {
 /// creates the attachment calls this function, while the leader may assign addresses to tasks at the same time. The
 /// search therefore starts at a position that depends on `seed`, so that both managers rarely select the same address.
 /// If they do, the store rejects one of the two writes.
-pub fn free_address(tables: &Tables, network: &Network, seed: u128) -> Result<IpAddr, String> {
+pub fn free_address(tables: &Tables, network: &Network, seed: u128) -> Result<IpAddr, AllocateAddressError> {
     let space = AddressSpace::of(&network.subnets);
     let index = tables.addresses();
     let is_taken =
         |address| index.holder((network.id, address)).is_some() || index.requesters(address).next().is_some();
-    space.next(space.address_from_seed(seed), is_taken).ok_or_else(|| no_address(tables, network.id))
+    space.next(space.address_from_seed(seed), is_taken).ok_or_else(|| no_address(tables, network.id).into())
 }
 
 /// Returns the holders of an address at the start of the pass and now.

@@ -12,6 +12,7 @@ use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, REST
 use model::time::Timestamp;
 use model::wire::backups::TaskCommand;
 
+use super::JobRefusal;
 use super::group::{group, tasks_using};
 use super::rules::reachable;
 use super::steps::{JobRequest, create_job, new_job, start};
@@ -47,10 +48,11 @@ pub fn policy_or_default(tables: &Tables, copy: &VolumeCopy) -> BackupPolicy {
     policy(tables, copy).map(|(_, policy)| policy).unwrap_or_default()
 }
 
-pub fn target<'a>(tables: &'a Tables, name: &str) -> Result<&'a BackupTarget, String> {
+pub fn target<'a>(tables: &'a Tables, name: &str) -> Result<&'a BackupTarget, JobRefusal> {
     let found = tables.cluster().and_then(|cluster| cluster.backup_targets.get(name));
     found.ok_or_else(|| {
         format!("no backup target is named {name}. An admin can add it with `swarm volume target create`")
+            .into()
     })
 }
 
@@ -75,7 +77,7 @@ pub fn start_due(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Option<Vec
     Some(start(tables, request(), now).unwrap_or_else(|reason| {
         let mut failed = new_job(tables, &request(), now);
         failed.copies = vec![copy.clone()];
-        failed.job.phase = VolumeJobPhase::Failed { reason };
+        failed.job.phase = VolumeJobPhase::Failed { reason: reason.into() };
         record_result(tables, &mut failed, now);
         create_job(tables, failed)
     }))
@@ -124,7 +126,7 @@ pub(super) fn volumes_together(tables: &Tables, copy: &Arc<VolumeCopy>) -> Vec<A
 }
 
 /// Returns the name of the backup that a job writes, which has begun at `time`.
-pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, String> {
+pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, JobRefusal> {
     let first = stored.copies.first().ok_or("the job has no volume")?;
     let user = first.users.iter().find_map(|(service, slots)| Some(format!("{service}.{}", slots.first()?)));
     let name = BackupName {
@@ -136,11 +138,11 @@ pub fn name(stored: &StoredJob, time: Timestamp) -> Result<BackupName, String> {
         is_manual: matches!(stored.job.kind, VolumeJobKind::Backup { is_scheduled: false, .. }),
     };
     BackupName::parse(&name.to_string())
-        .ok_or_else(|| format!("the names of the volumes are too long together: {}", name.folder()))
+        .ok_or_else(|| format!("the names of the volumes are too long together: {}", name.folder()).into())
 }
 
 /// Returns the command of a backup or a restore with its task, or `None` if the job copies files.
-pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand>, String> {
+pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand>, JobRefusal> {
     let Some(copy) = stored.copies.first().filter(|_| uses_command(&stored.job.kind)) else {
         return Ok(None);
     };
@@ -161,7 +163,7 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
     if service.controlled_by_operators && service.is_spec_of_admins(task.spec) {
         return Err(format!(
             "an operator has changed {name} since the start of its task. Restart it with `swarm service update --force {name}`"
-        ));
+        ).into());
     }
     Ok(Some(TaskCommand { task: task.id, line: line.clone() }))
 }
@@ -175,7 +177,7 @@ pub(super) fn uses_command(kind: &VolumeJobKind) -> bool {
 }
 
 /// Returns the reason if a backup or a restore must not start or continue.
-pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> Result<(), String> {
+pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> Result<(), JobRefusal> {
     if let BackupLocation::Folder { node, .. } = target(tables, target_name)?.location {
         reachable(tables, node)?;
     }
@@ -193,7 +195,8 @@ pub(super) fn check(tables: &Tables, stored: &StoredJob, target_name: &str) -> R
         Some(service) => Err(format!(
             "{} is using the volume, and tasks of jobs and global services cannot be stopped",
             service.name()
-        )),
+        )
+        .into()),
         None => Ok(()),
     }
 }

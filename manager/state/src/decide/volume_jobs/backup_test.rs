@@ -179,7 +179,7 @@ fn labels_of_operators_do_not_reach_tasks_of_admins() {
     (service.controlled_by_operators, service.last_spec_of_admins) = (true, 1);
     service.replace_spec(service.spec().clone(), NOW);
     view.tables.set(service.id, Some(Arc::new(service)));
-    assert!(task(&view).unwrap_err().starts_with("an operator has changed db"));
+    assert!(task(&view).unwrap_err().to_string().starts_with("an operator has changed db"));
 
     add_service(&mut view, 2, "root", &[("swarm.backup", "@daily")], true);
     assert_eq!(backup::policy(&view.tables, &data(&view)).unwrap().0.name(), "root");
@@ -206,7 +206,7 @@ fn dump_is_not_restored_into_an_anonymous_volume_inside_the_mount() {
     view.tables.set(copy.id, Some(Arc::new(copy)));
     let job = restore_job(BackupName { is_dump: true, ..name("data/20261101T03", 7) });
     let refused = restore::start(&view.tables, data(&view), job, NOW, &mut SeededRandom::new(1, "restore"));
-    assert!(refused.unwrap_err().contains("db.1 stores /data/pg in an anonymous volume"));
+    assert!(refused.unwrap_err().to_string().contains("db.1 stores /data/pg in an anonymous volume"));
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn dump_in_a_new_cluster_names_the_next_step() {
     let new = VolumeCopy::new(VolumeCopyId(3), LocalData::Volume("new".into()), NodeId(2));
     let job = restore_job(BackupName { is_dump: true, ..name("new/20261101T03", 7) });
     let refused = restore::start(&view.tables, Arc::new(new), job, NOW, &mut SeededRandom::new(1, "restore"));
-    assert!(refused.unwrap_err().contains("Deploy the service"));
+    assert!(refused.unwrap_err().to_string().contains("Deploy the service"));
 }
 
 #[test]
@@ -227,11 +227,11 @@ fn restore_stays_on_its_node_and_is_not_repeated_after_it_may_have_changed_data(
         let job = restore_job(name(&format!("{volumes}/20261101T03"), 7));
         restore::start(&view.tables, data(view), job, NOW, &mut SeededRandom::new(1, "restore"))
     };
-    assert!(start(&view, "data~far").unwrap_err().contains("also contains the volume far"));
-    assert!(start(&view, "aa~bb").unwrap_err().contains("other volumes"));
+    assert!(start(&view, "data~far").unwrap_err().to_string().contains("also contains the volume far"));
+    assert!(start(&view, "aa~bb").unwrap_err().to_string().contains("other volumes"));
     let (changes, id) = start(&view, "data~log").unwrap();
     write(&mut view, changes);
-    assert!(start(&view, "data").unwrap_err().contains("in progress"));
+    assert!(start(&view, "data").unwrap_err().to_string().contains("in progress"));
     step(&mut view, id, JobStep::Stop);
     assert_eq!(step(&mut view, id, JobStep::Begin), VolumeJobPhase::Copying);
     for _ in 0..2 {

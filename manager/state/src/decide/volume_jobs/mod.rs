@@ -37,6 +37,11 @@ pub use stamps::restored_stamp;
 pub use steps::{JobRequest, JobStep, advance, start};
 pub(super) use stop::{replace_task, stop_tasks};
 
+model::message_error! {
+    /// Why a job cannot start or continue.
+    pub struct JobRefusal;
+}
+
 /// A job with the copies that it reads. All of them are on the same node.
 #[derive(Clone, Debug)]
 pub struct StoredJob {

@@ -10,6 +10,7 @@ use model::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
 use model::random::Random;
 use model::time::Timestamp;
 
+use super::JobRefusal;
 use super::StoredJob;
 use super::backup::{self, uses_command};
 use super::group::{group, users};
@@ -23,7 +24,7 @@ pub fn newest<'a>(
     tables: &Tables,
     copy: &VolumeCopy,
     stored: impl Iterator<Item = &'a BackupName>,
-) -> Result<&'a BackupName, String> {
+) -> Result<&'a BackupName, JobRefusal> {
     let name = copy.data.name();
     let candidates: Vec<_> =
         stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
@@ -33,7 +34,7 @@ pub fn newest<'a>(
     if has_replicas || candidates.iter().any(|other| other.history != newest.history) {
         return Err(format!(
             "several replicas or clusters have a volume with this name. Select one of `swarm volume backups {name}`"
-        ));
+        ).into());
     }
     Ok(newest)
 }
@@ -46,7 +47,7 @@ pub fn start(
     job: RestoreJob,
     now: Timestamp,
     random: &mut dyn Random,
-) -> Result<(Vec<ProposedChange>, VolumeJobId), String> {
+) -> Result<(Vec<ProposedChange>, VolumeJobId), JobRefusal> {
     let name = BackupName::parse(&job.backup).ok_or("invalid name of a backup")?;
     let request = JobRequest {
         id: VolumeJobId::generate(random),
@@ -60,7 +61,7 @@ pub fn start(
             "the backup is the output of a command, which only a running service can read. Deploy the service, and then \
              run `swarm volume restore {} {name}` without --node",
             copy.data.name()
-        ));
+        ).into());
     } else if name.is_dump {
         // The command can change all of these volumes, so all of them are kept.
         stored.copies = backup::volumes_together(tables, &copy);
@@ -69,7 +70,7 @@ pub fn start(
         if !name.volumes.is_sorted_by(|one, other| one < other)
             || !name.volumes.iter().any(|volume| volume == copy.data.name())
         {
-            return Err(format!("the backup contains other volumes: {}", name.volumes.join(", ")));
+            return Err(format!("the backup contains other volumes: {}", name.volumes.join(", ")).into());
         }
         let together = group(tables, &copy);
         stored.copies.clear();
@@ -82,7 +83,9 @@ pub fn start(
             stored.copies.push(match found {
                 Some(found) => found.clone(),
                 None if tables.copies_of(&data).next().is_some() => {
-                    return Err(format!("the backup also contains the {data}, which other tasks use now"));
+                    return Err(
+                        format!("the backup also contains the {data}, which other tasks use now").into()
+                    );
                 }
                 None => Arc::new(VolumeCopy {
                     hostname: copy.hostname.clone(),
@@ -98,7 +101,7 @@ pub fn start(
 }
 
 /// Returns an error if a task has an anonymous volume inside this one. Its previous content would not be kept.
-fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), String> {
+fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), JobRefusal> {
     for user in users(tables, copy) {
         let data = LocalData::anonymous(&user.spec.name, user.slot);
         let anonymous = tables.copy_on(&data, copy.node);
@@ -112,7 +115,7 @@ fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), Str
             return Err(format!(
                 "{} stores {path} in an anonymous volume, whose content could not be kept. Mount a named volume at this path",
                 user.name()
-            ));
+            ).into());
         }
     }
     Ok(())

@@ -6,6 +6,7 @@ use model::object::volume::{is_volume_name, local_data};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, VolumeCopy};
 
+use super::JobRefusal;
 use super::group::{CopyUser, group, tasks_using, users};
 use super::stop::can_stop_tasks;
 use super::{StoredJob, backup};
@@ -16,22 +17,26 @@ use crate::store::Tables;
 const JOB_VOLUMES_MAX: usize = 64;
 
 /// Returns the reason if the job must not start or continue.
-pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
+pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     let StoredJob { job, source, copies } = stored;
     let (source, target) = (reachable(tables, *source)?, reachable(tables, job.target)?);
     let hostname = target.hostname_or_id();
     let mut runtimes = target.description.iter().flat_map(|description| &description.runtimes);
     if !runtimes.any(|runtime| runtime == RuntimeKind::Container.node_runtime()) {
-        return Err(format!("{hostname} has no Docker Engine"));
+        return Err(format!("{hostname} has no Docker Engine").into());
     }
     if copies.len() > JOB_VOLUMES_MAX {
-        return Err(format!("more than {JOB_VOLUMES_MAX} volumes belong together"));
+        return Err(format!("more than {JOB_VOLUMES_MAX} volumes belong together").into());
     }
     for copy in copies {
         match &copy.data {
-            data if copy.is_outdated => return Err(format!("the {data} on {} is outdated", copy.hostname)),
+            data if copy.is_outdated => {
+                return Err(format!("the {data} on {} is outdated", copy.hostname).into());
+            }
             LocalData::Volume(name) if is_volume_name(name) => {}
-            data => return Err(format!("the {data} belongs to its node: only named volumes can be copied")),
+            data => {
+                return Err(format!("the {data} belongs to its node: only named volumes can be copied").into());
+            }
         }
     }
     if let Some(target) = job.kind.backup_target() {
@@ -42,11 +47,11 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
         return Ok(());
     }
     if target.spec.availability != NodeAvailability::Active {
-        return Err(format!("{hostname} has the availability {}", target.spec.availability));
+        return Err(format!("{hostname} has the availability {}", target.spec.availability).into());
     }
     let needed = copies.first().map(|first| group(tables, first)).unwrap_or_default();
     if let Some(new) = needed.iter().find(|needed| !copies.iter().any(|copy| copy.id == needed.id)) {
-        return Err(format!("a service now also uses the {}. Try again to include it", new.data));
+        return Err(format!("a service now also uses the {}. Try again to include it", new.data).into());
     }
     for user in copies.iter().flat_map(|copy| users(tables, copy)) {
         place::fits(target, user.service.spec())
@@ -58,16 +63,16 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn reachable(tables: &Tables, id: NodeId) -> Result<&Node, String> {
+pub(super) fn reachable(tables: &Tables, id: NodeId) -> Result<&Node, JobRefusal> {
     match tables.nodes.get(id) {
         Some(node) if node.status.state != NodeState::Down => Ok(node),
-        Some(node) => Err(format!("{} is down", node.hostname_or_id())),
-        None => Err(format!("node {id} was removed from the cluster")),
+        Some(node) => Err(format!("{} is down", node.hostname_or_id()).into()),
+        None => Err(format!("node {id} was removed from the cluster").into()),
     }
 }
 
 /// Checks that the target has no data that the job would overwrite. The target also checks the files themselves.
-fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Result<(), String> {
+fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Result<(), JobRefusal> {
     let (target, (data, history)) = (stored.job.target, stored.on_target(copy));
     let (name, hostname) = (data.name(), tables.hostname_or_id(target));
     if let VolumeJobKind::Clone { .. } = stored.job.kind {
@@ -77,7 +82,7 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
         } else if tables.copies_of(&data).next().is_some()
             || specs.any(|spec| local_data(spec).contains(&data))
         {
-            return Err(format!("the {data} already exists, or a service uses this name"));
+            return Err(format!("the {data} already exists, or a service uses this name").into());
         }
     }
     let writes_there = |other: &VolumeCopy| {
@@ -91,32 +96,33 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
     let present = tables.copy_on(&data, target);
     if present.is_some_and(|there| !there.is_outdated) || tasks_using(tables, &data, target).next().is_some()
     {
-        Err(format!("the {data} is already in use on {hostname}"))
+        Err(format!("the {data} is already in use on {hostname}").into())
     } else if present
         .is_some_and(|there| there.is_standby && there.history() != history && there.users != copy.users)
     {
-        Err(format!("{hostname} has the standby copy of another replica's {data}"))
+        Err(format!("{hostname} has the standby copy of another replica's {data}").into())
     } else if present.is_some_and(|there| there.history() != history) {
         Err(format!(
             "{hostname} has an outdated copy of the {data} with changes that the current copy lacks. If they are not \
              needed, delete it with `swarm volume rm {name} --node {target}`"
-        ))
+        ).into())
     } else if tables.volume_copies.iter().any(|other| writes_there(other)) {
-        Err(format!("another {data} is being copied to {hostname}"))
+        Err(format!("another {data} is being copied to {hostname}").into())
     } else {
         Ok(())
     }
 }
 
 /// Checks that the slot can start on another node with all of its data.
-fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<(), String> {
+fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<(), JobRefusal> {
     let (service, name) = (&user.spec.name, user.name());
     if !can_stop_tasks(user.service) {
         let mut tasks = tables.tasks_of_service(user.service.id);
         if tasks.any(|task| task.is_on_node() && task.node == Some(source.id)) {
             return Err(format!(
                 "{service} is using the volume, and tasks of jobs and global services cannot move"
-            ));
+            )
+            .into());
         }
     }
     let mut mounts = user.spec.task.container.mounts.iter();
@@ -124,12 +130,13 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<
         let path = &mount.target;
         return Err(format!(
             "{name} has an anonymous volume at {path}, which would be left behind. Use a named volume"
-        ));
+        )
+        .into());
     }
     for data in user.data() {
         if data.is_project() {
             if tables.copy_on(&data, source.id).is_some_and(|copy| !copy.is_outdated) {
-                return Err(format!("{name} has changed the {data}, which would be left behind"));
+                return Err(format!("{name} has changed the {data}, which would be left behind").into());
             }
             continue;
         }
@@ -137,11 +144,14 @@ fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<
         if matches!(data, LocalData::Folder(_)) && !is_shared {
             return Err(format!(
                 "{name} also writes to the {data}, which would be left behind. Use a named volume"
-            ));
+            )
+            .into());
         }
         let is_unrecorded = !is_shared && tables.copy_on(&data, source.id).is_none();
         if is_unrecorded && tasks_using(tables, &data, source.id).next().is_some() {
-            return Err(format!("{name} is starting with the new {data}. Try again when it is running"));
+            return Err(
+                format!("{name} is starting with the new {data}. Try again when it is running").into()
+            );
         }
     }
     Ok(())

@@ -9,6 +9,7 @@ use model::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
 use model::random::Random;
 use model::time::Timestamp;
 
+use super::JobRefusal;
 use super::group::{group, tasks_using, users};
 use super::rules::check;
 use super::{StoredJob, backup, removal, restore, stamps, standby};
@@ -60,7 +61,11 @@ pub enum JobStep {
 
 /// Returns the changes that start a job for a copy and for all volumes that belong to it. A job of a user replaces a
 /// standby copy in progress.
-pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec<ProposedChange>, String> {
+pub fn start(
+    tables: &Tables,
+    request: JobRequest,
+    now: Timestamp,
+) -> Result<Vec<ProposedChange>, JobRefusal> {
     let mut stored = new_job(tables, &request, now);
     check_idle(tables, &stored)?;
     let mut refusals = Vec::new();
@@ -69,28 +74,30 @@ pub fn start(tables: &Tables, request: JobRequest, now: Timestamp) -> Result<Vec
         match check(tables, &stored).and_then(|()| check_room(tables, &stored)) {
             Ok(()) => return Ok(create_job(tables, stored)),
             Err(reason) if refusals.len() < REFUSALS_MAX && !refusals.contains(&reason) => {
-                refusals.push(reason)
+                refusals.push(reason.to_string().into())
             }
             Err(_) => {}
         }
     }
+    let refusals: Vec<String> = refusals.into_iter().map(String::from).collect();
     Err(match (refusals.join("; "), request.target) {
-        (reason, Some(_)) => reason,
+        (reason, Some(_)) => reason.into(),
         (reasons, None) if reasons.is_empty() => "the cluster has no other node".into(),
-        (reasons, None) => format!("no suitable node ({reasons})"),
+        (reasons, None) => format!("no suitable node ({reasons})").into(),
     })
 }
 
 /// Returns an error if a job other than a standby copy is using the volumes.
-pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
+pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, tables.active_job(copy)?)));
     let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) else { return Ok(()) };
     let (data, name) = (&copy.data, copy.data.name());
     Err(match job.kind.backup_target() {
         Some(_) => format!(
             "a backup or restore of the {data} is in progress. Wait, or use `swarm volume cancel {name}`"
-        ),
-        None => format!("the {data} is already being copied to {}", tables.hostname_or_id(job.target)),
+        )
+        .into(),
+        None => format!("the {data} is already being copied to {}", tables.hostname_or_id(job.target)).into(),
     })
 }
 
@@ -106,7 +113,7 @@ pub fn advance(
         return Vec::new();
     };
     let step = match check(tables, &stored).and_then(|()| check_step(tables, &stored, &step)) {
-        Err(reason) if !matches!(step, JobStep::Fail(_)) => JobStep::Fail(reason),
+        Err(reason) if !matches!(step, JobStep::Fail(_)) => JobStep::Fail(reason.into()),
         Ok(()) | Err(_) => step,
     };
     match step {
@@ -238,7 +245,7 @@ fn candidates(tables: &Tables, copy: &VolumeCopy) -> Vec<NodeId> {
 }
 
 /// Checks that the target of a move has the resources and ports for one more task of each service.
-fn check_room(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
+fn check_room(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     let moved = stored.copies.iter().filter(|_| stored.job.kind == VolumeJobKind::Move);
     let mut users: Vec<_> = moved.flat_map(|copy| users(tables, copy)).collect();
     users.sort_by_key(|user| user.service.id);
@@ -251,13 +258,14 @@ fn check_room(tables: &Tables, stored: &StoredJob) -> Result<(), String> {
                 "{} cannot run on {}: {failure}",
                 user.name(),
                 tables.hostname_or_id(stored.job.target)
-            ));
+            )
+            .into());
         }
     }
     Ok(())
 }
 
-fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> Result<(), String> {
+fn check_step(tables: &Tables, stored: &StoredJob, step: &JobStep) -> Result<(), JobRefusal> {
     let is_used =
         || stored.copies.iter().any(|copy| tasks_using(tables, &copy.data, copy.node).next().is_some());
     let may_switch = || stored.job.phase == VolumeJobPhase::Stopped && !is_used();
