@@ -87,7 +87,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         let seconds = time.to_rfc3339().chars().take(19).collect::<String>();
         format!("swarm-debug-{}.tar", seconds.replace(':', "-")).into()
     });
-    let archive = tar::archive(time, &files);
+    let archive = tar::archive(time, &files)?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).mode(0o600);
     let written = options.open(&path).and_then(|mut file| file.write_all(&archive));

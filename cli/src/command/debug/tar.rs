@@ -1,35 +1,21 @@
-//! Writes tar archives in the POSIX ustar format. Each file consists of a header block and its content, which is padded
-//! to complete blocks.
+//! Packs the files of a debug report into a tar archive.
+
+use std::io;
 
 use model::time::Timestamp;
 
-const BLOCK_BYTES: usize = 512;
-/// Maximum length of a file name in the header, in bytes. Longer names are truncated.
-const NAME_BYTES_MAX: usize = 99;
-
-pub fn archive(at: Timestamp, files: &[(String, impl AsRef<[u8]>)]) -> Vec<u8> {
-    let mut archive = Vec::new();
+pub fn archive(at: Timestamp, files: &[(String, impl AsRef<[u8]>)]) -> io::Result<Vec<u8>> {
+    let mut archive = tar::Builder::new(Vec::new());
     for (name, content) in files {
-        let content = content.as_ref();
-        archive.extend(header(name, content.len(), at.0 / 1_000_000_000));
-        archive.extend(content);
-        archive.resize(archive.len().next_multiple_of(BLOCK_BYTES), 0);
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(0o600);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(content.as_ref().len() as u64);
+        header.set_mtime(at.since(Timestamp::default()).as_secs());
+        archive.append_data(&mut header, name, content.as_ref())?;
     }
-    archive.resize(archive.len() + 2 * BLOCK_BYTES, 0); // two blocks of zeros mark the end of an archive
-    archive
-}
-
-fn header(name: &str, length: usize, seconds: u64) -> [u8; BLOCK_BYTES] {
-    let mut header = [0; BLOCK_BYTES];
-    let mut put = |at: usize, text: &[u8]| header[at..at + text.len()].copy_from_slice(text);
-    put(0, &name.as_bytes()[..name.len().min(NAME_BYTES_MAX)]);
-    put(100, b"0000600\x000000000\x000000000\0"); // mode, owner, group
-    put(124, format!("{length:011o}\0{seconds:011o}\0").as_bytes());
-    put(148, b"        0"); // checksum field, filled with spaces while the checksum is calculated; type 0: regular file
-    put(257, b"ustar\x0000");
-    let sum: u32 = header.iter().copied().map(u32::from).sum();
-    header[148..156].copy_from_slice(format!("{sum:06o}\0 ").as_bytes());
-    header
+    archive.into_inner()
 }
 
 #[cfg(test)]
@@ -41,9 +27,9 @@ mod tests {
 
     #[test]
     fn tar_lists_the_files_of_an_archive() {
-        let long = "x".repeat(BLOCK_BYTES + 1);
+        let long = "x".repeat(513);
         let files = [("a.txt".to_owned(), "one"), ("b/c.txt".into(), ""), ("d.txt".into(), long.as_str())];
-        let archive = archive(Timestamp(1_700_000_000_000_000_000), &files);
+        let archive = archive(Timestamp(1_700_000_000_000_000_000), &files).expect("valid names");
         let mut tar = Command::new("tar");
         let tar = tar.args(["--utc", "-tvf", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut tar = tar.spawn().expect("tar is installed");

@@ -35,7 +35,9 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
             }
             LocalData::Volume(name) if is_volume_name(name) => {}
             data => {
-                return Err(format!("the {data} belongs to its node: only named volumes can be copied").into());
+                return Err(
+                    format!("the {data} belongs to its node: only named volumes can be copied").into()
+                );
             }
         }
     }
