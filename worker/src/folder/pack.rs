@@ -107,12 +107,14 @@ impl FolderPacker {
             }
             PackPass::Last => i64::MIN,
         };
-        let before =
-            (self.checks_itself && pass == PackPass::Last).then(|| survey(&self.folder)).transpose()?;
+        let before = (self.checks_itself && pass == PackPass::Last)
+            .then(|| survey(&self.folder, &mut || sink.step()))
+            .transpose()?;
         let mut walk =
             PackWalk { sink, settled_before, path: Vec::new(), entered: 0, linked: HashMap::new() };
         self.sent = walk.entries(&top, std::mem::take(&mut self.sent))?;
-        let after = (pass == PackPass::Last).then(|| survey(&self.folder)).transpose()?;
+        let after =
+            (pass == PackPass::Last).then(|| survey(&self.folder, &mut || walk.sink.step())).transpose()?;
         if before.zip(after).is_some_and(|(before, after)| before.fingerprint != after.fingerprint) {
             return Err(invalid("a program outside of the containers of the volume has changed its files"));
         }

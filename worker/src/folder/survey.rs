@@ -20,7 +20,8 @@ pub struct FolderSurvey {
     pub fingerprint: u64,
 }
 
-struct SurveyWalk {
+struct SurveyWalk<'a> {
+    step: &'a mut dyn FnMut() -> io::Result<()>,
     disk_bytes: u64,
     entries: u64,
     listing: Context,
@@ -29,10 +30,14 @@ struct SurveyWalk {
     linked: HashSet<(u64, u64)>,
 }
 
-/// The daemon must use `helper::survey` instead.
-pub fn survey_in_this_process(folder: &Path) -> io::Result<FolderSurvey> {
+/// Calls `step` for each entry. The daemon must use `helper::survey` instead.
+pub fn survey_in_this_process(
+    folder: &Path,
+    step: &mut dyn FnMut() -> io::Result<()>,
+) -> io::Result<FolderSurvey> {
     let (listing, fingerprint) = (Context::new(&SHA256), Context::new(&SHA256));
-    let mut walk = SurveyWalk { disk_bytes: 0, entries: 0, listing, fingerprint, linked: HashSet::new() };
+    let mut walk =
+        SurveyWalk { step, disk_bytes: 0, entries: 0, listing, fingerprint, linked: HashSet::new() };
     walk.folder(&FileHandle::open(folder)?, 0)?;
     let short = |digest: Context| {
         u64::from_be_bytes(*digest.finish().as_ref().first_chunk().expect("a digest has 32 bytes"))
@@ -45,13 +50,14 @@ pub fn survey_in_this_process(folder: &Path) -> io::Result<FolderSurvey> {
     })
 }
 
-impl SurveyWalk {
+impl SurveyWalk<'_> {
     fn folder(&mut self, folder: &FileHandle, depth: usize) -> io::Result<()> {
         check_depth(depth)?;
         for name in folder.names()? {
             let Some(entry) = folder.child(&name)? else { continue };
             let found = entry.metadata()?;
             self.entries += 1;
+            (self.step)()?;
             if found.nlink() == 1 || found.is_dir() || self.linked.insert((found.dev(), found.ino())) {
                 self.disk_bytes += found.blocks() * 512;
             }

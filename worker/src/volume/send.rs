@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,8 +30,9 @@ use super::exchange::{
     MESSAGE_WAIT, OrderResult, VolumeExchange, cancelled, folder_of, proceed, refused, report,
 };
 use crate::folder::handle::{invalid, remove};
-use crate::folder::helper::{HelperPacker, survey};
+use crate::folder::helper::{HelperPacker, survey_with_steps};
 use crate::folder::pack::{PackPass, RecordSink};
+use crate::folder::survey::FolderSurvey;
 use crate::folder::volume_folder::VolumeFolder;
 use crate::folder::{base, blocking};
 use crate::runtime::docker::NamedVolumes;
@@ -131,7 +133,7 @@ impl VolumeExchange {
                 self.check_anonymous(name).await?;
             }
             start.labels.push(volume.labels.clone().into_iter().chain(volume.reservation()).collect());
-            let found = blocking(move || survey(&volume.folder)).await?;
+            let found = progress.survey(volume.folder).await?;
             start.total_bytes += found.disk_bytes;
             start.base_records_max = start.base_records_max.max(base::records_max(&found));
         }
@@ -338,6 +340,15 @@ impl OutgoingTransfer {
 }
 
 impl SendProgress {
+    /// Measures a folder, and counts this work as progress.
+    pub async fn survey(self: &Arc<Self>, folder: PathBuf) -> OrderResult<FolderSurvey> {
+        let progress = self.clone();
+        let step = move || {
+            progress.steps.fetch_add(1, Relaxed);
+        };
+        Ok(blocking(move || survey_with_steps(&folder, step)).await?)
+    }
+
     /// Reports the progress regularly. Only returns with an error.
     pub async fn report(&self, order: &mut (impl AsyncWrite + Unpin)) -> OrderResult {
         loop {
@@ -370,5 +381,21 @@ impl RecordSink for ChannelSink {
     fn step(&mut self) -> io::Result<()> {
         self.progress.steps.fetch_add(1, Relaxed);
         if self.records.is_closed() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn scan_of_a_volume_counts_as_progress() {
+        let folder = tempfile::tempdir().unwrap();
+        for number in 0..100 {
+            File::create(folder.path().join(number.to_string())).unwrap();
+        }
+        let progress = Arc::new(SendProgress::default());
+        assert_eq!(progress.survey(folder.path().into()).await.unwrap().entries, 100);
+        assert!(progress.steps.load(Relaxed) > 1);
     }
 }

@@ -15,8 +15,7 @@ use transport::TransportStream;
 use super::backup::supervise;
 use super::exchange::{OrderResult, VolumeExchange};
 use super::send::{OutgoingTransfer, SendProgress, await_proceed};
-use crate::folder::blocking;
-use crate::folder::helper::{HelperPacker, survey};
+use crate::folder::helper::HelperPacker;
 use crate::folder::pack::PackPass;
 use crate::folder::unpack::{FolderUnpacker, UnpackState, check_space};
 use crate::folder::volume_folder::VolumeFolder;
@@ -63,9 +62,8 @@ impl VolumeExchange {
     ) -> OrderResult {
         let progress = outgoing.progress.clone();
         let live = async {
-            for folder in folders.iter().cloned() {
-                let data = folder.data.clone();
-                let bytes = blocking(move || survey(&data)).await?.disk_bytes;
+            for folder in folders {
+                let bytes = progress.survey(folder.data.clone()).await?.disk_bytes;
                 check_space(&folder.data, bytes)?;
                 progress.total_bytes.fetch_add(bytes, Relaxed);
             }

@@ -54,9 +54,20 @@ pub fn remove(path: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn survey(folder: &Path) -> io::Result<FolderSurvey> {
-    match FolderHelper::start(folder)?.request(&HelperRequest::Survey)? {
-        HelperResponse::Survey(found) => Ok(found),
-        _ => Err(unexpected()),
+    survey_with_steps(folder, || ())
+}
+
+/// Calls `step` regularly while the helper makes progress, because the scan of a large folder can take many minutes.
+pub(crate) fn survey_with_steps(folder: &Path, mut step: impl FnMut()) -> io::Result<FolderSurvey> {
+    let mut helper = FolderHelper::start(folder)?;
+    let mut response = helper.request(&HelperRequest::Survey)?;
+    loop {
+        match response {
+            HelperResponse::Step => step(),
+            HelperResponse::Survey(found) => return Ok(found),
+            _ => return Err(unexpected()),
+        }
+        response = helper.receive()?;
     }
 }
 

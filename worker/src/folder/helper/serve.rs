@@ -71,7 +71,10 @@ impl ServingHelper {
         match request {
             HelperRequest::Empty => empty_folder(folder)?,
             HelperRequest::Survey => {
-                return Ok(HelperResponse::Survey(survey_in_this_process(&folder.entry_self()?)?));
+                return Ok(HelperResponse::Survey(survey_in_this_process(
+                    &folder.entry_self()?,
+                    &mut || self.step(),
+                )?));
             }
             HelperRequest::Archive { name } => {
                 let mut output =
