@@ -77,6 +77,15 @@ pub(super) fn authorize(tables: &Tables, write: &ObjectWrite<VolumeCopy>) -> Res
 /// Like `authorize`, for the start of a job.
 pub(super) fn authorize_job(tables: &Tables, write: &ObjectWrite<VolumeJob>) -> Result<(), ApiError> {
     let ObjectWrite::Create(job) = write else { return Ok(()) };
+    // The volumes that a restore has kept have no recorded owner, so `claim` does not protect their names.
+    if let VolumeJobKind::Clone { name } = &job.kind
+        && name.contains(REPLACED_INFIX)
+    {
+        let clone = LocalData::Volume(name.clone());
+        if is_privileged_data(tables, &clone) {
+            return Err(privileged_data(&clone));
+        }
+    }
     let mut copies = job.copies.iter().filter_map(|id| tables.volume_copies.get(*id));
     match (&job.kind, copies.find(|copy| is_privileged_data(tables, &copy.data))) {
         (VolumeJobKind::Clone { .. } | VolumeJobKind::Restore(_), Some(copy)) => {

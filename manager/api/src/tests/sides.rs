@@ -78,6 +78,19 @@ async fn an_operator_cannot_select_the_value_of_a_driver_with_labels() {
 }
 
 #[tokio::test]
+async fn an_operator_cannot_clone_to_the_name_of_a_kept_privileged_volume() {
+    let fixture = RoleFixture::new();
+    let mounts = json!([{"Type": "volume", "Source": "keys", "Target": "/keys"}]);
+    fixture
+        .admin("POST services/create", service("agent", json!({"Privileged": true, "Mounts": mounts})))
+        .await;
+    fixture.record_copy("web", "own", 2, false);
+    let clone = json!({"Name": "own", "NewName": "keys-replaced-20261120T030000Z"});
+    let reason = refusal(&fixture, Operator, "POST swarm/x/volumes/clone", clone).await;
+    assert!(reason.contains("needs the role admin"), "{reason}");
+}
+
+#[tokio::test]
 async fn a_long_name_of_a_volume_needs_no_recursion() {
     let (fixture, name) = (RoleFixture::new(), format!("a{}", "-replaced-".repeat(12_500)));
     fixture.record_copy("web", &name, 2, false);
