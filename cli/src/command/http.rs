@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::client::ApiClient;
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{note, print, print_line};
+use crate::prompt;
 
 /// Route domains to services, with certificates for HTTPS
 ///
@@ -74,6 +75,10 @@ pub struct AcmeArgs {
     /// Program on each manager that creates DNS records, which wildcards need
     #[arg(long, value_name = "PATH")]
     pub dns_program: Option<String>,
+
+    /// Key ID of an external account, whose HMAC key is read from standard input
+    #[arg(long, value_name = "ID", conflicts_with = "off")]
+    pub eab_key_id: Option<String>,
 
     /// Stop ordering and renewing certificates
     #[arg(long, conflicts_with = "email")]
@@ -140,6 +145,8 @@ fn acme_request(args: AcmeArgs) -> anyhow::Result<AcmeRequest> {
         roots: args.ca_file.map(read).transpose()?.unwrap_or_default(),
         challenge: args.challenge.unwrap_or_default(),
         dns_program: args.dns_program.unwrap_or_default(),
+        eab_hmac_key: args.eab_key_id.as_ref().map(|_| prompt::read_secret("HMAC key: ")).transpose()?,
+        eab_key_id: args.eab_key_id.unwrap_or_default(),
     })
 }
 

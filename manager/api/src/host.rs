@@ -23,6 +23,7 @@ use model::engine_api::system::{DebugInfo, GossipMember, RaftStatus};
 use model::error_chain::Report;
 use model::identity::UnlockKey;
 use model::object::cluster::{Authority, ExternalAuthority};
+use model::object::http::AcmeAccount;
 use model::object::project_blobs::BlobDigest;
 use model::object::sensitive::Sensitive;
 use model::object::{
@@ -228,6 +229,16 @@ pub trait ClusterControl: VolumeNodes + 'static {
         _root_pem: &'a str,
     ) -> BoxFuture<'a, Result<(), SigningFailure>> {
         Box::pin(std::future::ready(Err("external CAs are not supported".into())))
+    }
+
+    /// Creates an ACME account with the credentials of an external account, and returns its key.
+    fn bind_acme_account<'a>(
+        &'a self,
+        _account: &'a AcmeAccount,
+        _key_id: &'a str,
+        _hmac_key: &'a Sensitive,
+    ) -> BoxFuture<'a, Result<Sensitive, ApiError>> {
+        Box::pin(std::future::ready(Err(ApiError::not_implemented("ACME is not supported"))))
     }
 
     /// Queries the running program of a manager for its highest feature level. Returns `None` if it does not respond.

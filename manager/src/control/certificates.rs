@@ -15,7 +15,7 @@ use model::time::{Monotonic, Timestamp};
 
 use super::paced::PacedCheck;
 use super::{CertificateRequest, ControlDecision, ControlEffect, ControlReason, ControlView};
-use crate::http::orders::{self, OrderFailure};
+use crate::http::orders::{self, OrderFailure, RenewalAdvice};
 use crate::http::{self, DomainClaims};
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
@@ -46,6 +46,8 @@ pub enum OrderStep {
     Begin(ChallengeKind),
     Challenge(DomainChallenge),
     End(Result<IssuedCertificate, OrderFailure>),
+    /// The only step of a query for renewal information, which takes the place of an order while it runs.
+    Advice(RenewalAdvice),
 }
 
 impl CertificateControl {
@@ -109,7 +111,7 @@ impl CertificateControl {
         self.orders.extend(self.reported.drain(..).map(|(domain, step)| (domain, Some(step))));
         let mut changes = Vec::new();
         if self.check.take_if_due(view.now) {
-            changes = self.check_domains(tables, cluster, view.wall);
+            changes = self.check_domains(tables, cluster, view.wall, &mut decision.effects);
         }
         for (domain, step) in &self.orders {
             changes.extend(step.as_ref().map(|step| step.write(tables, domain, view.wall, random)));
@@ -129,11 +131,16 @@ impl CertificateControl {
                 Some(OrderStep::Begin(challenge)) => {
                     // An admin can have removed the account in the meantime.
                     let Some(account) = orders::account(tables).cloned() else { continue };
-                    let request = CertificateRequest { domain: domain.clone(), account, challenge };
+                    let replaces = orders::current(tables, &domain).cloned();
+                    let request = CertificateRequest { domain: domain.clone(), account, challenge, replaces };
                     decision.effects.push(ControlEffect::StartOrder(request));
                 }
                 Some(OrderStep::Challenge(_)) => {
                     decision.effects.push(ControlEffect::ContinueOrder(domain.clone()))
+                }
+                Some(OrderStep::Advice(_)) => {
+                    self.check.request();
+                    continue;
                 }
                 Some(OrderStep::End(result)) => {
                     let result = result.map(|issued| issued.expires_at);
@@ -147,8 +154,14 @@ impl CertificateControl {
         }
     }
 
-    /// Updates the owners, removes unused certificates, and begins the orders that are due.
-    fn check_domains(&mut self, tables: &Tables, cluster: &Cluster, now: Timestamp) -> Vec<ProposedChange> {
+    /// Updates the owners, removes unused certificates, and begins the orders and queries that are due.
+    fn check_domains(
+        &mut self,
+        tables: &Tables,
+        cluster: &Cluster,
+        now: Timestamp,
+        effects: &mut Vec<ControlEffect>,
+    ) -> Vec<ProposedChange> {
         let claims = DomainClaims::of(tables);
         let wanted = claims.managed_domains();
         let mut changes = Vec::new();
@@ -164,15 +177,27 @@ impl CertificateControl {
             }
         }
         self.next_check = orders::next_at(tables, &wanted, now);
-        for domain in wanted {
-            if self.orders.len() < ORDERS_MAX
-                && !self.orders.contains_key(&domain)
-                && let Some(challenge) = orders::due(tables, &domain, now)
+        for domain in &wanted {
+            if self.has_room_for(domain)
+                && let Some(challenge) = orders::due(tables, domain, now)
             {
-                self.orders.insert(domain, Some(OrderStep::Begin(challenge)));
+                self.orders.insert(domain.clone(), Some(OrderStep::Begin(challenge)));
+            }
+        }
+        for domain in wanted {
+            if self.has_room_for(&domain)
+                && let Some(issued) = orders::due_query(tables, &domain, now).cloned()
+                && let Some(account) = orders::account(tables).cloned()
+            {
+                self.orders.insert(domain.clone(), None);
+                effects.push(ControlEffect::QueryRenewal { domain, account, issued });
             }
         }
         changes
+    }
+
+    fn has_room_for(&self, domain: &str) -> bool {
+        self.orders.len() < ORDERS_MAX && !self.orders.contains_key(domain)
     }
 }
 
@@ -196,6 +221,7 @@ impl OrderStep {
         match self {
             Self::Begin(_) => orders::begin(&mut next, now),
             Self::Challenge(challenge) => next.challenge = Some(challenge.clone()),
+            Self::Advice(advice) => orders::follow_advice(&mut next, *advice, now, random),
             Self::End(result) => orders::finish(&mut next, result, now),
         }
         let write = if stored.is_some() { ObjectWrite::update(next) } else { ObjectWrite::create(next) };

@@ -6,7 +6,7 @@ use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCer
 use model::object::{ServiceId, VolumeJobId};
 
 use crate::decide::volume_jobs::{JobStep, StoredJob};
-use crate::http::orders::OrderFailure;
+use crate::http::orders::{OrderFailure, RenewalAdvice};
 use crate::rollout::{PathCheck, QueryCheck};
 use crate::scaling::QueryResult;
 
@@ -29,6 +29,8 @@ pub enum ControlEffect {
     StartOrder(CertificateRequest),
     /// The challenge for this domain is stored, so all nodes receive it.
     ContinueOrder(String),
+    /// Reports `EffectEvent::RenewalQueried`.
+    QueryRenewal { domain: String, account: AcmeAccount, issued: IssuedCertificate },
 }
 
 #[derive(Debug)]
@@ -36,6 +38,7 @@ pub struct CertificateRequest {
     pub domain: String,
     pub account: AcmeAccount,
     pub challenge: ChallengeKind,
+    pub replaces: Option<IssuedCertificate>,
 }
 
 #[derive(Clone, Debug)]
@@ -60,6 +63,10 @@ pub enum EffectEvent {
     ChallengeOffered {
         domain: String,
         challenge: DomainChallenge,
+    },
+    RenewalQueried {
+        domain: String,
+        advice: RenewalAdvice,
     },
     OrderEnded {
         domain: String,

@@ -280,6 +280,9 @@ impl ControlMachine {
             EffectEvent::ChallengeOffered { domain, challenge } => {
                 self.certificates.step_reported(domain, OrderStep::Challenge(challenge))
             }
+            EffectEvent::RenewalQueried { domain, advice } => {
+                self.certificates.step_reported(domain, OrderStep::Advice(advice))
+            }
             EffectEvent::OrderEnded { domain, result } => {
                 self.certificates.step_reported(domain, OrderStep::End(result))
             }

@@ -121,6 +121,12 @@ impl EffectRunner {
                 self.orders.retain(|_, order| !order.task.is_finished());
                 self.orders.insert(domain, order);
             }
+            ControlEffect::QueryRenewal { domain, account, issued } => {
+                self.request(&self.queries, async move {
+                    let advice = acme::renewal::advice(&domain, &account, &issued).await;
+                    EffectEvent::RenewalQueried { domain, advice }
+                })
+            }
             ControlEffect::ContinueOrder(domain) => {
                 if let Some(order) = self.orders.get(&domain) {
                     order.stored.notify_one();

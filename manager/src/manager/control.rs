@@ -14,6 +14,7 @@ use model::error_chain::Report;
 use model::identity::NodeKey;
 use model::identity::token::JoinToken;
 use model::object::cluster::{Authority, ExternalAuthority};
+use model::object::http::AcmeAccount;
 use model::object::project_blobs::BlobDigest;
 use model::object::sensitive::Sensitive;
 use model::object::{FeatureLevel, Node, NodeId, NodeState, Version};
@@ -25,10 +26,11 @@ use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, StreamKind, TransportStream};
 
 use super::ManagerHandle;
-use crate::api::{BlobCopies, ClusterControl, ControlError, LogsError};
+use crate::api::{ApiError, BlobCopies, ClusterControl, ControlError, LogsError};
 use crate::audit::select::AuditFilter;
 use crate::ca::sign::{self, CertificateSubject};
 use crate::decide::liveness;
+use crate::effects::acme;
 use crate::forward::ForwardError;
 use crate::load::LoadQuery;
 use crate::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
@@ -194,6 +196,15 @@ impl ClusterControl for ManagerHandle {
                 .map(drop)
                 .map_err(|error| text(&error))
         })
+    }
+
+    fn bind_acme_account<'a>(
+        &'a self,
+        account: &'a AcmeAccount,
+        key_id: &'a str,
+        hmac_key: &'a Sensitive,
+    ) -> BoxFuture<'a, Result<Sensitive, ApiError>> {
+        Box::pin(acme::bind_external_account(account, key_id, hmac_key))
     }
 
     fn level_max_of(&self, manager: NodeId) -> BoxFuture<'_, Option<FeatureLevel>> {

@@ -12,6 +12,8 @@ use super::*;
 
 /// Longer than the pause after a first failure.
 const RETRY_AFTER_SECONDS: u32 = 20;
+/// The key of the external account `customer`.
+const HMAC_KEY: &str = "zWNDZM6eQGHWpSRTPal5eIUYFTu7EajVIoguysqZ9wG44nMEtx3MUAsUDkMTQ12W";
 
 /// An ACME server, and a DNS server that resolves every name to one node.
 pub(super) struct Pebble {
@@ -32,12 +34,22 @@ pub(super) fn is_installed(test: &str) -> bool {
 
 impl Pebble {
     pub async fn start(cluster: &TestCluster, node: usize, validity_seconds: u64) -> Self {
+        Self::start_with(cluster, node, validity_seconds, false).await
+    }
+
+    async fn start_with(
+        cluster: &TestCluster,
+        node: usize,
+        validity_seconds: u64,
+        needs_external_account: bool,
+    ) -> Self {
         let (address, folder) = (run::address().ip(), run::folder());
         let (chain, key) = certificate(&address.to_string());
         let config = json!({ "pebble": {
             "listenAddress": format!("{address}:28140"), "managementListenAddress": format!("{address}:28150"),
             "certificate": "server.pem", "privateKey": "server.key", "httpPort": HTTP, "tlsPort": HTTPS,
             "certificateValidityPeriod": validity_seconds,
+            "externalAccountBindingRequired": needs_external_account, "externalAccountMACKeys": { "customer": HMAC_KEY },
         } });
         for (name, content) in
             [("server.pem", chain), ("server.key", key), ("pebble.json", config.to_string())]
@@ -50,6 +62,8 @@ impl Pebble {
             command.args(arguments.split(' ')).current_dir(&folder).kill_on_drop(true);
             command.env_clear().env("PATH", std::env::var("PATH").unwrap());
             command.env("PEBBLE_VA_NOSLEEP", "1").env("PEBBLE_AUTHZREUSE", "0");
+            // Otherwise, pebble rejects nonces at random. Three rejections in a row fail an order, and tests count the orders.
+            command.env("PEBBLE_WFE_NONCEREJECT", "0");
             command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap()
         };
         let (dns, node) = (format!("{address}:28153"), cluster.nodes[node].addr().ip());
@@ -78,7 +92,9 @@ impl Pebble {
             self.address,
             self.folder.display()
         );
-        swarm(node, format!("http acme --email admin@example.com {server} {options}").trim_end(), "").await;
+        let input = if options.contains("--eab-key-id") { HMAC_KEY } else { "" };
+        swarm(node, format!("http acme --email admin@example.com {server} {options}").trim_end(), input)
+            .await;
     }
 
     fn count(&self, event: &str) -> usize {
@@ -168,6 +184,19 @@ async fn domains_get_their_certificates_with_one_order_each() {
         let files = String::from_utf8(found.stdout).unwrap();
         assert!(files.lines().all(|file| file.ends_with("/identity.pem")), "{files}");
     }
+}
+
+#[tokio::test]
+async fn external_account_is_only_bound_once() {
+    if !is_installed("external_account_is_only_bound_once") {
+        return;
+    }
+    let cluster = start(1, 0).await;
+    let pebble = Pebble::start_with(&cluster, 0, 90 * 24 * 3600, true).await;
+    pebble.accept_terms(&cluster.nodes[0], "--eab-key-id customer").await;
+    pebble.accept_terms(&cluster.nodes[0], "--challenge http-01").await;
+    create(&cluster, "shop", "shop.example.com").await;
+    wait_until_trusted(&cluster, "shop.example.com", &pebble.root).await;
 }
 
 #[tokio::test]

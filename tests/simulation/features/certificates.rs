@@ -6,6 +6,7 @@ use std::time::Duration;
 use harness::sample;
 use manager::control::{ControlEffect, EffectEvent};
 use manager::http;
+use manager::http::orders::RenewalAdvice;
 use model::object::http::{AcmeAccount, DomainChallenge, IssuedCertificate};
 use model::object::sensitive::Sensitive;
 use model::random::{Random, SeededRandom};
@@ -53,6 +54,14 @@ impl SimulatedAuthority {
                 let fails = domain == "bad" || one_in(&mut self.random, 4);
                 EffectEvent::OrderEnded { domain, result: if fails { Err("no".into()) } else { Ok(issued) } }
             }
+            ControlEffect::QueryRenewal { domain, issued, .. } => {
+                let start = match domain.as_str() {
+                    "a" => Timestamp(issued.expires_at.0 - (VALID_TIME - HOUR * 24).as_nanos() as u64), // after one day
+                    _ => issued.expires_at, // too late
+                };
+                let advice = RenewalAdvice::Window { start, end: start.plus(HOUR), retry_after: HOUR * 24 };
+                EffectEvent::RenewalQueried { domain, advice }
+            }
             other => panic!("unexpected effect {other:?}"),
         }
     }
@@ -79,6 +88,8 @@ fn certificates_never_expire() {
             let routes = http::status(&world.store.snapshot(), world.now).routes;
             for route in routes.iter().filter(|route| route.host != "bad" && world.now > first_checked) {
                 assert!(route.expires_at > world.now.to_rfc3339(), "{route:?}");
+                let is_recent = route.expires_at > world.now.plus(VALID_TIME / 2).to_rfc3339();
+                assert!(is_recent || route.host != "a", "not renewed early: {route:?}");
             }
         }
 

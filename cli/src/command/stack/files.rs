@@ -149,7 +149,7 @@ impl StackInput {
         match std::fs::File::open(path).and_then(|mut file| read_all(&mut file)) {
             Ok(content) => Ok(Some(content)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.to_string().into()),
         }
     }
 }

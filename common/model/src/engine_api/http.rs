@@ -1,6 +1,7 @@
 //! `/swarm/x/http`, an extension to Docker's API: routing by domain, and certificates for HTTPS.
 
 use super::document::document;
+use crate::object::sensitive::Sensitive;
 
 document! {
     /// Response of `GET /swarm/x/http`.
@@ -52,5 +53,8 @@ document! {
         pub roots: String,
         pub challenge: String,
         pub dns_program: String,
+        /// Credentials of an external account, which some certificate authorities require.
+        pub eab_key_id: String,
+        pub eab_hmac_key: Option<Sensitive>,
     }
 }

@@ -1,16 +1,11 @@
-//! Certificates of domains, and the signatures with which an ACME account orders them (RFC 8555).
+//! Certificates of domains, and their signing requests.
 //!
-//! Not here: the requests to the ACME server (`https` of the manager), and TLS (`transport::domain_tls`).
+//! Not here: the requests to the ACME server (`effects::acme` of the manager), and TLS (`transport::domain_tls`).
 
 use aws_lc_rs::digest::{SHA256, digest};
-use aws_lc_rs::rand::SystemRandom;
-use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, PublicKeyData};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use serde_json::{Value, json};
 use x509_parser::extensions::GeneralName;
 use zeroize::{Zeroize, Zeroizing};
 
@@ -72,68 +67,18 @@ pub fn self_signed(
     Some((params.self_signed(&key.pair()).ok()?.der().clone(), key))
 }
 
-/// Returns a signing request for a domain, in the encoding of ACME.
-pub fn signing_request(key: &NodeKey, domain: &str) -> Option<String> {
+/// Returns a signing request for a domain, in DER format.
+pub fn signing_request(key: &NodeKey, domain: &str) -> Option<Vec<u8>> {
     let (params, mut pair) = (params_for(domain)?, key.pair());
     let request = params.serialize_request(&pair);
     pair.zeroize();
-    Some(BASE64.encode(request.ok()?.der()))
+    Some(request.ok()?.der().to_vec())
 }
 
 fn params_for(domain: &str) -> Option<CertificateParams> {
     let mut params = CertificateParams::new([domain.to_owned()]).ok()?;
     params.distinguished_name = DistinguishedName::new();
     Some(params)
-}
-
-/// Returns the SHA-256 digest of a text, in the encoding of ACME.
-pub fn acme_digest(text: &str) -> String {
-    BASE64.encode(digest(&SHA256, text.as_bytes()))
-}
-
-/// The key of an ACME account.
-pub struct AcmeKey {
-    pair: EcdsaKeyPair,
-    /// The public key in the canonical form of RFC 7638.
-    jwk: String,
-}
-
-impl AcmeKey {
-    pub fn from_pem(pem: &str) -> Option<Self> {
-        let key = NodeKey::from_pem(pem).ok()?;
-        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key.secret_bytes()).ok()?;
-        let (x, y) = pair.public_key().as_ref().get(1..)?.split_at_checked(32)?;
-        let (x, y) = (BASE64.encode(x), BASE64.encode(y));
-        Some(Self { pair, jwk: format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#) })
-    }
-
-    pub fn key_authorization(&self, token: &str) -> String {
-        format!("{token}.{}", acme_digest(&self.jwk))
-    }
-
-    /// Returns the body of a request. `account` is the URL of the account, if it is known. A request without a payload
-    /// only reads.
-    pub fn sign(
-        &self,
-        url: &str,
-        nonce: &str,
-        account: Option<&str>,
-        payload: Option<&Value>,
-    ) -> Option<String> {
-        let mut header = json!({ "alg": "ES256", "nonce": nonce, "url": url });
-        match account {
-            Some(account) => header["kid"] = account.into(),
-            None => header["jwk"] = serde_json::from_str(&self.jwk).ok()?,
-        }
-        let header = BASE64.encode(header.to_string());
-        let payload = BASE64.encode(payload.map(Value::to_string).unwrap_or_default());
-        let signature =
-            self.pair.sign(&SystemRandom::new(), format!("{header}.{payload}").as_bytes()).ok()?;
-        Some(
-            json!({ "protected": header, "payload": payload, "signature": BASE64.encode(signature) })
-                .to_string(),
-        )
-    }
 }
 
 #[cfg(test)]

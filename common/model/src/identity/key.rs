@@ -42,7 +42,11 @@ impl NodeKey {
 
     pub fn from_pem(pem: &str) -> Result<Self, KeyError> {
         let der = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes()).map_err(|_| KeyError::NotPem)?;
-        let pair = KeyPair::from_pkcs8_der_and_sign_algo(&der, &rcgen::PKCS_ECDSA_P256_SHA256);
+        Self::from_der(&der)
+    }
+
+    pub fn from_der(der: &PrivatePkcs8KeyDer<'_>) -> Result<Self, KeyError> {
+        let pair = KeyPair::from_pkcs8_der_and_sign_algo(der, &rcgen::PKCS_ECDSA_P256_SHA256);
         pair.map(Self::keep).map_err(KeyError::NotP256)
     }
 

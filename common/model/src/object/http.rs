@@ -94,6 +94,9 @@ pub struct ManagedCertificate {
     pub problem: String,
     /// Set while the ACME server checks the domain.
     pub challenge: Option<DomainChallenge>,
+    /// Time of the next query for renewal information. `None` if the server has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub query_renewal_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,12 +9,14 @@ use model::engine_api::http::{AcmeRequest, HttpSettingsRequest};
 use model::identity::NodeKey;
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::http::{AcmeAccount, ChallengeKind, HttpState};
+use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ManagedCertificate};
 use model::policy::http_syntax::parse_ranges;
 use transport::tls::TlsClient;
 
 use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
+use crate::host::ClusterControl;
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
@@ -35,10 +37,14 @@ pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: HttpSettingsRequest = call.json(context).await?;
     let control = context.control()?;
+    let bound_key = bind_external_account(&*control, &request).await?;
     let now = control.now();
     change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);
         apply(&mut next.http, &request).map_err(ApiError::invalid)?;
+        if let (Some(account), Some(key)) = (&mut next.http.settings.acme, &bound_key) {
+            account.key_pem = key.clone();
+        }
         let mut changes = vec![ProposedChange::Cluster(ObjectWrite::update(next))];
         if request.acme.is_some() {
             let waiting =
@@ -49,6 +55,22 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     })
     .await?;
     Ok(response::no_content())
+}
+
+/// Returns the key of a new ACME account, if the request contains the credentials of an external account.
+async fn bind_external_account(
+    control: &dyn ClusterControl,
+    request: &HttpSettingsRequest,
+) -> Result<Option<Sensitive>, ApiError> {
+    let Some(acme) = request.acme.as_ref().filter(|acme| !acme.eab_key_id.is_empty()) else {
+        return Ok(None);
+    };
+    let hmac_key = acme.eab_hmac_key.as_ref().ok_or_else(|| ApiError::invalid("the HMAC key is missing"))?;
+    // An invalid request must not use up credentials that only work once.
+    let mut state = control.read().await?.cluster().ok_or_else(no_cluster)?.http.clone();
+    apply(&mut state, request).map_err(ApiError::invalid)?;
+    let Some(account) = &state.settings.acme else { return Ok(None) };
+    control.bind_acme_account(account, &acme.eab_key_id, hmac_key).await.map(Some)
 }
 
 /// The admin may have removed the cause of failures.
@@ -84,7 +106,7 @@ fn apply(state: &mut HttpState, request: &HttpSettingsRequest) -> Result<(), Inv
 }
 
 fn account(request: &AcmeRequest, before: Option<&AcmeAccount>) -> Result<AcmeAccount, InvalidHttpSettings> {
-    let AcmeRequest { directory, email, roots, challenge, dns_program } = request.clone();
+    let AcmeRequest { directory, email, roots, challenge, dns_program, .. } = request.clone();
     let challenge = (!challenge.is_empty()).then(|| challenge.parse::<ChallengeKind>());
     let challenge = challenge.transpose().map_err(|error| error.to_string())?;
     let is_https = directory.parse::<Uri>().is_ok_and(|url| url.scheme_str() == Some("https"));

@@ -1,14 +1,17 @@
-//! Orders the certificate of a domain from an ACME server.
+//! Orders the certificate of a domain from an ACME server, with the crate `instant-acme`.
 //!
-//! `order` carries out one order, `session` sends its requests, and `responses` reads the results. `dns_record` runs the
-//! program for the challenge DNS-01.
+//! `order` carries out one order, `account` opens the account, and `renewal` queries when to renew. `client` sends the
+//! requests, and `responses` checks the results. `dns_record` runs the program for the challenge DNS-01.
 //!
 //! Not here: the decisions (`control::certificates`), and the responses to challenges (`traffic::http`).
 
+mod account;
+mod client;
 mod dns_record;
 mod order;
+pub(super) mod renewal;
 mod responses;
-mod session;
 
+pub(crate) use self::account::bind_external_account;
 pub(super) use self::order::CertificateOrder;
 pub use self::responses::{fuzz, fuzz_seeds};

@@ -6,19 +6,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::http::orders::OrderFailure;
+use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
+use hyper::StatusCode;
+use instant_acme::{AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus};
+use model::backoff::Backoff;
 use model::identity::NodeKey;
-use model::identity::domain::{acme_digest, signing_request};
+use model::identity::domain::signing_request;
 use model::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
 use model::object::sensitive::Sensitive;
-use serde_json::json;
+use model::time::Clock;
 use tokio::time::timeout;
 use tracing::info;
 
 use super::dns_record::DnsRecord;
-use super::responses::{certificate, document, location, offered_challenge, text};
-use super::session::AcmeSession;
+use super::responses::{AcmeError, NO_REASON, certificate, is_token};
+use super::{account, renewal};
 use crate::api::ClusterControl;
 use crate::control::{CertificateRequest, EffectEvent};
 use crate::effects::StepReporter;
@@ -27,6 +30,8 @@ use crate::effects::StepReporter;
 const ORDER_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 /// Time in which nodes open their ports for the first route, before the server connects.
 const LISTEN_PAUSE: Duration = Duration::from_millis(500);
+/// Pauses between the queries of an order that the server is processing.
+const POLL_PAUSES: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
 pub(in crate::effects) struct CertificateOrder {
     pub control: Arc<dyn ClusterControl>,
@@ -39,56 +44,101 @@ impl CertificateOrder {
     pub async fn run(self) {
         let domain = self.request.domain.clone();
         info!(domain, challenge = %self.request.challenge, "ordering a certificate");
-        let result =
-            timeout(ORDER_TIME_MAX, self.order()).await.unwrap_or(Err("the order took too long".into()));
+        let ordering = async { self.order().await.map_err(AcmeError::into_failure) };
+        let result = timeout(ORDER_TIME_MAX, ordering).await.unwrap_or(Err("the order took too long".into()));
         self.steps.report(EffectEvent::OrderEnded { domain, result }).await;
     }
 
-    async fn order(&self) -> Result<IssuedCertificate, OrderFailure> {
-        let mut session = AcmeSession::open(&self.request.account).await?;
-        let names = json!({ "identifiers": [{ "type": "dns", "value": self.request.domain }] });
-        let created = session.post(&text(&session.directory["newOrder"])?, Some(names)).await?;
-        let (url, order) = (location(&created)?, document(&created));
-        self.authorize(&mut session, &text(&order["authorizations"][0])?).await?;
-        session.wait_for(&url, "ready").await?;
-        let key = NodeKey::generate().map_err(|error| error.to_string())?;
-        let request = signing_request(&key, &self.request.domain).ok_or("cannot create a signing request")?;
-        session.post(&text(&order["finalize"])?, Some(json!({ "csr": request }))).await?;
-        let order = session.wait_for(&url, "valid").await?;
-        let chain = session.post(&text(&order["certificate"])?, None).await?.into_body();
-        let pem = Sensitive::new([key.to_pem().reveal(), &*String::from_utf8_lossy(&chain)].join("\n"));
-        let certificate = certificate(pem.reveal(), &self.request.domain)?;
+    async fn order(&self) -> Result<IssuedCertificate, AcmeError> {
+        let mut order = self.create().await?;
+        let mut record = None;
+        let authorized = self.authorize(&mut order, &mut record).await;
+        if let Some(record) = record {
+            record.remove().await;
+        }
+        authorized?;
+        let key = NodeKey::generate()?;
+        let request = signing_request(&key, &self.request.domain);
+        order.finalize_csr(&request.ok_or(AcmeError::Invalid("cannot create a signing request"))?).await?;
+        wait_for(&mut order, OrderStatus::Valid).await?;
+        let chain = order.certificate().await?.unwrap_or_default();
+        let pem = Sensitive::new([key.to_pem().reveal(), &chain].join("\n"));
+        let certificate = certificate(pem.reveal(), &self.request.domain, SystemClock.now())?;
         // The time counts from now, so that a wrong clock cannot make the leader renew continuously.
         let renew_at = self.control.now().plus(certificate.not_after.since(certificate.not_before) / 3 * 2);
         let directory = self.request.account.directory.clone();
         Ok(IssuedCertificate { pem, directory, renew_at, expires_at: certificate.not_after })
     }
 
-    /// Proves the control of the domain, unless the server remembers an earlier proof.
-    async fn authorize(&self, session: &mut AcmeSession, url: &str) -> Result<(), OrderFailure> {
-        let authorization = document(&session.post(url, None).await?);
-        if authorization["status"] == "valid" {
-            return Ok(());
+    /// Names the previous certificate if the server accepts this, because such orders are exempt from rate limits.
+    async fn create(&self) -> Result<Order, AcmeError> {
+        let account = account::open(&self.request.account).await?;
+        let names = [Identifier::Dns(self.request.domain.clone())];
+        if let Some(previous) = self.request.replaces.as_ref().and_then(renewal::identifier) {
+            match account.new_order(&NewOrder::new(&names).replaces(previous)).await.map_err(AcmeError::from)
+            {
+                Err(AcmeError::Protocol(_)) => {}
+                Err(AcmeError::Rejected { status, .. })
+                    if status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS => {}
+                result => return result,
+            }
         }
-        let (token, trigger) = offered_challenge(&authorization, self.request.challenge)?;
-        let challenge = DomainChallenge { key_authorization: session.key.key_authorization(&token), token };
-        let mut record = None;
-        let result = async {
-            if self.request.challenge == ChallengeKind::Dns {
-                let value = acme_digest(&challenge.key_authorization);
-                record.insert(DnsRecord::new(&self.request, value, self.cleanups.clone())).present().await?;
+        Ok(account.new_order(&NewOrder::new(&names)).await?)
+    }
+
+    /// Proves the control of the domain, unless the server remembers an earlier proof. The caller removes `record`.
+    async fn authorize(&self, order: &mut Order, record: &mut Option<DnsRecord>) -> Result<(), AcmeError> {
+        let mut authorizations = order.authorizations();
+        if let Some(mut authorization) = authorizations.next().await.transpose()?
+            && authorization.status != AuthorizationStatus::Valid
+        {
+            let kind = self.request.challenge;
+            let mut offer =
+                authorization.challenge(challenge_type(kind)).ok_or(AcmeError::NoChallenge(kind))?;
+            if !is_token(&offer.token) {
+                return Err(AcmeError::Invalid("the server has sent an invalid token"));
+            }
+            let proof = offer.key_authorization();
+            if kind == ChallengeKind::Dns {
+                record
+                    .insert(DnsRecord::new(&self.request, proof.dns_value(), self.cleanups.clone()))
+                    .present()
+                    .await?;
             } else {
                 let domain = self.request.domain.clone();
+                let challenge =
+                    DomainChallenge { token: offer.token.clone(), key_authorization: proof.as_str().into() };
                 self.steps.store(EffectEvent::ChallengeOffered { domain, challenge }).await;
                 tokio::time::sleep(LISTEN_PAUSE).await;
             }
-            session.post(&trigger, Some(json!({}))).await?;
-            session.wait_for(url, "valid").await.map(drop)
-        };
-        let result = result.await;
-        if let Some(record) = record {
-            record.remove().await;
+            offer.set_ready().await?;
         }
-        result
+        wait_for(order, OrderStatus::Ready).await
+    }
+}
+
+async fn wait_for(order: &mut Order, wanted: OrderStatus) -> Result<(), AcmeError> {
+    let mut pauses = POLL_PAUSES;
+    while matches!(order.refresh().await?.status, OrderStatus::Pending | OrderStatus::Processing) {
+        tokio::time::sleep(pauses.next_pause()).await;
+    }
+    if order.state().status == wanted {
+        return Ok(());
+    }
+    // The challenge has a more precise reason than the order.
+    let mut problem = order.state().error.clone();
+    if let Some(authorization) = order.authorizations().next().await {
+        problem = authorization?.challenges.iter().find_map(|challenge| challenge.error.clone()).or(problem);
+    }
+    Err(problem
+        .and_then(|problem| problem.detail)
+        .map_or(AcmeError::Invalid(NO_REASON), AcmeError::OrderFailed))
+}
+
+fn challenge_type(kind: ChallengeKind) -> ChallengeType {
+    match kind {
+        ChallengeKind::Http => ChallengeType::Http01,
+        ChallengeKind::TlsAlpn => ChallengeType::TlsAlpn01,
+        ChallengeKind::Dns => ChallengeType::Dns01,
     }
 }

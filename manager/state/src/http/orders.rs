@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use model::foreign_text;
 use model::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, ManagedCertificate};
+use model::random::Random;
 use model::time::Timestamp;
 
 use crate::store::Tables;
@@ -20,9 +21,20 @@ pub const CERTIFICATE_BYTES_MAX: usize = 10 << 10;
 /// Seconds between attempts. The last pause is repeated. Let's Encrypt permits five failures per domain and hour.
 const PAUSES_SECONDS: [u64; 6] = [10, 60, 300, 1_800, 7_200, 21_600];
 /// Longest pause that a server can demand.
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const RETRY_AFTER_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Longer reasons of failures are truncated.
 const PROBLEM_CHARS_MAX: usize = 300;
+/// Limits of the pause before a query for renewal information. A server can therefore cause at most one order per hour.
+const QUERY_PAUSE_MIN: Duration = Duration::from_secs(3600);
+const QUERY_PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The result of a query for renewal information.
+#[derive(Clone, Copy, Debug)]
+pub enum RenewalAdvice {
+    Window { start: Timestamp, end: Timestamp, retry_after: Duration },
+    Unsupported,
+    Failed,
+}
 
 /// Why an order has failed.
 #[derive(Clone, Debug, Default)]
@@ -50,13 +62,47 @@ pub fn due(tables: &Tables, domain: &str, now: Timestamp) -> Option<ChallengeKin
     challenge_kind(account, domain, managed.attempts).filter(|_| is_due)
 }
 
-/// Returns the next time at which the result of `due` or `unused` can change without a write.
+/// Returns the certificate of the domain, if the server of the current account has issued it.
+pub fn current<'a>(tables: &'a Tables, domain: &str) -> Option<&'a IssuedCertificate> {
+    let account = account(tables)?;
+    tables.certificate(domain)?.issued.as_ref().filter(|issued| issued.directory == account.directory)
+}
+
+/// Returns the certificate of the domain if its renewal information should be queried now.
+pub fn due_query<'a>(tables: &'a Tables, domain: &str, now: Timestamp) -> Option<&'a IssuedCertificate> {
+    let query_at = tables.certificate(domain)?.query_renewal_at?;
+    current(tables, domain).filter(|issued| query_at <= now && now < issued.renew_at)
+}
+
+/// The server can only make a renewal earlier, so that wrong advice cannot let a certificate expire.
+pub fn follow_advice(
+    managed: &mut ManagedCertificate,
+    advice: RenewalAdvice,
+    now: Timestamp,
+    random: &mut dyn Random,
+) {
+    managed.query_renewal_at = match advice {
+        RenewalAdvice::Window { start, end, retry_after } => {
+            if let Some(issued) =
+                managed.issued.as_mut().filter(|issued| start < end && end < issued.renew_at)
+            {
+                issued.renew_at = start.plus(end.since(start).mul_f64(random.fraction()));
+            }
+            Some(now.plus(retry_after.clamp(QUERY_PAUSE_MIN, QUERY_PAUSE_MAX)))
+        }
+        RenewalAdvice::Failed => Some(now.plus(QUERY_PAUSE_MIN)),
+        RenewalAdvice::Unsupported => None,
+    };
+}
+
+/// Returns the next time at which the result of `due`, `due_query` or `unused` can change without a write.
 pub fn next_at(tables: &Tables, wanted: &BTreeSet<String>, now: Timestamp) -> Option<Timestamp> {
     let times = tables.certificates.iter().flat_map(|managed| {
         let end = |issued: &IssuedCertificate| {
             if wanted.contains(&managed.domain) { issued.renew_at } else { issued.expires_at }
         };
-        managed.issued.as_ref().map(end).into_iter().chain([managed.retry_at])
+        let query_at = managed.query_renewal_at.filter(|_| wanted.contains(&managed.domain));
+        [managed.issued.as_ref().map(end), Some(managed.retry_at), query_at].into_iter().flatten()
     });
     times.filter(|at| *at > now).min()
 }
@@ -91,6 +137,7 @@ pub fn finish(
     match result {
         Ok(issued) => {
             managed.issued = Some(issued.clone());
+            managed.query_renewal_at = Some(now.plus(QUERY_PAUSE_MIN));
             forget_failures(managed);
             managed.retry_at = now.plus(pause(0));
         }
