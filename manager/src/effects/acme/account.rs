@@ -52,8 +52,7 @@ pub async fn bind_external_account(
     let external = ExternalAccountKey::new(key_id.into(), &bytes);
     let created = timeout(BIND_WAIT, create(account, &external)).await.unwrap_or(Err(AcmeError::Timeout));
     created.map_err(|error| {
-        // The server can quote the key, and errors are written to the audit log.
-        let reason = foreign_text::clean(&Report(&error).to_string().replace(text, "***"), REASON_CHARS_MAX);
+        let reason = without_key(&Report(&error).to_string(), text);
         ApiError::conflict(format!("cannot create an account at {}: {reason}", account.directory))
     })
 }
@@ -68,4 +67,19 @@ async fn create(account: &AcmeAccount, external: &ExternalAccountKey) -> Result<
 
 fn contact(account: &AcmeAccount) -> String {
     format!("mailto:{}", account.email)
+}
+
+/// The server can quote the key, and errors are written to the audit log. Cleaning comes first, because it can join parts.
+fn without_key(reason: &str, key: &str) -> String {
+    foreign_text::clean(reason, usize::MAX).replace(key, "***").chars().take(REASON_CHARS_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quoted_key_is_hidden() {
+        assert_eq!(without_key("abcd or ab\u{1}cd", "abcd"), "*** or ***");
+    }
 }
