@@ -111,7 +111,12 @@ impl CertificateOrder {
                 self.steps.store(EffectEvent::ChallengeOffered { domain, challenge }).await;
                 tokio::time::sleep(LISTEN_PAUSE).await;
             }
-            offer.set_ready().await?;
+            match offer.set_ready().await {
+                // The server can report a failed check of the challenge, and repeat it. The status of the order decides.
+                Err(instant_acme::Error::Api(problem))
+                    if problem.r#type.as_ref().is_none_or(|kind| !kind.ends_with(":badNonce")) => {}
+                result => result?,
+            }
         }
         wait_for(order, OrderStatus::Ready).await
     }
