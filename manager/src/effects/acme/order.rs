@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use super::dns_record::DnsRecord;
-use super::responses::{AcmeError, NO_REASON, certificate, is_token};
+use super::responses::{AcmeError, NO_REASON, certificate, is_token, time_until_renewal};
 use super::{account, renewal};
 use crate::api::ClusterControl;
 use crate::control::{CertificateRequest, EffectEvent};
@@ -64,8 +64,9 @@ impl CertificateOrder {
         let chain = order.certificate().await?.unwrap_or_default();
         let pem = Sensitive::new([key.to_pem().reveal(), &chain].join("\n"));
         let certificate = certificate(pem.reveal(), &self.request.domain, SystemClock.now())?;
-        // The time counts from now, so that a wrong clock cannot make the leader renew continuously.
-        let renew_at = self.control.now().plus(certificate.not_after.since(certificate.not_before) / 3 * 2);
+        // The time of the cluster can be ahead of the real time, which must not make the leader renew continuously.
+        let pause = time_until_renewal(certificate.not_before..certificate.not_after, SystemClock.now());
+        let renew_at = self.control.now().plus(pause);
         let directory = self.request.account.directory.clone();
         Ok(IssuedCertificate { pem, directory, renew_at, expires_at: certificate.not_after })
     }

@@ -1,5 +1,6 @@
 //! Checks the responses of an ACME server, which is not trusted. Pure.
 
+use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -122,6 +123,11 @@ pub fn certificate(pem: &str, domain: &str, now: Timestamp) -> Result<DomainCert
     Ok(certificate)
 }
 
+/// Only counts the rest of the validity, because authorities backdate certificates.
+pub fn time_until_renewal(validity: Range<Timestamp>, now: Timestamp) -> Duration {
+    validity.end.since(validity.start.max(now)) / 3 * 2
+}
+
 /// Entry point for the fuzz program. The first line is the value of `Retry-After`, and the rest is the body.
 pub fn fuzz(bytes: &[u8]) {
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
@@ -156,6 +162,11 @@ pub fn fuzz_seeds() -> Vec<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backdated_certificate_is_renewed_before_it_expires() {
+        assert_eq!(time_until_renewal(Timestamp(0)..Timestamp(120), Timestamp(60)), Duration::from_nanos(40));
+    }
 
     #[test]
     fn rejections_have_their_pause_and_invalid_directories_are_errors() {
