@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use common::http_client;
+use common::http_client::{self, HttpError, ResponseBody};
 use http_body_util::Full;
 use hyper::{Request, Response, header};
 use model::foreign_text;
@@ -29,6 +29,8 @@ use crate::crypto::{provider, root_store};
 const EXTERNAL_CA_WAIT: Duration = Duration::from_secs(5);
 /// Maximum size of the response of an external CA.
 const EXTERNAL_CA_ANSWER_BYTES_MAX: usize = 64 << 10;
+/// Longer error messages of an external CA are truncated.
+const MESSAGE_CHARS_MAX: usize = 200;
 
 /// Port of an `https` URL that does not contain a port.
 const HTTPS_PORT: u16 = 443;
@@ -163,7 +165,21 @@ async fn exchange(me: &NodeIdentity, request: &ExternalCaRequest) -> Result<Resp
         .body(Full::from(body(request)))
         .map_err(to_text)?;
     let response = http_client::send(stream, request).await.map_err(to_text)?;
-    http_client::receive(response, EXTERNAL_CA_ANSWER_BYTES_MAX).await.map_err(to_text)
+    receive(response).await
+}
+
+/// Simple servers send no length, and close the connection without ending TLS. Such an error can be ignored, because
+/// truncated JSON is invalid.
+async fn receive(response: Response<ResponseBody>) -> Result<Response<Bytes>, SigningFailure> {
+    let (head, mut body) = response.into_parts();
+    let mut bytes = Vec::new();
+    while let Ok(Some(chunk)) = body.chunk().await {
+        bytes.extend(chunk);
+        if bytes.len() > EXTERNAL_CA_ANSWER_BYTES_MAX {
+            return Err(to_text(HttpError::TooLarge));
+        }
+    }
+    Ok(Response::from_parts(head, bytes.into()))
 }
 
 fn to_text(error: impl std::fmt::Display) -> SigningFailure {
@@ -203,7 +219,7 @@ pub fn parse_response(status: u16, body: &[u8]) -> Result<String, SigningFailure
 }
 
 fn printable(text: &str) -> String {
-    foreign_text::clean(text, 200)
+    foreign_text::clean(text, MESSAGE_CHARS_MAX)
 }
 
 #[cfg(test)]
@@ -279,6 +295,13 @@ mod tests {
         let (outcome, ()) = tokio::join!(sign(&me, request), serve);
         assert_eq!(outcome.expect_err("no certificate").reason, "no response within 5 s");
         assert!(started.elapsed() < 2 * EXTERNAL_CA_WAIT, "{:?}", started.elapsed());
+    }
+
+    #[tokio::test]
+    async fn body_is_kept_if_the_connection_ends_with_an_error() {
+        let wire = tokio::io::join(&b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n{}"[..], tokio::io::sink());
+        let response = http_client::send(wire, Request::new(Full::default())).await.expect("headers");
+        assert_eq!(receive(response).await.expect("body").body(), "{}");
     }
 
     #[test]
