@@ -61,9 +61,12 @@ impl S3Client {
             if !page.contains("</ListBucketResult>") {
                 return Err(S3Error::InvalidList);
             }
-            files.extend(elements(&page, "Contents").filter_map(|object| {
-                Some((self.backup_of(object)?.to_string(), value(object, "Size")?.parse::<u64>().ok()?))
-            }));
+            for object in page.split("<Contents>").skip(1) {
+                if let Some(backup) = self.backup_of(object) {
+                    let size = value(object, "Size").and_then(|size| size.parse::<u64>().ok());
+                    files.push((backup.to_string(), size.ok_or(S3Error::InvalidList)?));
+                }
+            }
             token = value(&page, "NextContinuationToken");
             match value(&page, "IsTruncated").as_deref() {
                 _ if files.len() > BACKUPS_LISTED_MAX => break,

@@ -93,6 +93,7 @@ async fn listings_end_after_a_limited_number_of_requests() {
         object("top/../notes")
     );
     let last = format!("{cut}</ListBucketResult>");
+    let no_size = last.replace("<Size>7</Size>", "");
     let more =
         "<IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken></ListBucketResult>";
     let nested = format!("<ListBucketResult>{}</ListBucketResult>", "<a>".repeat(100_000));
@@ -106,6 +107,7 @@ async fn listings_end_after_a_limited_number_of_requests() {
         (vec![(403, denied)],                        1,   Some("returned status 403 AccessDenied")),
         (vec![(403, &signature)],                    1,   Some("returned status 403")),
         (vec![(200, &cut)],                          1,   Some("invalid list")),
+        (vec![(200, &no_size)],                      1,   Some("invalid list")),
         (vec![(200, &nested)],                       1,   Some("invalid list")),
         (vec![(301, "")],                            1,   Some("returned status 301")),
         (vec![(200, "<html>")],                      1,   Some("invalid list")),
