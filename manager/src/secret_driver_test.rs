@@ -105,6 +105,7 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
         format!(r#"{{"Value":"{}"}}"#, if request.task_id == "t1" { "b25l" } else { "dHdv" })
     });
     let broken = provide(&socket("broken"), |_| "x".repeat(SECRET_DRIVER_ANSWER_BYTES_MAX + 1));
+    let verbose = provide(&socket("verbose"), |_| format!(r#"{{"Err":"a\nb\u001b{}"}}"#, "ä".repeat(9_999)));
     let drivers = SecretDrivers::new(folder.path().into());
     let (sender, queries) = watch::channel(PendingProviderQueries::new());
     let (answers, mut answered) = mpsc::channel::<SecretDriverResult>(1);
@@ -116,9 +117,10 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
         wanted.insert((0, key(2)), query("vault", "t2"));
         wanted.insert((0, key(3)), query("late", "t3"));
         wanted.insert((0, key(4)), query("broken", "t4"));
+        wanted.insert((0, key(5)), query("verbose", "t5"));
         sender.send_replace(wanted.clone());
         let mut received: BTreeMap<PayloadKey, Result<String, String>> = BTreeMap::new();
-        while !(1..=4).all(|number| received.contains_key(&key(number))) {
+        while !(1..=5).all(|number| received.contains_key(&key(number))) {
             let (key, answer) = answered.recv().await.expect("the value is requested");
             received.insert(
                 key,
@@ -131,9 +133,12 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
         assert!(unavailable.starts_with(&start), "{unavailable}");
         let large = received[&key(4)].as_ref().unwrap_err();
         assert_eq!(large, "secret key: driver broken: its provider's response is larger than 1048576 bytes");
+        let long = received[&key(5)].as_ref().unwrap_err();
+        assert!(long.starts_with("secret key: driver verbose: a bä"), "{long}");
+        assert_eq!(long.chars().count(), WITHHELD_REASON_CHARS_MAX);
 
         // If the same queries are sent again, their values are not requested again.
-        wanted.retain(|(_, other), _| *other != key(4));
+        wanted.retain(|(_, other), _| ![key(4), key(5)].contains(other));
         sender.send_replace(wanted.clone());
         let late = provide(&socket("late"), |_| r#"{"Value":"bGF0ZQ=="}"#.into());
         while received[&key(3)].is_err() {
@@ -156,6 +161,7 @@ async fn values_are_requested_once_and_drivers_do_not_block_each_other() {
     }
     vault.stop().await;
     broken.stop().await;
+    verbose.stop().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -183,6 +183,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn only_http_responses_have_a_status() {
+        let no_http = Some("did not return an HTTP response");
+        #[rustfmt::skip]
+        let cases: [(&[u8], _); 7] = [ // response, end of the error
+            (b"HTTP/1.1 200 OK\r\nServer: x\r\n\r\n", None),
+            (b"HTTP/1.0 503\n\n",                     Some("returned status 503")),
+            (b"HTTP/1.1 2000 OK\r\n\r\n",             no_http),
+            (b"SSH-2.0-OpenSSH\r\n",                  no_http),
+            (b"HTTP/1.1",                             no_http),
+            (b"\xff\xfe",                             no_http),
+            (b"",                                     no_http),
+        ];
+        for (response, expected) in cases {
+            let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, server(response).await)).await.unwrap();
+            let expected = expected.map(|end| format!("GET / on port 80 {end}").into());
+            assert_eq!(http(stream, 80, "/").await.err(), expected, "{}", response.escape_ascii());
+        }
+    }
+
+    #[tokio::test]
     async fn another_program_on_the_same_port_does_not_make_a_task_ready() {
         let port = server(b"HTTP/1.1 200 OK\r\n\r\n").await;
         let mut task = std::process::Command::new("sleep").arg("1000").spawn().unwrap();
