@@ -6,6 +6,8 @@
 //! - `age_key`: the keys and the encryption of backups of volumes, which nodes write without a secret.
 //! - `volume_file`: the file of such a backup. `tar_writer`, `tar_reader`: the archive in a backup of files.
 //!
+//! Backups of the cluster state do not use age: with a passphrase, it needs about 270 MiB of memory.
+//!
 //! Not here: the format of the cluster state (`store::format` of the manager), and creating and restoring a backup.
 
 pub mod age_key;

@@ -56,9 +56,8 @@ pub fn due(tables: &Tables, domain: &str, now: Timestamp) -> Option<ChallengeKin
     let Some(managed) = tables.certificate(domain) else {
         return challenge_kind(account, domain, 0).filter(|_| tables.certificates.len() < CERTIFICATES_MAX);
     };
-    let is_current =
-        |issued: &IssuedCertificate| now < issued.renew_at && issued.directory == account.directory;
-    let is_due = now >= managed.retry_at && !managed.issued.as_ref().is_some_and(is_current);
+    let is_due =
+        now >= managed.retry_at && current(tables, domain).is_none_or(|issued| now >= issued.renew_at);
     challenge_kind(account, domain, managed.attempts).filter(|_| is_due)
 }
 

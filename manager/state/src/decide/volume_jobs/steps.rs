@@ -74,7 +74,7 @@ pub fn start(
         match check(tables, &stored).and_then(|()| check_room(tables, &stored)) {
             Ok(()) => return Ok(create_job(tables, stored)),
             Err(reason) if refusals.len() < REFUSALS_MAX && !refusals.contains(&reason) => {
-                refusals.push(reason.to_string().into())
+                refusals.push(reason)
             }
             Err(_) => {}
         }
