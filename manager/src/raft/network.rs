@@ -246,7 +246,7 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        input: S,
+        mut input: S,
         option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<TypeConfig>>>
     where
@@ -259,9 +259,16 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
                 true => option.soft_ttl(),
                 false => option.soft_ttl().max(self.network.timing.election_max),
             };
-            let stream = within(time, self.open(StreamKind::RaftAppend))
-                .await
-                .map_err(|error| RPCError::Unreachable(self.unreachable(&error)))?;
+            let stream = match within(time, self.open(StreamKind::RaftAppend)).await {
+                Ok(stream) => stream,
+                Err(error) => {
+                    let error = RPCError::Unreachable(self.unreachable(&error));
+                    // Openraft pauses after an error while it produces the next request. If nobody read this request, it would
+                    // try again at once.
+                    let _ = tokio::time::timeout(time, input.next()).await;
+                    return Err(error);
+                }
+            };
             let waiting = Arc::new(Mutex::new(VecDeque::new()));
             let clock = self.network.clock.clone();
             let sending = send_all(input, stream.send, self.hello(), waiting.clone(), clock.clone());

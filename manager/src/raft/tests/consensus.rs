@@ -1,6 +1,7 @@
 //! Raft groups with real members: elections, writes, failed members and membership changes.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use common::clock::SystemClock;
@@ -34,6 +35,21 @@ async fn a_killed_leader_is_replaced_and_comes_back() {
     let states: Vec<_> = group.members.values().map(|member| member.store.snapshot()).collect();
     assert_eq!(states[0].nodes.len() as u64, written + 1);
     assert!(states.iter().all(|state| *state == states[0]), "the members have different states");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_pauses_between_attempts_that_fail_at_once() {
+    let mut group = RaftTestGroup::of(3).await;
+    let follower = group.leader().await % 3 + 1;
+    group.stop(follower).await;
+    group.members.values().for_each(|member| member.transport.deny([NodeId(follower.into())].into()));
+    group.write(&create_node(1, 0)).await;
+    let start = SystemClock.monotonic();
+    group.lookups.store(0, Ordering::Relaxed);
+    wait_until("further attempts", || group.lookups.load(Ordering::Relaxed) >= 30).await;
+    let attempts = group.lookups.load(Ordering::Relaxed) as f64;
+    let per_second = attempts / SystemClock.monotonic().since(start).as_secs_f64();
+    assert!(per_second < 100.0, "{per_second:.0} attempts per second");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

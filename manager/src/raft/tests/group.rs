@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -75,6 +76,8 @@ pub struct RaftTestGroup {
     pub timing: RaftTiming,
     pub data_keys: DataKeys,
     pub members: BTreeMap<u64, RaftTestMember>,
+    /// Counts the attempts of all members to open a stream, each of which looks up an address.
+    pub lookups: Arc<AtomicUsize>,
     /// Issues certificates if the group uses real connections.
     authority: Option<RootAuthority>,
     addresses: Arc<Mutex<BTreeMap<NodeId, SocketAddr>>>,
@@ -105,6 +108,7 @@ impl RaftTestGroup {
             timing: PATIENT,
             data_keys: data_keys(),
             members: BTreeMap::new(),
+            lookups: Arc::default(),
             authority: None,
             addresses: Arc::default(),
             folder: tempfile::tempdir().unwrap(),
@@ -195,7 +199,11 @@ impl RaftTestGroup {
             snapshots_kept: 0,
         };
         let addresses = self.addresses.clone();
-        let resolve: AddressResolver = Arc::new(move |node| addresses.lock().unwrap().get(&node).copied());
+        let lookups = self.lookups.clone();
+        let resolve: AddressResolver = Arc::new(move |node| {
+            lookups.fetch_add(1, Ordering::Relaxed);
+            addresses.lock().unwrap().get(&node).copied()
+        });
         let clock = Arc::new(SystemClock);
         let raft =
             RaftHandle::start_on(settings, store.clone(), transport.clone(), resolve, clock, &tasks, disk)
