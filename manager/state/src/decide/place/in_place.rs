@@ -2,7 +2,9 @@
 //!
 //! Pure. The node prepares such a task while the predecessor runs, and starts it after the predecessor has ended.
 
-use model::object::{Service, Task, TaskSlot, TaskState};
+use std::sync::Arc;
+
+use model::object::{Node, Service, Task, TaskId, TaskSlot, TaskState};
 
 use super::data::{DataLocation, DataUsers};
 use super::filter::{first_failure, static_failure};
@@ -12,6 +14,7 @@ use super::{TaskPlacement, has_data};
 use crate::store::Tables;
 
 /// Returns the placement of `new` on the node of `old`, or `None` if it does not even fit there without `old`.
+/// Also returns `None` if both fit, because the reason why `new` had to wait has just ended.
 pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -> Option<TaskPlacement> {
     let (node, spec) = (tables.nodes.get(old.node?)?, service.spec_at(new.spec)?);
     if let (TaskSlot::Number(slot), true) = (new.slot, has_data(tables, service)) {
@@ -21,8 +24,24 @@ pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -
             _ => return None,
         }
     }
+    let needs = Needs::of(spec);
+    let fit_without = |omitted| {
+        let (entry, replicas) = load_without(tables, service, node, omitted);
+        first_failure(&needs, static_failure(&needs, node), &entry, replicas).is_none().then_some(entry)
+    };
+    let entry = fit_without(Some(old.id)).filter(|_| fit_without(None).is_none())?;
+    Some(TaskPlacement { task: new.id, node: node.id, granted: entry.grants(&needs) })
+}
+
+/// Returns the load of a node, and the number of its tasks that belong to the service.
+fn load_without(
+    tables: &Tables,
+    service: &Service,
+    node: &Arc<Node>,
+    omitted: Option<TaskId>,
+) -> (NodeEntry, u32) {
     let (mut entry, mut replicas) = (NodeEntry::of(node), 0);
-    for task in tables.tasks_on_node(node.id).filter(|task| task.is_on_node() && task.id != old.id) {
+    for task in tables.tasks_on_node(node.id).filter(|task| task.is_on_node() && Some(task.id) != omitted) {
         let is_own = task.service == service.id;
         if is_own && has_given_its_place(tables, task) {
             continue;
@@ -32,9 +51,7 @@ pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -
         entry.load.add(spec.map(|spec| Needs::of(spec)).as_ref(), granted, task.should_run());
         replicas += u32::from(is_own && task.should_run());
     }
-    let needs = Needs::of(spec);
-    let fits = first_failure(&needs, static_failure(&needs, node), &entry, replicas).is_none();
-    fits.then(|| TaskPlacement { task: new.id, node: node.id, granted: entry.grants(&needs) })
+    (entry, replicas)
 }
 
 /// Returns `true` if the task uses no resources yet, because it waits for the place of its predecessor.
