@@ -62,7 +62,7 @@ impl<'a> CopySearch<'a> {
     /// `running` are the tasks that are assigned to nodes with this data. They may not have a record yet.
     pub fn sort(&self, data: &'a LocalData, running: impl Iterator<Item = &'a DataUser>) -> SortedCopies {
         let may_be_lost = policy_of(self.service, self.spec, data) == LostDataPolicy::Empty;
-        let copies = self.known_copies(data, running);
+        let copies = self.known_copies(data, running, may_be_lost);
         let own = (self.service.name(), self.slot);
         let current = |is_wanted: &dyn Fn(&KnownCopy<'_>) -> bool| -> BTreeSet<NodeId> {
             let wanted = copies.iter().filter(|(_, copy)| !copy.is_outdated && is_wanted(copy));
@@ -118,6 +118,7 @@ impl<'a> CopySearch<'a> {
         &self,
         data: &'a LocalData,
         running: impl Iterator<Item = &'a DataUser>,
+        may_be_lost: bool,
     ) -> BTreeMap<NodeId, KnownCopy<'a>> {
         let tables = self.tables;
         let mut copies: BTreeMap<NodeId, KnownCopy<'a>> = BTreeMap::new();
@@ -126,16 +127,17 @@ impl<'a> CopySearch<'a> {
             // its successor stays on the node or waits until that task has ended, unless the node is lost.
             let is_own = (user.service, user.slot) == (self.service.id, self.slot);
             let is_lost = || tables.is_lost(user.node);
-            // If the machine of a lost node has joined again, `volume recover --all` moves the record to its new node.
+            let name = tables.services.get(user.service).map_or("", |service| service.name());
+            // `volume recover` removes the record on the node of a task if the volume was deleted, or if the machine has
+            // joined again as another node.
             let is_replaced = || {
-                is_lost()
-                    && tables.copy_on(data, user.node).is_none()
-                    && tables.copies_of(data).any(|copy| !copy.is_outdated)
+                let mut current = tables.copies_of(data).filter(|copy| !copy.is_outdated);
+                tables.copy_on(data, user.node).is_none()
+                    && current.any(|copy| is_lost() || !may_be_lost && copy.is_used_by(name, user.slot))
             };
             if (data.is_project() && (!is_own || is_lost())) || is_replaced() {
                 continue;
             }
-            let name = tables.services.get(user.service).map_or("", |service| service.name());
             copies.entry(user.node).or_default().users.insert((name, user.slot));
         }
         for copy in tables.copies_of(data) {
