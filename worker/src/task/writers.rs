@@ -24,7 +24,7 @@ impl TaskTable {
     /// table, so that only one of two tasks that start at the same time gets the data.
     pub fn claim_data(&mut self, task: TaskId) -> Option<OtherWriter> {
         let own = self.entries.get(&task)?.desired.borrow().clone();
-        if local_data(&own.spec.task.container).is_empty() {
+        if local_data(&own.spec.task.container).is_empty() && !inherits_anonymous_volumes(&own) {
             return None;
         }
         let mut others = self.entries.iter().filter(|(id, other)| **id != task && !other.state().is_final());
@@ -37,6 +37,11 @@ impl TaskTable {
     }
 }
 
+/// The spec does not show these volumes. They belong to the name of the slot, so they also outlive a removed service.
+fn inherits_anonymous_volumes(task: &DesiredTask) -> bool {
+    task.assigned.data.iter().any(|data| !data.anonymous.is_empty())
+}
+
 /// Returns the reason if `own` must wait until the other task has ended.
 fn conflict(own: &DesiredTask, entry: &TaskEntry) -> Option<String> {
     let other = entry.desired.borrow();
@@ -44,7 +49,9 @@ fn conflict(own: &DesiredTask, entry: &TaskEntry) -> Option<String> {
     let is_same_service = other.spec.service_name == own.spec.service_name;
     let must_end = other.is_unassigned || other.assigned.desired >= TaskState::Shutdown;
     let is_predecessor = must_end && is_same_service && other.assigned.slot == own.assigned.slot;
-    if is_predecessor && !local_data(other_spec).is_disjoint(&local_data(own_spec)) {
+    if is_predecessor
+        && (inherits_anonymous_volumes(own) || !local_data(other_spec).is_disjoint(&local_data(own_spec)))
+    {
         return Some(String::new());
     }
     // A renamed service continues with the data of the removed one.
