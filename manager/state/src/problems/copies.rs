@@ -1,12 +1,12 @@
-//! Differences between the records of volumes and what the nodes report: copies that were deleted or replaced, and machines
-//! that have joined again with their data.
+//! Differences between the records of volumes and what the nodes report: copies that were deleted or replaced, copies
+//! without a record, and machines that have joined again with their data.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
 use model::object::backup_target::BackupLocation;
-use model::object::data_stamp::FoundData;
+use model::object::data_stamp::{DataStamp, FoundData};
 use model::object::{LocalData, Node, NodeId, NodeState, VolumeCopy};
 
 use super::ProblemView;
@@ -44,6 +44,41 @@ pub(super) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
     };
     let copies = tables.volume_copies.iter().filter(|copy| !copy.is_outdated || copy.is_standby);
     copies.filter_map(|copy| lost(copy)).collect()
+}
+
+/// Returns the volumes in use for which another node has different data that no record mentions. This happens after the
+/// restore of a cluster backup that is older than the first use of this data.
+pub(super) fn unknown_copies(view: &ProblemView<'_>) -> Vec<Problem> {
+    let tables = view.tables;
+    let unknown = |node: &Node, name: &str, stamp: &DataStamp| {
+        let data = LocalData::Volume(name.into());
+        let may_be_same = |copy: &VolumeCopy| {
+            copy.node == node.id || copy.expected.identity.is_none_or(|known| known == stamp.identity)
+        };
+        if stamp.is_retired || tables.copies_of(&data).any(|copy| may_be_same(copy)) {
+            return None;
+        }
+        let is_used =
+            |copy: &VolumeCopy| copy.users.keys().any(|service| tables.service_by_name(service).is_some());
+        let used = tables.copies_of(&data).find(|copy| !copy.is_outdated && is_used(copy))?;
+        let summary = format!("{} has other data with this name, which no task uses", node.hostname_or_id());
+        Some(Problem {
+            severity: ProblemSeverity::Warning,
+            effect: format!(
+                "It can be newer than the data on {}. Use it with `swarm volume accept {name} --node {}`, or delete it on its \
+                 machine with `docker volume rm {name}`.",
+                used.hostname,
+                node_reference(tables, node)
+            ),
+            ..problem(used, "data-unknown", summary, node.status.since)
+        })
+    };
+    let mut problems = Vec::new();
+    for node in tables.nodes.iter().filter(|node| node.status.state == NodeState::Ready) {
+        let volumes = node.description.iter().flat_map(|description| &description.inventory.volumes);
+        problems.extend(volumes.filter_map(|(name, stamp)| unknown(node, name, stamp)));
+    }
+    problems
 }
 
 /// Returns a problem for each node whose machine has data that the cluster still expects on its earlier node.
@@ -104,7 +139,7 @@ fn namesake<'a>(tables: &'a Tables, hostname: &str) -> Option<&'a Node> {
 mod tests {
     use std::sync::Arc;
 
-    use model::object::data_stamp::{DataInventory, DataStamp};
+    use model::object::data_stamp::DataInventory;
     use model::object::{Service, ServiceId, ServiceSpec, VolumeCopyId};
 
     use super::super::testing::{TestView, ago};
@@ -134,6 +169,22 @@ mod tests {
         assert_eq!(volume_found_on(2).summaries(lost_copies), []);
         let [(_, summary, _)] = &volume_found_on(3).summaries(lost_copies)[..] else { panic!("no problem") };
         assert_eq!(summary, "the data of db on n2 was deleted or replaced");
+    }
+
+    #[test]
+    fn other_data_without_a_record_is_reported() {
+        #[rustfmt::skip]
+        let cases = [ // identity on n3, is retired, problems
+            (7, false, 0),
+            (8, true,  0),
+            (8, false, 1),
+        ];
+        for (identity, is_retired, expected) in cases {
+            let volumes = [("data".into(), DataStamp { identity, is_retired, ..STAMP })].into();
+            let mut view = volume_found_on(2);
+            view.node(3, |node| node.description.as_mut().unwrap().inventory.volumes = volumes);
+            assert_eq!(view.problems(unknown_copies).len(), expected, "{identity} {is_retired}");
+        }
     }
 
     #[test]

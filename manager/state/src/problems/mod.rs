@@ -7,7 +7,7 @@
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
 //! - `backups`: late and failed backups of volumes, and failed restores. `labels`: labels for data that have no effect.
 //! - `writers`: services that write to the data of another service. `copies`: data that was deleted, or that a new node has.
-//! - `jobs`: failed and late runs of scheduled jobs.
+//! - `jobs`: failed and late runs of scheduled jobs. `listeners`: services whose tasks open no port.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
@@ -23,6 +23,7 @@ mod data;
 mod faults;
 mod jobs;
 mod labels;
+mod listeners;
 mod nodes;
 mod ports;
 mod services;
@@ -65,8 +66,10 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         cluster::problems,
         nodes::problems,
         services::problems,
+        listeners::problems,
         data::failed_standby_copies,
         copies::lost_copies,
+        copies::unknown_copies,
         copies::rejoined_nodes,
         backups::problems,
         labels::problems,

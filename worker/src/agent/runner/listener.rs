@@ -14,6 +14,9 @@ use crate::runtime::first_checks::first_pause;
 
 /// Maximum pause between two checks. Some programs never open their ports.
 const CHECK_PAUSE_MAX: Duration = Duration::from_secs(5);
+/// A daemon in a container cannot see the processes of other containers. After this time, their ports count as open, so
+/// that `doctor` does not report them as closed.
+const INVISIBLE_AFTER: Duration = Duration::from_secs(45);
 
 pub(super) struct OpenPorts {
     pub count: u16,
@@ -32,6 +35,7 @@ impl TaskRunner {
         let mut http = self.shared.http.subscribe();
         async move {
             let Some(container) = container else { return std::future::pending().await };
+            let mut was_visible = false;
             loop {
                 let mut ports = published.clone();
                 let table = http.borrow_and_update().clone();
@@ -50,11 +54,14 @@ impl TaskRunner {
                 let (id, pid, wanted) = (container.id.clone(), container.pid, ports.len());
                 let check = tokio::task::spawn_blocking(move || {
                     let processes = container_processes(&id, Some(pid));
-                    processes
-                        .first()
-                        .map_or(0, |process| socket_table::count_listeners((*process).into(), &ports))
+                    processes.first().map(|process| socket_table::count_listeners((*process).into(), &ports))
                 });
                 let count = check.await.unwrap_or_default();
+                was_visible |= count.is_some();
+                if !was_visible && since.elapsed() >= INVISIBLE_AFTER {
+                    return OpenPorts { count: known, is_complete: true };
+                }
+                let count = count.unwrap_or_default();
                 if count > known.into() || count == wanted {
                     return OpenPorts {
                         count: count.try_into().unwrap_or(u16::MAX),
