@@ -59,6 +59,7 @@ use manager::api::{ApiHost, ApiServer, EngineSettings};
 use manager::audit::Audit;
 use model::identity::ApiServerNames;
 use model::limits::OPEN_FILES_RESERVED;
+use model::time::Clock;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
@@ -72,6 +73,7 @@ use self::args::EngineOption;
 use self::describe::Describer;
 use self::engine::EngineWatch;
 use self::host::{LabSettings, NodeHost};
+use self::mesh::TrafficStarter;
 use self::running::NodeSetup;
 use self::state::{NodeFile, StateFolder};
 use self::task_sockets::TaskSockets;
@@ -120,9 +122,20 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     raise_file_limit();
     // Two threads are sufficient on small and large machines, because the daemon waits most of the time.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    runtime.block_on(daemon(args, stored))?;
+    let start_traffic = mesh::traffic_starter(&args);
+    runtime.block_on(daemon(args, stored, Arc::new(SystemClock), start_traffic))?;
     runtime.shutdown_timeout(Duration::from_secs(1));
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the daemon without changing the settings of this process, so that a simulation can run several of them.
+#[cfg(feature = "testing")]
+pub fn simulate(
+    args: Args,
+    clock: Arc<dyn Clock>,
+    start_traffic: TrafficStarter,
+) -> futures_util::future::BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(daemon(args, StoredListeners::take(), clock, start_traffic))
 }
 
 /// Prevents core dumps of this process, and access to its memory from other processes of the same user, because the
@@ -147,7 +160,12 @@ fn raise_file_limit() {
     }
 }
 
-async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
+async fn daemon(
+    args: Args,
+    mut stored: StoredListeners,
+    clock: Arc<dyn Clock>,
+    start_traffic: TrafficStarter,
+) -> anyhow::Result<()> {
     let folder = StateFolder::new(args.state_dir());
     let _lock = lock::lock(folder.path(), &folder.lock_file())?;
     let (socket, listener) = ApiSocket::listen(args.host().socket(), args.group.as_deref(), &mut stored)?;
@@ -180,10 +198,10 @@ async fn daemon(args: Args, mut stored: StoredListeners) -> anyhow::Result<()> {
         folder,
         describer,
         runtimes,
-        start_traffic: mesh::traffic_starter(&args),
+        start_traffic,
         files: TaskFiles::new(args.secrets_dir()),
         task_sockets: task_sockets.clone(),
-        clock: Arc::new(SystemClock),
+        clock,
         audit: audit.clone(),
         api_streams,
         tasks: tasks.child(),

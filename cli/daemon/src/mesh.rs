@@ -25,8 +25,9 @@ use super::state::NodeFile;
 const JSON_LOG: &str = "--json-log";
 const NEXT_VERSION: &str = "--simulate-next-version";
 
-/// Starts the traffic process of a node, which receives its orders from the socket.
-pub type TrafficStarter = Arc<dyn Fn(NodeId, OwnedFd) -> io::Result<Child> + Send + Sync>;
+/// Starts the traffic process of a node, which receives its orders from the socket. Returns `None` in simulations,
+/// which run it in their own process.
+pub type TrafficStarter = Arc<dyn Fn(NodeId, OwnedFd) -> io::Result<Option<Child>> + Send + Sync>;
 
 /// The parts of a node that its mesh uses.
 pub struct MeshParts {
@@ -52,7 +53,7 @@ pub fn start(
         node,
         identity,
         state_dir,
-        launch: Box::new(move |socket| start(node, socket).map(Some)),
+        launch: Box::new(move |socket| start(node, socket)),
         agent,
         local_tasks: attached,
         open: Arc::new(move |peer, kind| {
@@ -84,7 +85,7 @@ pub fn traffic_starter(args: &Args) -> TrafficStarter {
     let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.to_owned());
     let options: Vec<String> = [args.log_level.clone()].into_iter().chain(flags).collect();
     let state_dir = args.state_dir();
-    Arc::new(move |node, socket| process::spawn(&state_dir, node, &options, socket))
+    Arc::new(move |node, socket| process::spawn(&state_dir, node, &options, socket).map(Some))
 }
 
 pub fn traffic_main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
