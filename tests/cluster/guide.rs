@@ -2,11 +2,13 @@
 //! that a command can depend on earlier commands of the page.
 //!
 //! A block of commands can have a marker, for example `needs=machine`. It names what the block needs in addition to the
-//! cluster. If this machine lacks it, the block is skipped.
+//! cluster. If this machine lacks it, the block is skipped. `on_machines` runs the blocks that this cluster cannot.
 //!
 //! Not here: the syntax of the commands. `cli/src/command/help_test.rs` also checks the skipped ones.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod on_machines;
+
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -22,7 +24,7 @@ const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/guide");
 const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Time limit for all commands of a page, on a busy machine.
 const PAGE_DEADLINE: Duration = Duration::from_secs(180);
-/// Pages with a test in this file.
+/// Pages with a test in this file or in `on_machines`.
 const PAGES: &[&str] = &[
     "quick-start",
     "stacks",
@@ -48,18 +50,22 @@ fn missing(need: &str) -> Option<&'static str> {
         "root" => Some("the tests run as another user"),
         "docker" if Command::new("docker").arg("--version").output().is_ok() => None,
         "docker" => Some("the docker command is not installed"),
-        "machine" => Some("the commands are for separate machines"),
-        "registry" => Some("the tests pull no images"),
-        "terminal" => Some("the command reads from a terminal"),
         _ => panic!("unknown marker needs={need}"),
     }
 }
 
-/// Returns the shell commands of a page that this machine can run. Reports all other commands as skipped.
-fn script(page: &str) -> String {
+struct GuideBlock {
+    need: Option<String>,
+    commands: String,
+}
+
+fn needs_machines(block: &GuideBlock) -> bool {
+    matches!(block.need.as_deref(), Some("machine" | "registry" | "terminal"))
+}
+
+fn blocks(page: &str) -> Vec<GuideBlock> {
     let text = std::fs::read_to_string(format!("{GUIDE}/{page}.md")).expect("read the page");
-    let mut script = String::new();
-    let mut skips: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    let mut blocks = Vec::new();
     let mut lines = text.lines();
     while let Some(line) = lines.next() {
         let Some(info) = line.strip_prefix("```") else { continue };
@@ -67,19 +73,23 @@ fn script(page: &str) -> String {
         let need = match info.split_once(' ') {
             None if info == "sh" => None,
             Some(("sh", marker)) => {
-                Some(marker.strip_prefix("needs=").expect("a marker has the form needs=…"))
+                Some(marker.strip_prefix("needs=").expect("a marker has the form needs=…").into())
             }
             _ => continue, // not shell commands
         };
-        match need.filter(|need| missing(need).is_some()) {
-            Some(need) => skips.entry(need).or_default().extend(commands),
-            None => script.push_str(&(commands.join("\n") + "\n")),
-        }
+        blocks.push(GuideBlock { need, commands: commands.join("\n") + "\n" });
     }
-    for (need, commands) in skips {
-        let reason = missing(need).unwrap_or_default();
-        let count = commands.len();
-        skipped(&format!("{count} commands of the guide page {page}"), need, reason);
+    blocks
+}
+
+/// Returns the shell commands of a page that need no further machines. Reports those that this machine cannot run.
+fn script(page: &str) -> String {
+    let mut script = String::new();
+    for block in blocks(page).iter().filter(|block| !needs_machines(block)) {
+        match block.need.as_deref().and_then(|need| Some((need, missing(need)?))) {
+            Some((need, reason)) => skipped(&format!("a block of the guide page {page}"), need, reason),
+            None => script.push_str(&block.commands),
+        }
     }
     script
 }
@@ -117,9 +127,7 @@ async fn execute(page: &str, script: &str, folder: &Path, socket: &Path) {
 /// Runs the commands of a page on a cluster with the nodes `manager1`, `worker1` and `worker2`, as in a lab.
 async fn run_page(page: &str) {
     let script = script(page);
-    if script.is_empty() {
-        return;
-    }
+    assert!(!script.is_empty(), "the page {page} has no commands for this cluster");
     let nodes = ["manager1", "worker1", "worker2"]
         .map(|name| NodeOptions::named(name).with_environment("SWARM_NODE_NAME", name));
     let cluster = TestCluster::with_slow_failure_detection(1, nodes.into()).await.unwrap();
@@ -174,11 +182,6 @@ async fn networking_commands_succeed() {
 }
 
 #[tokio::test]
-async fn https_commands_succeed() {
-    run_page("https").await;
-}
-
-#[tokio::test]
 async fn secrets_commands_succeed() {
     run_page("secrets").await;
 }
@@ -186,11 +189,6 @@ async fn secrets_commands_succeed() {
 #[tokio::test]
 async fn data_commands_succeed() {
     run_page("data").await;
-}
-
-#[tokio::test]
-async fn backups_commands_succeed() {
-    run_page("backups").await;
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ mod atomic;
 mod corpus;
 mod import;
 mod large_files;
-mod machines;
+pub mod machines;
 mod project;
 mod socket;
 mod stand_in;
@@ -26,7 +26,6 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::{eventually, row, start_session};
 use harness::docker::ProgramOutput;
-use harness::sample::is_left_out;
 use harness::services::{TEST_LABEL, TestRuntime};
 use harness::{binary, run};
 
@@ -36,9 +35,6 @@ use super::mesh::{get, published_address, published_addresses};
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/stacks");
 /// Time limit for a command that waits until the services have converged, on a busy machine.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(240);
-
-/// Application that the default run checks. Only a full run checks all of them.
-const SAMPLE: &str = "healthy.yaml";
 
 /// An application of the folder `stacks/`, and what its web server responds.
 struct ExampleApplication {
@@ -117,7 +113,7 @@ impl Drop for StackTest<'_> {
 }
 
 async fn check_application(test: &str, app: ExampleApplication) {
-    if app.file != SAMPLE && is_left_out(test) || !TestRuntime::Docker.is_available(test) {
+    if !TestRuntime::Docker.is_available(test) {
         return;
     }
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
@@ -169,6 +165,7 @@ async fn check_application(test: &str, app: ExampleApplication) {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn pet_store_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "petstore.yaml",
@@ -184,6 +181,7 @@ async fn pet_store_is_deployed_updated_and_restored() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn web_with_redis_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "redis.yaml",
@@ -199,6 +197,7 @@ async fn web_with_redis_is_deployed_updated_and_restored() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn scaled_web_with_a_port_range_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "scaled.yaml",
@@ -229,6 +228,7 @@ async fn web_that_waits_for_a_healthy_database_is_deployed_updated_and_restored(
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn application_server_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "tomcat.yaml",

@@ -124,6 +124,12 @@ impl TestEngine {
         NodeOptions { secrets_folder: Some(self.folder.join("memory/secrets")), ..node }
     }
 
+    /// Applies the settings that the engine can change while it runs. They last until the next launch.
+    pub fn change_settings(&self, settings: &serde_json::Value) -> anyhow::Result<()> {
+        std::fs::write(self.folder.join("settings.json"), settings.to_string())?;
+        self.signal(Signal::SIGHUP)
+    }
+
     pub fn socket(&self) -> PathBuf {
         self.folder.join("engine.sock")
     }

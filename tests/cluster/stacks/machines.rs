@@ -40,6 +40,9 @@ impl Machines {
         let start = async |node| TestEngine::start_on_host(&hosts.namespace(node), test).await;
         let engines: Vec<_> = join_all((0..NODES).map(start)).await.into_iter().collect::<Option<_>>()?;
         let options = hosts.options().into_iter().zip(&engines).map(|(node, engine)| engine.used_by(node));
+        let options = options
+            .zip(1..)
+            .map(|(node, number)| node.with_environment("SWARM_NODE_NAME", &format!("node{number}")));
         let cluster = TestCluster::with_slow_failure_detection(1, options.collect()).await.unwrap();
         Some(Self { cluster, engines, hosts })
     }

@@ -1,0 +1,10 @@
+publish nginx nginx:1.27
+swarm service create -q --name web --update-monitor 1s nginx
+fail_update() {
+  swarm service update -d --image "$REGISTRY/late" web
+  eventually prints paused swarm service explain web
+}
+repair_registry() { docker tag published "$REGISTRY/late" && docker push -q "$REGISTRY/late"; }
+# The last three commands are alternatives.
+block 'rollout resume web' '4s/^/repair_registry; /; 2,4s/^/fail_update; /'
+eventually prints 'web .* 1/1 .*late' swarm service ls
