@@ -14,7 +14,7 @@ use harness::docker::{DockerCommand, ProgramOutput};
 use harness::faketime::wall_clock;
 use harness::node::NodeOptions;
 use harness::services::{TestRuntime, TestTask};
-use harness::{commands, run, sample};
+use harness::{commands, run};
 use model::identity::RootAuthority;
 use model::identity::custom_root::public_key;
 use model::identity::token::JoinToken;
@@ -247,10 +247,8 @@ fn interruptions_per_node(cluster: &TestCluster, stay: &[usize]) -> Vec<usize> {
 /// Uses certificates that are valid for 20 s. Renewals interrupt nothing. A node that was down until its certificate
 /// expired keeps its identity when it returns, and does not affect the other nodes.
 #[tokio::test]
+#[ignore = "takes long"]
 async fn renewal_and_expiry_of_certificates_interrupt_nothing() {
-    if sample::is_left_out("renewal_and_expiry_of_certificates_interrupt_nothing") {
-        return;
-    }
     let nodes = options(3, 2).into_iter().map(|node| {
         node.with_argument("--lab")
             .with_argument("--lab-cert-expiry=20s")

@@ -2,7 +2,7 @@
 //! paused, hosts are disconnected, disks fill up and hang, engines are killed, and clocks jump. Afterwards, all
 //! acknowledged writes must exist, and each service must match its last update.
 //!
-//! `cargo chaos` runs one short round. `SWARM_CHAOS_MINUTES=60` repeats rounds for an hour, and `SWARM_CHAOS_SEED=17`
+//! The test runs one short round. `SWARM_CHAOS_MINUTES=60` repeats rounds for an hour, and `SWARM_CHAOS_SEED=17`
 //! starts with seed 17. A seed always gives the same plan of faults, but the processes behave differently in each run.
 //! `SWARM_CHAOS_OUT=FOLDER` writes a table of the results to this folder.
 

@@ -16,7 +16,6 @@ use harness::browser::Browser;
 use harness::browser::dashboard::DashboardProcess;
 use harness::cluster::{SOON, TestCluster};
 use harness::node::NodeOptions;
-use harness::sample::is_left_out;
 use harness::services::TestRuntime;
 use model::time::Clock;
 use serde_json::json;
@@ -63,11 +62,9 @@ async fn overview_shows_an_update_and_a_killed_node_and_works_with_the_keyboard(
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn actions_and_lost_connections_work() {
     let test = "actions_and_lost_connections_work";
-    if is_left_out(test) {
-        return;
-    }
     let Some(mut browser) = Browser::start(test).await else { return };
     let options = nodes(&["manager1", "worker1"]);
     let mut cluster = TestCluster::with_slow_failure_detection(1, options).await.unwrap();

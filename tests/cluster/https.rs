@@ -15,7 +15,6 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::node::TestDaemon;
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::{TestRuntime, TestSpec};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -159,10 +158,8 @@ async fn routes_work_on_every_node_and_lose_no_request_during_an_update() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
-    if is_left_out("invalid_certificates_are_reported_and_affect_no_other_domain") {
-        return;
-    }
     let cluster = start(1, 0).await;
     let (root, (chain, key)) = (run::folder().join("root.pem"), certificate("good"));
     std::fs::write(&root, &chain).unwrap();
@@ -191,10 +188,8 @@ async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn traefik_route_is_served_next_to_ten_thousand_idle_connections() {
-    if is_left_out("traefik_route_is_served_next_to_ten_thousand_idle_connections") {
-        return;
-    }
     let files = nix::sys::resource::Resource::RLIMIT_NOFILE;
     let (_, files_max) = nix::sys::resource::getrlimit(files).unwrap();
     nix::sys::resource::setrlimit(files, files_max, files_max).unwrap();

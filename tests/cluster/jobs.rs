@@ -2,14 +2,11 @@
 
 use harness::cluster::{SOON, TestCluster};
 use harness::commands::run_swarm;
+use harness::run;
 use harness::wait::wait_until;
-use harness::{run, sample};
 
 #[tokio::test]
 async fn job_runs_on_its_schedule_and_on_request_and_its_failure_is_reported() {
-    if sample::is_left_out("job_runs_on_its_schedule_and_on_request_and_its_failure_is_reported") {
-        return;
-    }
     let cluster = TestCluster::new(1, 1).await.unwrap();
     let swarm = async |arguments: &[&str]| {
         let output = run_swarm(&cluster.nodes[0], arguments, "").await.unwrap();

@@ -139,11 +139,10 @@ async fn processes_are_updated_in_each_order() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn containers_are_updated_in_each_order() {
     let test = "containers_are_updated_in_each_order";
-    if !sample::is_left_out(test) {
-        test_rolling_updates(TestRuntime::Docker, test).await;
-    }
+    test_rolling_updates(TestRuntime::Docker, test).await;
 }
 
 /// Checks that a failed update pauses or rolls back, depending on its failure action.
@@ -198,11 +197,10 @@ async fn failed_update_of_processes_pauses_or_rolls_back() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn failed_update_of_containers_pauses_or_rolls_back() {
     let test = "failed_update_of_containers_pauses_or_rolls_back";
-    if !sample::is_left_out(test) {
-        test_failed_updates(TestRuntime::Docker, test).await;
-    }
+    test_failed_updates(TestRuntime::Docker, test).await;
 }
 
 #[tokio::test]
@@ -411,11 +409,10 @@ async fn update_of_processes_continues_after_leader_loss() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn update_of_containers_continues_after_leader_loss() {
     let test = "update_of_containers_continues_after_leader_loss";
-    if !sample::is_left_out(test) {
-        test_leader_loss(TestRuntime::Docker, test).await;
-    }
+    test_leader_loss(TestRuntime::Docker, test).await;
 }
 
 /// Kills the daemon of each node in turn and starts it again. The tasks keep running.
@@ -506,9 +503,8 @@ async fn processes_keep_running_when_their_daemon_restarts() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn containers_keep_running_when_their_daemon_restarts() {
     let test = "containers_keep_running_when_their_daemon_restarts";
-    if !sample::is_left_out(test) {
-        test_restarted_daemons(TestRuntime::Docker, test).await;
-    }
+    test_restarted_daemons(TestRuntime::Docker, test).await;
 }

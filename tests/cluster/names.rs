@@ -10,7 +10,6 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::engine::TestEngine;
 use harness::netns;
 use harness::node::NodeOptions;
-use harness::sample;
 use harness::services::{TestRuntime, TestSpec};
 use harness::skip::skipped;
 use serde_json::json;
@@ -190,11 +189,9 @@ fn page_service(name: &str, networks: &[&str], node: usize, cluster: &TestCluste
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks() {
     let test = "containers_on_different_hosts_reach_each_other_only_on_shared_networks";
-    if sample::is_left_out(test) {
-        return;
-    }
     let Some((hosts, engines)) = hosts_with_engines(3, test).await else { return };
     let with_engine = |(options, engine): (NodeOptions, &TestEngine)| {
         options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))

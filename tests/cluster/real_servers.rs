@@ -12,7 +12,6 @@ use std::time::Duration;
 use clients::ServerAddress;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::run;
-use harness::sample;
 use harness::services::{TestRuntime, TestSpec};
 use harness::skip::skipped;
 use serde_json::json;
@@ -95,12 +94,13 @@ async fn start_helper(cluster: &TestCluster, name: &str, network: &str, node: us
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn tasks_reach_nginx_postgres_and_redis_only_on_shared_networks() {
     let test = "tasks_reach_nginx_postgres_and_redis_only_on_shared_networks";
     if !nix::unistd::geteuid().is_root() {
         return skipped(test, "root", "only root can redirect connections in the kernel");
     }
-    if sample::is_left_out(test) || !servers::are_installed(test) {
+    if !servers::are_installed(test) {
         return;
     }
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();

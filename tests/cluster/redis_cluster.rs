@@ -7,7 +7,6 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster};
 use harness::engine::TestEngine;
 use harness::node::NodeOptions;
-use harness::sample;
 use harness::services::TestRuntime;
 use harness::skip::skipped;
 use serde_json::json;
@@ -29,11 +28,9 @@ struct RedisMember {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
     let test = "redis_cluster_forms_and_survives_the_loss_of_a_node";
-    if sample::is_left_out(test) {
-        return;
-    }
     if !Path::new("/usr/bin/redis-server").exists() {
         return skipped(test, "servers", "redis-server is not installed: run deploy/ci-dependencies.sh");
     }

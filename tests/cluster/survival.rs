@@ -82,10 +82,9 @@ async fn no_write_is_lost_if_the_leader_of_three_managers_is_killed() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn no_write_is_lost_if_the_leader_of_five_managers_is_killed() {
-    if !sample::is_left_out("no_write_is_lost_if_the_leader_of_five_managers_is_killed") {
-        test_killed_leaders(5, 20).await;
-    }
+    test_killed_leaders(5, 20).await;
 }
 
 #[tokio::test]

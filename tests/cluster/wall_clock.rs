@@ -3,7 +3,6 @@
 use harness::cluster::{SOON, TestCluster, options};
 use harness::faketime::wall_clock;
 use harness::loads::{LoadOptions, WriteLoad};
-use harness::sample;
 use model::identity::NodeIdentity;
 
 pub const MINUTE: i64 = 60;
@@ -38,11 +37,9 @@ pub fn identity_of(cluster: &TestCluster, index: usize) -> NodeIdentity {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn clock_jumps_do_not_affect_running_nodes() {
     let test = "clock_jumps_do_not_affect_running_nodes";
-    if sample::is_left_out(test) {
-        return;
-    }
     let mut clocks = Vec::new();
     for _ in 0..4 {
         let Some(clock) = wall_clock(test) else { return };

@@ -2,19 +2,9 @@
 //!
 //! `tests/README.md` lists these tests, and the tests that check all cases by default.
 
-use crate::skip;
-
 /// Returns `true` if `SWARM_TEST_FULL=1` is set.
 pub fn is_full() -> bool {
     std::env::var_os("SWARM_TEST_FULL").is_some_and(|value| value == "1")
-}
-
-/// Returns `true` if the whole test `test` is only part of a full run, and this is a default run. Reports it as skipped.
-pub fn is_left_out(test: &str) -> bool {
-    if !is_full() {
-        skip::report(test, "only part of a full run (SWARM_TEST_FULL=1)");
-    }
-    !is_full()
 }
 
 /// Returns the number of rounds for a test: `usual` by default, `full` in a full run.

@@ -13,11 +13,6 @@ pub fn skipped(test: &str, what: &str, reason: &str) {
         !required.split(',').any(|name| name.trim() == what),
         "{test} needs {what}, which {REQUIRE} lists as available: {reason}"
     );
-    report(test, &format!("no {what}: {reason}"));
-}
-
-/// Writes that `test` was skipped. Writes directly to stderr, because the test runner hides the output of `eprintln` if a
-/// test passes.
-pub fn report(test: &str, reason: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {test}: {reason}");
+    // The test runner hides the output of `eprintln` if a test passes.
+    let _ = writeln!(std::io::stderr(), "SKIPPED: {test}: no {what}: {reason}");
 }

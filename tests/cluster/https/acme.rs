@@ -200,9 +200,10 @@ async fn external_account_is_only_bound_once() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
     let test = "orders_survive_failures_the_loss_of_the_leader_and_a_restore";
-    if is_left_out(test) || !is_installed(test) {
+    if !is_installed(test) {
         return;
     }
     let mut cluster = start(3, 2).await;
@@ -247,9 +248,10 @@ async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn certificates_are_renewed_before_they_expire() {
     let test = "certificates_are_renewed_before_they_expire";
-    if is_left_out(test) || !is_installed(test) {
+    if !is_installed(test) {
         return;
     }
     let cluster = start(1, 1).await;
@@ -272,9 +274,10 @@ async fn certificates_are_renewed_before_they_expire() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn rate_limit_is_shown_and_no_request_is_sent_until_it_ends() {
     let test = "rate_limit_is_shown_and_no_request_is_sent_until_it_ends";
-    if is_left_out(test) || !is_installed(test) {
+    if !is_installed(test) {
         return;
     }
     if Command::new("nginx").arg("-v").output().is_err() {

@@ -39,8 +39,9 @@ const REQUESTS: [(&str, &str, u16, &str); 25] = [
 ];
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn published_examples_for_traefik_work_without_it() {
-    if is_left_out(TEST) || !is_installed(TEST) || !TestRuntime::Docker.is_available(TEST) {
+    if !is_installed(TEST) || !TestRuntime::Docker.is_available(TEST) {
         return;
     }
     let cluster = start(1, 1).await;

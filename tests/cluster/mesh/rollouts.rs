@@ -6,7 +6,6 @@ use std::process::Command;
 
 use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
-use harness::sample::is_left_out;
 use model::time::Clock;
 use serde_json::json;
 
@@ -37,9 +36,6 @@ async fn wait_for_version(cluster: &TestCluster, version: &str) {
 
 #[tokio::test]
 async fn rollouts_divide_the_traffic_and_withdraw_a_failing_version() {
-    if is_left_out("rollouts_divide_the_traffic_and_withdraw_a_failing_version") {
-        return;
-    }
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 1)).await.unwrap();
     swarm(&cluster, &format!("http --http-port {HTTP} --https-port {}", HTTP + 1), 0).await;
     let labels =

@@ -9,7 +9,6 @@ use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::TestTask;
 use harness::skip::skipped;
 use model::time::Clock;
@@ -28,9 +27,6 @@ pub(super) async fn swarm(cluster: &TestCluster, line: &str, code: i32) -> Strin
 
 #[tokio::test]
 async fn service_scales_to_zero_and_back_and_follows_its_requests() {
-    if is_left_out("service_scales_to_zero_and_back_and_follows_its_requests") {
-        return;
-    }
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 1)).await.unwrap();
     cluster.client(0).create_service(&web_service(1, PORT)).await.unwrap();
     swarm(&cluster, "service scale --auto 0..3 --requests 2 --idle 6s --cooldown 6s web", 0).await;
@@ -62,11 +58,9 @@ async fn service_scales_to_zero_and_back_and_follows_its_requests() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn scaling_and_rollouts_follow_queries_to_prometheus() {
     const TEST: &str = "scaling_and_rollouts_follow_queries_to_prometheus";
-    if is_left_out(TEST) {
-        return;
-    }
     let (folder, address) = (run::folder(), run::address());
     let mut server = tokio::process::Command::new("prometheus");
     server.args(["--config.file=/dev/null", &format!("--web.listen-address={address}")]);

@@ -8,7 +8,6 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::netns;
 use harness::node::NodeOptions;
-use harness::sample;
 use harness::services::TestRuntime;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -202,10 +201,8 @@ async fn blocked_tcp_port_is_reported_and_traffic_uses_quic() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn hanging_traffic_process_is_replaced_and_node_without_daemon_is_down_after_30_s() {
-    if sample::is_left_out("hanging_traffic_process_is_replaced_and_node_without_daemon_is_down_after_30_s") {
-        return;
-    }
     let mut cluster = start(options(1, 2)).await;
     let door = published_address(&cluster, ENTRY, WEB);
     let hanging = wait_for_processes(&cluster, ENTRY, 1).await;

@@ -14,7 +14,6 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::docker::ProgramOutput;
 use harness::run;
-use harness::sample;
 use harness::services::{TestRuntime, TestSpec};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -150,10 +149,7 @@ async fn expect_values(cluster: &TestCluster, value: &str) {
     }
 }
 
-async fn test_rotation(order: &str, test: &str) {
-    if sample::is_left_out(test) {
-        return;
-    }
+async fn test_rotation(order: &str) {
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
     let client = cluster.client(0);
     let (first, second) = (value(), value());
@@ -199,11 +195,13 @@ async fn test_rotation(order: &str, test: &str) {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn start_first_rotation_loses_no_request_and_rolls_back_a_bad_value() {
-    test_rotation("start-first", "start_first_rotation_loses_no_request_and_rolls_back_a_bad_value").await;
+    test_rotation("start-first").await;
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn stop_first_rotation_loses_no_request_and_rolls_back_a_bad_value() {
-    test_rotation("stop-first", "stop_first_rotation_loses_no_request_and_rolls_back_a_bad_value").await;
+    test_rotation("stop-first").await;
 }

@@ -5,7 +5,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use harness::sample::is_left_out;
 use harness::wait::wait_until;
 
 use super::machines::{Machines, NODES};
@@ -47,10 +46,8 @@ nslookup -type=a a.example | sed -n 's/^Address: //p'
 ";
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn fixed_addresses_work_on_every_node_and_host_settings_are_applied() {
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(machines) = Machines::start(TEST).await else { return };
     machines.import(NODES, "peer:1", Path::new(env!("CARGO_BIN_EXE_mesh-peer")), "", "[]").await;
     let docker = async |node: usize, arguments: &[&str]| {

@@ -8,7 +8,6 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::TestEngine;
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::{IMAGE, TestRuntime};
 use harness::skip::skipped;
 
@@ -75,8 +74,9 @@ async fn compose_up(engine: &TestEngine, folder: &Path) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn compose_project_is_imported_with_its_data_or_runs_again() {
-    if is_left_out(TEST) || !TestRuntime::Docker.is_available(TEST) {
+    if !TestRuntime::Docker.is_available(TEST) {
         return;
     }
     let (Some(engine), Some(other)) = tokio::join!(TestEngine::start(TEST), TestEngine::start(TEST)) else {

@@ -7,7 +7,6 @@ use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::TestEngine;
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::TestRuntime;
 use harness::wait::wait_until;
 use model::object::project::short_digest;
@@ -39,9 +38,10 @@ struct LargeFileCluster {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
     const TEST: &str = "large_file_bypasses_raft_and_survives_lost_managers_and_a_restore";
-    if is_left_out(TEST) || !TestRuntime::Docker.is_available(TEST) {
+    if !TestRuntime::Docker.is_available(TEST) {
         return;
     }
     let Some(engine) = TestEngine::start(TEST).await else { return };

@@ -10,7 +10,6 @@ use harness::cluster::{TestCluster, options};
 use harness::commands::run_swarm;
 use harness::engine::TestEngine;
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::{IMAGE, TestRuntime};
 use harness::wait::wait_until;
 use serde_json::Value;
@@ -115,11 +114,9 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() {
     const TEST: &str = "host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them";
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(mut test) = ProjectCluster::start(TEST).await else { return };
     // The nodes share their file system, but each daemon only sees its own threads in `/proc/self`.
     let (outside, worker) = (run::folder(), test.cluster.nodes[1].id().unwrap());

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use harness::cluster::SOON;
 use harness::run;
-use harness::sample::is_left_out;
 use harness::skip::skipped;
 use harness::wait::wait_until;
 
@@ -16,10 +15,8 @@ const TEST: &str = "example_of_traefik_reaches_all_replicas";
 const INSTALLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/clients/traefik/bin/traefik");
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn example_of_traefik_reaches_all_replicas() {
-    if is_left_out(TEST) {
-        return;
-    }
     let traefik = std::env::var_os("SWARM_TRAEFIK").map_or(INSTALLED.into(), PathBuf::from);
     if !traefik.exists() {
         return skipped(TEST, "traefik", &format!("{} does not exist", traefik.display()));

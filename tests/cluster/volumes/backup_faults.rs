@@ -3,7 +3,6 @@
 use std::fs;
 
 use harness::disk::{self, SmallDisk};
-use harness::sample::is_left_out;
 use harness::wait::wait_until;
 use model::random::{Random, SeededRandom};
 use serde_json::{Value, json};
@@ -13,11 +12,9 @@ use super::setup::VolumeCluster;
 use super::{LATER, running};
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
     const TEST: &str = "backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase";
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(mut test) = VolumeCluster::start(TEST, 3).await else { return };
     // The new data and the pause make the phases long enough to be observed.
     let script = "trap 'stop=1' INT; while [ -z \"$stop\" ]; do echo >>/shared/beats; sleep 0.1; done
@@ -98,9 +95,10 @@ async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
     const TEST: &str = "service_continues_after_a_full_disk_and_a_cancelled_command";
-    if is_left_out(TEST) || !disk::available(TEST) {
+    if !disk::available(TEST) {
         return;
     }
     let Some(test) = VolumeCluster::start(TEST, 1).await else { return };

@@ -5,7 +5,6 @@ use std::os::unix::fs::FileExt;
 
 use harness::commands::run_swarm;
 use harness::disk::{self, SmallDisk};
-use harness::sample::is_left_out;
 use harness::services::{TestSpec, TestTask};
 use harness::wait::wait_until;
 use serde_json::{Value, json};
@@ -48,11 +47,9 @@ async fn volumes_move_back_and_forth_and_changed_copies_are_kept() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn standby_update_only_transfers_the_changed_block() {
     const TEST: &str = "standby_update_only_transfers_the_changed_block";
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
     let service = test.service("head -c 8000000 /dev/urandom >/data/table; exec sleep 1000", vec![]);
     test.cluster
@@ -74,9 +71,6 @@ async fn standby_update_only_transfers_the_changed_block() {
 #[tokio::test]
 async fn standby_copy_is_recovered_with_the_announced_loss() {
     const TEST: &str = "standby_copy_is_recovered_with_the_announced_loss";
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(mut test) = VolumeCluster::start(TEST, 1).await else { return };
     // A pause must not make the task unhealthy.
     let health = json!({ "Test": ["CMD", "true"], "Interval": 1_000_000_000 });
@@ -136,11 +130,9 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn move_loses_nothing_if_any_node_is_killed_in_any_phase() {
     const TEST: &str = "move_loses_nothing_if_any_node_is_killed_in_any_phase";
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(mut test) = VolumeCluster::start(TEST, 3).await else { return };
     // The new data and the pause make each phase long enough to be observed.
     let service = test.counter("head -c 60000000 /dev/urandom >/data/blob; sleep 2", vec![]);
@@ -176,9 +168,10 @@ async fn move_loses_nothing_if_any_node_is_killed_in_any_phase() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn move_fails_safely_with_a_full_disk_or_an_anonymous_volume() {
     const TEST: &str = "move_fails_safely_with_a_full_disk_or_an_anonymous_volume";
-    if is_left_out(TEST) || !disk::available(TEST) {
+    if !disk::available(TEST) {
         return;
     }
     let Some(test) = VolumeCluster::start(TEST, 1).await else { return };

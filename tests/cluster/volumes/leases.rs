@@ -3,7 +3,6 @@
 use std::fs;
 
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::{TestRuntime, TestTask};
 use harness::wait::wait_until;
 use serde_json::json;
@@ -12,11 +11,9 @@ use super::LATER;
 use super::setup::VolumeCluster;
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn task_without_a_daemon_is_killed_before_its_replacement_starts() {
     const TEST: &str = "task_without_a_daemon_is_killed_before_its_replacement_starts";
-    if is_left_out(TEST) {
-        return;
-    }
     let Some(mut test) = VolumeCluster::start(TEST, 1).await else { return };
     // Both engines mount the same folder. The type makes the volume count as shared storage, and `bind` overrides it.
     let folder = run::folder().join("storage");

@@ -12,7 +12,6 @@ use std::time::Duration;
 use common::clock::SystemClock;
 use harness::cluster::{TestCluster, options};
 use harness::run;
-use harness::sample::is_left_out;
 use harness::services::{TestRuntime, TestSpec, TestTask};
 use harness::skip::skipped;
 use harness::wait::wait_until;
@@ -97,11 +96,9 @@ async fn postgres_under_load_loses_no_committed_row_in_a_move() {
 
 /// Uses the commands of the guide on a backup that was made under load.
 #[tokio::test]
+#[ignore = "takes long"]
 async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
     const TEST: &str = "postgres_is_restored_without_swarm_and_passes_amcheck";
-    if is_left_out(TEST) {
-        return;
-    }
     if !Path::new("/usr/lib/postgresql").exists() {
         return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
     }
@@ -149,11 +146,9 @@ async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
 
 /// Uses the commands of the guide, while another client is connected.
 #[tokio::test]
+#[ignore = "takes long"]
 async fn postgres_is_restored_from_its_dump() {
     const TEST: &str = "postgres_is_restored_from_its_dump";
-    if is_left_out(TEST) {
-        return;
-    }
     if !Path::new("/usr/lib/postgresql").exists() {
         return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
     }
@@ -181,11 +176,9 @@ async fn postgres_is_restored_from_its_dump() {
 }
 
 #[tokio::test]
+#[ignore = "takes long"]
 async fn idle_postgres_stops_and_starts_for_the_next_client() {
     const TEST: &str = "idle_postgres_stops_and_starts_for_the_next_client";
-    if is_left_out(TEST) {
-        return;
-    }
     if !Path::new("/usr/lib/postgresql").exists() {
         return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
     }

@@ -27,7 +27,7 @@ impl TestS3Server {
     pub fn is_available(test: &str) -> bool {
         let is_found = std::process::Command::new("weed").arg("version").output().is_ok();
         if !is_found {
-            skipped(test, "servers", "SeaweedFS is not installed: run deploy/ci-dependencies.sh");
+            skipped(test, "seaweedfs", "SeaweedFS is not installed: run deploy/ci-dependencies.sh");
         }
         is_found
     }

@@ -22,7 +22,7 @@ pub const ENGINE: &str = "/var/run/docker.sock";
 pub fn skip(test: &str, reason: &str) {
     // Write directly to stderr, because the test harness captures the output of `eprintln` and hides it if the test
     // passes.
-    let _ = writeln!(std::io::stderr(), "\nSKIPPED {test}: {reason}\n");
+    let _ = writeln!(std::io::stderr(), "\nSKIPPED: {test}: {reason}\n");
 }
 
 /// Prepares a `docker` command without this machine's own Docker settings.
