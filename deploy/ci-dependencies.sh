@@ -17,9 +17,8 @@
 # gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
 # seaweedfs  S3 server for backups of volumes (the program weed); only installed if micromamba is available
 # cargo-deny licences, bans and sources of the dependencies
-#
-# This script does not install the docker command and the Docker Engine (dockerd). Tests that need them print SKIPPED if
-# they are missing.
+# docker.io  the docker command and the Docker Engine, which this script starts if necessary
+# openssl    creates a certificate for the commands of the guide
 set -euo pipefail
 
 # Oldest and newest version that were tested with deny.toml.
@@ -28,6 +27,8 @@ cargo_deny_version=0.20.2
 
 missing=()
 need() { command -v "$1" >/dev/null 2>&1 || missing+=("$2"); }
+need dockerd docker.io
+need openssl openssl
 need ip iproute2
 need faketime faketime
 need mount mount
@@ -61,6 +62,11 @@ if [ ${#missing[@]} -gt 0 ]; then
   "${as_root[@]}" apt-get -qq update
   # RUNLEVEL=1 prevents installed services from starting. Tests start the servers that they need on their own ports.
   "${as_root[@]}" env RUNLEVEL=1 apt-get -qq install --yes --no-install-recommends "${missing[@]}" >/dev/null
+fi
+
+if ! docker info >/dev/null 2>&1; then
+  service docker start || true # the engine may already be starting
+  timeout 120 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done' || docker info
 fi
 
 if ! command -v weed >/dev/null 2>&1 && command -v micromamba >/dev/null 2>&1; then
