@@ -1,0 +1,36 @@
+//! G12: if a service does not work, or its data is not protected as requested, `doctor` says so within a minute.
+
+use std::time::Duration;
+
+use super::{ClusterReport, GuaranteeChecks, Violation, violated};
+use crate::program::Rows;
+
+pub const REPORT_TIME: Duration = Duration::from_secs(60);
+
+pub(super) fn check(
+    checks: &GuaranteeChecks,
+    report: &ClusterReport,
+    disks: &[Rows],
+) -> Result<(), Violation> {
+    let GuaranteeChecks { facts, requests, data, .. } = checks;
+    if report.has_problems {
+        return Ok(());
+    }
+    for service in &report.services {
+        if service.replicas > 0 && facts.downtime(&service.name) > REPORT_TIME {
+            return violated("G12: no problem is reported, but a service has no working task", &service.name);
+        }
+        let is_silent =
+            facts.now - requests.answered_at > REPORT_TIME && requests.failed_at > requests.answered_at;
+        if service.name.ends_with("_web") && is_silent {
+            return violated("G12: no problem is reported, but all requests fail", &service.name);
+        }
+    }
+    for database in facts.working("db") {
+        let Ok(interval) = humantime::parse_duration(database.variable("COPY")) else { continue };
+        if data.lacks_copy(database, disks, facts.now - interval - REPORT_TIME) {
+            return violated("G12: no problem is reported, but rows have no standby copy", database);
+        }
+    }
+    Ok(())
+}

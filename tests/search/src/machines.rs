@@ -1,0 +1,97 @@
+//! What users and faults can do with machines. Simulated and real machines implement the same trait.
+
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use crate::program::{Rows, RunningProgram};
+
+/// Number of machines. The last one is always a worker, and its users are operators.
+pub const NODES: usize = 4;
+/// Time between two requests of the clients.
+pub const MOMENT: Duration = Duration::from_millis(250);
+/// Size of a jump of a clock.
+pub const CLOCK_JUMP: Duration = Duration::from_secs(300);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum MachineFault {
+    /// All programs of the machine end.
+    Crash,
+    /// Only the daemon ends.
+    KillDaemon,
+    /// The machine cannot reach the others.
+    Cut,
+    /// The engine does not respond, but its containers run.
+    KillEngine,
+    /// The daemon only runs now and then.
+    Slow,
+    ClockAhead,
+    ClockBehind,
+}
+
+/// Where the parts of a machine are.
+pub struct MachineLayout {
+    pub address: IpAddr,
+    pub socket: PathBuf,
+    pub state: PathBuf,
+    /// The engine's folder with one folder for each volume.
+    pub volumes: PathBuf,
+}
+
+pub trait SearchMachines {
+    fn layout(&self, node: usize) -> MachineLayout;
+
+    /// Returns the folder in which users work.
+    fn project(&self) -> PathBuf;
+
+    /// Returns the settings that each service in a Compose file needs on these machines.
+    fn service_settings(&self) -> serde_json::Value;
+
+    /// Returns the time since 1970, according to a correct clock.
+    fn now(&self) -> Duration;
+
+    /// Lets `MOMENT` pass.
+    fn pass_moment(&mut self) -> anyhow::Result<()>;
+
+    fn begin(&mut self, node: usize, fault: MachineFault) -> anyhow::Result<()>;
+
+    fn end(&mut self, node: usize, fault: MachineFault) -> anyhow::Result<()>;
+
+    /// Deletes the ended containers and the unused volumes, without telling Swarm.
+    fn prune(&mut self, node: usize) -> anyhow::Result<()>;
+
+    /// Deletes the containers and volumes of a crashed machine.
+    fn replace_engine_disk(&mut self, node: usize) -> anyhow::Result<()>;
+
+    /// Returns the running containers of all engines.
+    fn programs(&mut self) -> Vec<RunningProgram>;
+
+    /// Writes a row to a database. If it acknowledges the row, returns all of its rows.
+    fn add_row(&mut self, database: &RunningProgram, row: u64) -> Option<Rows>;
+
+    fn connect(&self, node: usize, port: u16) -> io::Result<TcpStream>;
+}
+
+pub fn hostname(node: usize) -> String {
+    format!("n{}", node + 1)
+}
+
+/// Sends a request such as `GET /info`. The server closes the connection after its response.
+pub fn send_request(socket: &Path, request: &str) -> io::Result<UnixStream> {
+    let mut stream = UnixStream::connect(socket)?;
+    stream.write_all(format!("{request} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+    Ok(stream)
+}
+
+/// Returns the body of the response to `send_request`.
+pub fn read_response(mut stream: UnixStream) -> io::Result<String> {
+    let mut response = String::new();
+    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    stream.read_to_string(&mut response)?;
+    match response.split_once("\r\n\r\n") {
+        Some((head, body)) if head.starts_with("HTTP/1.0 2") => Ok(body.into()),
+        _ => Err(io::Error::other(response)),
+    }
+}

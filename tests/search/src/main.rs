@@ -1,0 +1,69 @@
+//! Searches for counterexamples to the guarantees, with random users and faults. `tests/search/README.md` explains its use.
+//!
+//! - `campaign`: runs many scenarios. `generate`: writes one. `reduce`: shortens one that fails.
+//! - `run`: plays one. `steps`: what its lines mean. `application`, `client`, `program`: the stack and its clients.
+//! - `check`: the guarantees.
+//! - `machines`: the interface of `simulated` and `real`.
+
+mod application;
+mod campaign;
+mod check;
+mod client;
+mod generate;
+mod machines;
+mod program;
+mod real;
+mod reduce;
+mod run;
+mod simulated;
+mod steps;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use self::machines::SearchMachines;
+
+/// Search for counterexamples to the guarantees of Swarm (needs root)
+#[derive(Parser)]
+pub struct SearchOptions {
+    /// Play these scenarios instead of random ones
+    scenarios: Vec<PathBuf>,
+    /// Use real daemons, engines and databases, in real time
+    #[arg(long)]
+    real: bool,
+    /// First seed
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Start further seeds for this time [default: one seed]
+    #[arg(long, value_parser = humantime::parse_duration, conflicts_with = "scenarios")]
+    time: Option<std::time::Duration>,
+    /// Continue after a counterexample, instead of reducing it
+    #[arg(long)]
+    keep_going: bool,
+    /// Directory for the counterexamples and their logs
+    #[arg(long, default_value = "target/search")]
+    out: PathBuf,
+    /// Play the scenario on standard input in this process, and print the outcome
+    #[arg(long, hide = true)]
+    play: bool,
+}
+
+fn main() -> anyhow::Result<ExitCode> {
+    // Simulated daemons start this program as the guard of a lease. It only has to keep the file locked.
+    if std::env::args().nth(1).as_deref() == Some(worker::lease::guard::ENTRY) {
+        simulated::kernel::sleep_forever();
+    }
+    let options = SearchOptions::parse();
+    if !options.play {
+        return campaign::run(&options);
+    }
+    let steps = campaign::parse(&std::io::read_to_string(std::io::stdin())?);
+    let machines: Box<dyn SearchMachines> = match options.real {
+        true => Box::new(real::RealMachines::start()?),
+        false => Box::new(simulated::SimulatedMachines::start()?),
+    };
+    println!("{}", serde_json::to_string(&run::ScenarioRun::play(machines, &steps))?);
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,145 @@
+//! Steps about the cluster and its machines.
+
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use anyhow::ensure;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+
+use super::OPERATOR_NODE;
+use crate::check::DataPermit;
+use crate::machines::{MOMENT, MachineFault, NODES, hostname, read_response, send_request};
+use crate::run::ScenarioRun;
+
+/// How long an admin repeats a command that must succeed, and the pause between the attempts.
+const PATIENCE: Duration = Duration::from_secs(120);
+const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
+
+impl ScenarioRun {
+    pub(super) fn create_cluster(&mut self, managers: usize) -> anyhow::Result<()> {
+        self.checks.facts.managers = managers;
+        self.wait(MOMENT)?; // the daemons create their sockets
+        self.insist(0, &format!("init {}", self.address_options(0)))?;
+        (1..NODES).try_for_each(|node| self.join(node, 0))
+    }
+
+    pub(super) fn drain(&mut self, user: usize, node: usize) -> anyhow::Result<()> {
+        self.checks.facts.drained.insert(node);
+        self.checks.facts.had_obstacle = true;
+        self.checks.data.permits.push(DataPermit::LostNode);
+        self.swarm(user, &format!("node update --availability drain {}", hostname(node))).map(drop)
+    }
+
+    pub(super) fn activate(&mut self, user: usize) -> anyhow::Result<()> {
+        for node in self.checks.facts.drained.clone() {
+            if self.swarm(user, &format!("node update --availability active {}", hostname(node)))?.succeeded {
+                self.checks.facts.drained.remove(&node);
+            }
+        }
+        Ok(())
+    }
+
+    /// A machine has one fault at a time.
+    pub(super) fn begin_fault(&mut self, node: usize, fault: MachineFault) -> anyhow::Result<()> {
+        if self.checks.facts.faults.contains_key(&node) {
+            return Ok(());
+        }
+        self.count("faults");
+        self.log(format_args!("  {fault:?} on {}", hostname(node)));
+        self.checks.facts.begin_fault(node, fault);
+        self.checks.data.permits.push(DataPermit::LostNode);
+        self.machines.begin(node, fault)
+    }
+
+    pub(super) fn end_fault(&mut self, node: usize) -> anyhow::Result<()> {
+        let Some(fault) = self.checks.facts.faults.remove(&node) else { return Ok(()) };
+        self.checks.facts.disturb();
+        self.machines.end(node, fault)
+    }
+
+    /// The machine loses the state of its daemon, keeps its volumes, and joins again as the guide describes.
+    pub(super) fn reinstall(&mut self, node: usize) -> anyhow::Result<()> {
+        let facts = &self.checks.facts;
+        let other = (0..facts.managers).find(|other| *other != node);
+        let Some(manager) = other.filter(|_| facts.faults.is_empty()) else { return Ok(()) };
+        self.begin_fault(node, MachineFault::Crash)?;
+        std::fs::remove_dir_all(self.machines.layout(node).state)?;
+        // An earlier backup of the cluster does not know the new identity of the machine.
+        let _ = std::fs::remove_file(self.machines.project().join("cluster.backup"));
+        let name = hostname(node);
+        self.insist(manager, &format!("node update --role worker {name}"))?;
+        self.insist(manager, &format!("node rm --force {name}"))?;
+        self.end_fault(node)?;
+        self.join(node, manager)?;
+        self.swarm(manager, &format!("volume recover --all --node {name}")).map(drop)
+    }
+
+    pub(super) fn back_up_cluster(&mut self, user: usize) -> anyhow::Result<()> {
+        let _ = std::fs::remove_file(self.machines.project().join("cluster.backup")); // the first backup has no predecessor
+        self.write_file("passphrase", "correct horse battery staple")?;
+        self.swarm(user, "backup --passphrase-file passphrase cluster.backup").map(drop)
+    }
+
+    pub(super) fn restore_cluster(&mut self) -> anyhow::Result<()> {
+        let facts = &self.checks.facts;
+        if facts.managers > 1
+            || !facts.has_quorum()
+            || !self.machines.project().join("cluster.backup").exists()
+        {
+            return Ok(());
+        }
+        self.checks.cluster_restored();
+        self.insist(0, "leave --force")?;
+        self.insist(
+            0,
+            &format!("restore --passphrase-file passphrase {} cluster.backup", self.address_options(0)),
+        )?;
+        self.checks.facts.disturb();
+        Ok(())
+    }
+
+    /// Sends a request to the API of a node, like a Docker client.
+    pub(super) fn get(&mut self, node: usize, path: &str) -> anyhow::Result<serde_json::Value> {
+        let stream = send_request(&self.machines.layout(node).socket, &format!("GET {path}"))?;
+        let deadline = self.machines.now() + PATIENCE;
+        while poll(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLHUP)], PollTimeout::ZERO)? == 0 {
+            ensure!(self.machines.now() < deadline, "no response to GET {path}");
+            self.wait(MOMENT)?;
+        }
+        Ok(serde_json::from_str(&read_response(stream)?)?)
+    }
+
+    fn join(&mut self, node: usize, manager: usize) -> anyhow::Result<()> {
+        let role = if node < self.checks.facts.managers { "manager" } else { "worker" };
+        let token = self.insist(manager, &format!("join-token -q {role}"))?;
+        let remote = self.machines.layout(manager).address;
+        self.insist(
+            node,
+            &format!("join --token {} {} {remote}:2377", token.trim(), self.address_options(node)),
+        )?;
+        if node == OPERATOR_NODE {
+            self.insist(
+                manager,
+                &format!("node update --label-add swarm.access=operator {}", hostname(node)),
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a command until it succeeds, for example after the election of a leader. Returns its output.
+    fn insist(&mut self, node: usize, line: &str) -> anyhow::Result<String> {
+        let deadline = self.machines.now() + PATIENCE;
+        loop {
+            let output = self.swarm(node, line)?;
+            if output.succeeded {
+                return Ok(output.text);
+            }
+            ensure!(self.machines.now() < deadline, "swarm {line}: {}", output.text);
+            self.wait(ATTEMPT_PAUSE)?;
+        }
+    }
+
+    fn address_options(&self, node: usize) -> String {
+        format!("--listen-addr {0} --advertise-addr {0}", self.machines.layout(node).address)
+    }
+}

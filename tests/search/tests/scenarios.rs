@@ -1,0 +1,60 @@
+//! Plays the written scenarios in the simulation. Random seeds are no tests, because any run can find something new.
+
+use std::process::Command;
+
+use harness::skip::skipped;
+
+fn search(name: &str, options: &[&str]) -> Option<(bool, String)> {
+    if let Err(reason) = harness::netns::available() {
+        skipped(name, "namespaces", &reason);
+        return None;
+    }
+    let out = harness::run::folder();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_search"));
+    command
+        .arg(format!("{}/scenarios/{name}.txt", env!("CARGO_MANIFEST_DIR")))
+        .args(options)
+        .arg("--out")
+        .arg(&out);
+    let output = command.env("SWARM_BIN", harness::binary::swarm()).output().unwrap();
+    let log = std::fs::read(out.join(format!("{name}.log"))).unwrap_or_default();
+    Some((
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr, log].concat()).into(),
+    ))
+}
+
+fn passes(name: &str, options: &[&str]) {
+    if let Some((has_passed, output)) = search(name, &[options, &["--keep-going"]].concat()) {
+        assert!(has_passed, "{output}");
+    }
+}
+
+#[test]
+fn no_row_is_lost_in_any_fault() {
+    passes("every-fault", &[]);
+}
+
+#[test]
+#[ignore = "takes long"]
+fn no_row_is_lost_in_any_fault_of_real_machines() {
+    passes("every-fault", &["--real"]);
+}
+
+#[test]
+fn task_leaves_its_deleted_volume_after_a_recovery() {
+    passes("recover-after-prune", &[]);
+}
+
+#[test]
+fn anonymous_volume_has_one_writer_if_its_stack_is_deployed_again() {
+    passes("anonymous-volume-deployed-again", &[]);
+}
+
+#[test]
+fn counterexample_is_found_and_reduced() {
+    let Some((has_passed, output)) = search("two-writers", &[]) else { return };
+    let reduced =
+        "same data\nmanagers 1\nservice db data=volume replicas=2 swarm.volume.writers=many\ndeploy\nwait";
+    assert!(!has_passed && output.contains("# G3: ") && output.contains(reduced), "{output}");
+}
