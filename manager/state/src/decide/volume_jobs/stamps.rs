@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::object::VolumeCopy;
 use model::object::data_stamp::{DataStamp, ExpectedData, StampChange};
-use model::object::volume_job::{VolumeJob, VolumeJobKind};
+use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::time::Timestamp;
 
 use super::StoredJob;
@@ -12,16 +12,24 @@ use super::backup::uses_command;
 
 /// Reserves new generations for an attempt that begins.
 pub(super) fn reserve(stored: &mut StoredJob, now: Timestamp) {
-    record_issued(stored);
+    record_failure(stored);
     if !matches!(stored.job.kind, VolumeJobKind::Backup { .. }) {
         let generations = stored.copies.iter().map(|copy| copy.expected.next_generation(now));
         stored.job.generation = generations.max().unwrap_or_default();
     }
 }
 
+/// An attempt that has not stopped the tasks has not retired its source. It may have failed because the source was already
+/// retired, by a move that a restored cluster does not know. A higher issued generation would let tasks start with this source.
+pub(super) fn record_failure(stored: &mut StoredJob) {
+    if stored.job.phase != VolumeJobPhase::Copying {
+        record_issued(stored);
+    }
+}
+
 /// Marks the generations of an ended attempt as issued, whether or not its nodes have written them. After a failed move,
 /// tasks can then start with the retired source, which gets a higher generation than the unused copy on the target.
-pub(super) fn record_issued(stored: &mut StoredJob) {
+fn record_issued(stored: &mut StoredJob) {
     let job = &stored.job;
     for copy in stored.copies.iter_mut().filter(|_| job.generation > 0).map(Arc::make_mut) {
         copy.expected.issued = copy.expected.issued.max(job.generation.saturating_add(2));

@@ -118,7 +118,7 @@ pub fn advance(
     };
     match step {
         JobStep::Begin => stamps::reserve(&mut stored, now),
-        JobStep::Fail(_) => stamps::record_issued(&mut stored),
+        JobStep::Fail(_) => stamps::record_failure(&mut stored),
         JobStep::Finish { .. } => stamps::record_success(&mut stored),
         JobStep::Progress { .. }
         | JobStep::Stop
