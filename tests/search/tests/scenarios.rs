@@ -52,6 +52,16 @@ fn anonymous_volume_has_one_writer_if_its_stack_is_deployed_again() {
 }
 
 #[test]
+fn failed_job_does_not_revive_the_source_of_a_forgotten_move() {
+    passes("restored-cluster-fails-to-copy", &[]);
+}
+
+#[test]
+fn cancelled_task_leaves_no_record_of_data() {
+    passes("cancelled-task-has-no-data", &[]);
+}
+
+#[test]
 fn counterexample_is_found_and_reduced() {
     let Some((has_passed, output)) = search("two-writers", &[]) else { return };
     let reduced =

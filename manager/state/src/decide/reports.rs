@@ -110,7 +110,9 @@ impl PendingReports {
             let has_started = |state| state >= TaskState::Starting && state != TaskState::Rejected;
             let before = task.as_ref().map_or(TaskState::Running, |task| task.status.state);
             let has_new_data = task.as_ref().is_some_and(|task| task.status.data != next.data);
-            if (!has_started(before) && has_started(next.state))
+            // A task can be shut down before it had a container or a process.
+            let is_cancelled = next.state == TaskState::Shutdown && next.container.is_none();
+            if (!has_started(before) && has_started(next.state) && !is_cancelled)
                 || has_new_data
                 || next.changed_files.is_some()
             {
