@@ -196,8 +196,7 @@ impl StackDraft<'_> {
             // first change. This fails if a later proposal has written the same object. Revisions are never written
             // again, so the revision comes first.
             self.changes.insert(0, ProposedChange::StackRevision(ObjectWrite::create(revision)));
-            let surplus = (revisions.len() + 1).saturating_sub(STACK_REVISIONS_MAX);
-            self.changes.extend(revisions.iter().take(surplus).map(|revision| remove_revision(revision)));
+            self.changes.extend(remove_surplus(&revisions));
         }
         self.check_size()?;
         if options.dry_run || (options.ask && !self.result.questions.is_empty()) {
@@ -257,4 +256,17 @@ impl StackDraft<'_> {
 
 pub fn remove_revision(revision: &StackRevision) -> ProposedChange {
     ProposedChange::StackRevision(ObjectWrite::Remove { id: revision.id, read_at: revision.meta.version })
+}
+
+/// Makes room for one more revision. Keeps the last one that has worked, and its successor, which records this fact.
+fn remove_surplus(revisions: &[&Arc<StackRevision>]) -> Vec<ProposedChange> {
+    let working = revisions.windows(2).rfind(|pair| !pair[1].follows_failure && !pair[1].follows_unfinished);
+    let is_kept = |revision: &StackRevision| working.into_iter().flatten().any(|kept| kept.id == revision.id);
+    let surplus = (revisions.len() + 1).saturating_sub(STACK_REVISIONS_MAX);
+    revisions
+        .iter()
+        .filter(|revision| !is_kept(revision))
+        .take(surplus)
+        .map(|revision| remove_revision(revision))
+        .collect()
 }
