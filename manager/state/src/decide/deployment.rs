@@ -14,10 +14,10 @@ use model::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskSt
 use model::policy::data::{LostDataPolicy, lost_data_policy};
 
 use super::context::ServiceContext;
-use super::failure;
 use super::pass::PlanningPass;
 use super::revisions::{is_version, undone_revisions};
 use super::up_to_date::{SpecComparison, compare};
+use super::{failure, place};
 use crate::store::Tables;
 
 /// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of
@@ -154,7 +154,10 @@ fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     tables.tasks_of_service(service.id).filter(|task| may_have_started(task)).any(|task| {
         let is_newer = task.spec > target.number || task.spec == service.current.number;
         let spec = service.spec_at(task.spec).filter(|_| is_newer);
-        spec.is_some_and(|spec| has_data(spec) && compare(&target.spec, spec) == SpecComparison::Different)
+        spec.is_some_and(|spec| {
+            (has_data(spec) || place::has_anonymous_volumes(tables, service))
+                && compare(&target.spec, spec) == SpecComparison::Different
+        })
     })
 }
 

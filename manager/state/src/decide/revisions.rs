@@ -59,12 +59,14 @@ pub fn is_unfinished_revision(tables: &Tables, revision: &StackRevision, now: Ti
     })
 }
 
-/// Returns the revisions that an automatic rollback undoes, oldest first: the newest revision, and the unfinished ones that
-/// it has replaced. If no revision was ever finished, only the newest one is undone.
+/// Returns the revisions that an automatic rollback undoes, oldest first: the newest revision, and the unfinished and failed
+/// ones before it. If no revision has ever worked, only the newest one is undone.
 pub(super) fn undone_revisions<'a>(tables: &'a Tables, stack: &str) -> Vec<&'a Arc<StackRevision>> {
     let mut revisions = tables.revisions_of_stack(stack);
-    let first =
-        revisions.iter().rposition(|revision| !revision.follows_unfinished).filter(|first| *first > 0);
+    let first = revisions
+        .iter()
+        .rposition(|revision| !revision.follows_unfinished && !revision.follows_failure)
+        .filter(|first| *first > 0);
     revisions.split_off(first.unwrap_or(revisions.len().saturating_sub(1)))
 }
 

@@ -3,8 +3,10 @@
 //! Pure. Not here: the rollbacks of users, which are deployments and can also create and remove services.
 
 use model::object::ports::{PortConfig, PublishMode};
+use model::object::stack::STACK_LABEL;
 use model::object::{Service, ServiceSpec};
 
+use super::up_to_date::has_same_program;
 use super::{deployment, failure};
 use crate::store::Tables;
 
@@ -15,7 +17,32 @@ pub(super) fn find(tables: &Tables, service: &Service, target: u64) -> Option<St
     if !irreversible.is_empty() {
         return Some(format!("the new version of {} may have changed data", irreversible.join(", ")));
     }
-    removed_service(tables, service).or_else(|| taken_port(tables, service, target))
+    removed_service(tables, service)
+        .or_else(|| taken_port(tables, service, target))
+        .or_else(|| wrong_target(service, target))
+}
+
+/// A rotation is no deployment, so the other services of the stack do not follow its rollback. It also retires the value with
+/// which the service has worked.
+fn wrong_target(service: &Service, target: u64) -> Option<String> {
+    let target = service.version_at(target).filter(|_| service.spec().labels.contains_key(STACK_LABEL))?;
+    let differs_from = |spec| !has_same_program(&without_values(&target.spec), &without_values(spec));
+    if service.update.as_ref().is_some_and(|update| update.started_by_rotation) {
+        return differs_from(service.spec())
+            .then(|| "the update before the rotation had not completed".into());
+    }
+    let working = service.last_working_version().filter(|_| !target.worked)?;
+    let is_skipped = working.at < target.at && differs_from(&working.spec);
+    is_skipped.then(|| {
+        "the last version that has worked has a secret or a setting that it may no longer use".into()
+    })
+}
+
+/// Removes the versions of secrets and configs.
+fn without_values(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    spec.task.container.references_mut().for_each(|(_, reference)| reference.version = 0);
+    spec
 }
 
 fn removed_service(tables: &Tables, service: &Service) -> Option<String> {

@@ -1,9 +1,10 @@
 //! An automatic rollback restores one revision, or pauses and says why. The tasks of `web:2` and `web:3` fail.
 
-use model::object::{ServiceMode, ServiceSpec};
+use model::object::{LocalData, NodeId, ServiceMode, ServiceSpec, VolumeCopy, VolumeCopyId};
 
 use super::unit::stack;
 use super::*;
+use crate::service::rules;
 
 fn deploy_all(requests: impl IntoIterator<Item = Value>) -> StackFixture {
     let mut fixture = StackFixture::with_node();
@@ -93,6 +94,51 @@ fn revision_with_an_unchanged_broken_service_has_not_worked() {
     };
     let mut fixture =
         deploy_all([stack("1", &json!({})), with_broken("5"), with_broken("6"), with_broken("7")]);
+    fixture.roll_back(None).unwrap();
+    assert_eq!(image(&fixture, "shop_web"), "web:1");
+}
+
+#[test]
+fn update_pauses_if_a_new_version_has_used_an_anonymous_volume() {
+    let mut fixture = deploy_all([stack("1", &json!({}))]);
+    let copy = VolumeCopy::new(VolumeCopyId(1), LocalData::anonymous("shop_other", 1), NodeId(1));
+    fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]);
+    fixture.deploy(stack("2", &json!({}))).unwrap();
+    fixture.settle();
+    let obstacle = fixture.service("shop_web").update.unwrap().rollback_obstacle;
+    assert_eq!(obstacle.unwrap(), "the new version of shop_other may have changed data");
+}
+
+#[test]
+fn rotation_during_a_failing_deployment_causes_no_partial_rollback() {
+    let mut fixture = deploy_all([stack("1", &json!({})), stack("5", &json!({}))]);
+    fixture.deploy(stack("2", &json!({}))).unwrap();
+    fixture.rotate("fresh");
+    fixture.settle();
+    assert_eq!([image(&fixture, "shop_web"), image(&fixture, "shop_other")], ["web:2", "other:2"]);
+
+    // Version 5 has the old value, and version 2 has never worked.
+    fixture.deploy(stack("3", &json!({}))).unwrap();
+    fixture.settle();
+    assert_eq!(image(&fixture, "shop_web"), "web:3");
+}
+
+#[test]
+fn rollback_skips_a_revision_of_which_a_user_has_undone_one_service() {
+    let mut fixture = deploy_all([stack("1", &json!({})), stack("5", &json!({}))]);
+    fixture.roll_back_service(rules::RequestedSpec::RollBack).unwrap();
+    (0..4).for_each(|_| fixture.settle());
+    fixture.deploy(stack("2", &json!({}))).unwrap();
+    (0..4).for_each(|_| fixture.settle());
+    assert_eq!([image(&fixture, "shop_web"), image(&fixture, "shop_other")], ["web:1", "other:1"]);
+}
+
+#[test]
+fn unfinished_revisions_do_not_displace_the_one_that_has_worked() {
+    let mut fixture = deploy_all([stack("1", &json!({}))]);
+    for tag in 10..25 {
+        fixture.deploy(stack(&tag.to_string(), &json!({}))).unwrap();
+    }
     fixture.roll_back(None).unwrap();
     assert_eq!(image(&fixture, "shop_web"), "web:1");
 }

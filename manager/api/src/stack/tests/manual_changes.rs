@@ -8,11 +8,11 @@ use crate::payload::rotation::{self, PayloadRotation};
 use crate::service::rules::{self, RequestedSpec};
 
 impl StackFixture {
-    fn rotate(&mut self, value: &str) {
+    pub(super) fn rotate(&mut self, value: &str) {
         let tables = self.store.snapshot();
         let secret = tables.payload_by_name(PayloadKind::Secret, "shop_key").expect("the secret exists");
         let data = SensitiveBytes::new(value.into());
-        self.write(rotation::step(&tables, secret, &data, &PayloadRotation::default(), NOW).unwrap().0);
+        self.write(rotation::step(&tables, secret, &data, &PayloadRotation::default(), self.now).unwrap().0);
     }
 
     /// Returns the value that new tasks of `shop_web` get.
@@ -23,9 +23,10 @@ impl StackFixture {
         String::from_utf8_lossy(secret.version(reference.version).unwrap().data.reveal()).into()
     }
 
-    fn roll_back_service(&mut self, wanted: RequestedSpec) -> Result<(), ApiError> {
+    pub(super) fn roll_back_service(&mut self, wanted: RequestedSpec) -> Result<(), ApiError> {
         let web = self.service("shop_web");
-        self.run(|tables, _| Ok((vec![rules::update(tables, &web, None, wanted, NOW)?], ())))
+        let now = self.now;
+        self.run(|tables, _| Ok((vec![rules::update(tables, &web, None, wanted, now)?], ())))
     }
 }
 
