@@ -37,7 +37,7 @@ const SERVICES: [(&str, &[&str]); 2] = [
     ),
 ];
 
-const COMMANDS: [&str; 24] = [
+const COMMANDS: [&str; 25] = [
     "service web quality={good|slow}; deploy",
     "service web quality={good|errors|deaf|crash|missing}; deploy",
     "service db quality={good|good|crash|missing}; deploy",
@@ -59,6 +59,7 @@ const COMMANDS: [&str; 24] = [
     "{release|cancel}",
     "backup; PAUSE; ACTION; restore",
     "backup-cluster; ACTION; restore-cluster",
+    "restore-cluster",
     "prune NODE",
     "vault; operator attack {update|volume|secret|bind|capability|clone|disarm}",
     "note; {replace-disk|reinstall} NODE",

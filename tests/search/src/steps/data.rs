@@ -5,11 +5,11 @@ use crate::machines::MachineFault;
 use crate::run::ScenarioRun;
 
 impl ScenarioRun {
-    /// Returns `true` if the command may have had an effect. During a fault, it can also have one if it fails.
+    /// Returns `true` if the command may have had an effect. Only a refusal is known to have none.
     pub(super) fn volume_command(&mut self, user: usize, verb: &str, options: &str) -> anyhow::Result<bool> {
         let Some(volume) = self.volume_name() else { return Ok(false) };
         let output = self.swarm(user, &format!("volume {verb} {volume} {options}"))?;
-        Ok(output.succeeded || !self.checks.facts.is_steady())
+        Ok(!output.text.contains("Error response from daemon") || output.text.contains("unknown outcome"))
     }
 
     pub(super) fn recover(&mut self, user: usize, node: Option<&str>) -> anyhow::Result<()> {
@@ -37,6 +37,9 @@ impl ScenarioRun {
     }
 
     pub(super) fn restore_volume(&mut self, user: usize) -> anyhow::Result<()> {
+        if !self.machines.project().join("backup.key").exists() {
+            return Ok(());
+        }
         self.select_data(user, DataPermit::Older, "restore", "-d --target default --key-file backup.key")
     }
 
