@@ -13,6 +13,8 @@ mod jobs;
 mod requests;
 mod rollbacks;
 mod sharing;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 
