@@ -16,7 +16,9 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         let mut found = ineffective_labels(service.spec(), view.tables.cluster().map(|cluster| &**cluster));
         let anonymous = view.tables.tasks_of_service(service.id).filter(|task| task.should_run());
         let paths = anonymous.flat_map(|task| task.status.data.iter().flat_map(|data| data.anonymous.keys()));
-        let hidden = paths.filter(|path| is_inside_protected_volume(service.spec(), path));
+        // A label of the service requests a standby copy of all its data.
+        let copies_all = || copy_interval(service.spec(), &LocalData::anonymous(service.name(), 1)).is_some();
+        let hidden = paths.filter(|path| copies_all() || is_inside_protected_volume(service.spec(), path));
         found.extend(hidden.map(|path| IneffectiveLabel::AnonymousVolume { path: path.clone() }));
         found.extend(
             folders_next_to_standby(view.tables, service).map(|path| IneffectiveLabel::NodeFolder { path }),
@@ -62,13 +64,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volume_of_the_image_inside_a_protected_volume_is_reported() {
-        for (path, is_reported) in [("/pg/data", true), ("/pgdata", false)] {
+    fn volume_of_the_image_that_lacks_the_requested_copy_is_reported() {
+        #[rustfmt::skip]
+        let cases = [ // path, the label belongs to the service, is reported
+            ("/pg/data", false, true),
+            ("/pgdata",  false, false),
+            ("/pgdata",  true,  true),
+        ];
+        for (path, is_on_service, is_reported) in cases {
             let mut view = TestView::new(1, 0);
             let labels = [("swarm.copy".into(), "5m".into())].into();
             let mut spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };
             spec.task.container.mounts =
                 vec![Mount { source: "data".into(), target: "/pg".into(), ..Mount::default() }];
+            if !is_on_service {
+                spec.task.container.mounts[0].volume.get_or_insert_default().labels =
+                    std::mem::take(&mut spec.labels);
+            }
             view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, ago(5)))));
             let mut task = Task::new(TaskId(1), ServiceId(1), TaskSlot::Number(1), 1, TaskState::Running);
             let anonymous = [(path.into(), "0a1b".into())].into();
