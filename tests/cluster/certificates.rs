@@ -247,7 +247,7 @@ fn interruptions_per_node(cluster: &TestCluster, stay: &[usize]) -> Vec<usize> {
 /// Uses certificates that are valid for 20 s. Renewals interrupt nothing. A node that was down until its certificate
 /// expired keeps its identity when it returns, and does not affect the other nodes.
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn renewal_and_expiry_of_certificates_interrupt_nothing() {
     let nodes = options(3, 2).into_iter().map(|node| {
         node.with_argument("--lab")

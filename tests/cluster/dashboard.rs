@@ -62,7 +62,7 @@ async fn overview_shows_an_update_and_a_killed_node_and_works_with_the_keyboard(
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn actions_and_lost_connections_work() {
     let test = "actions_and_lost_connections_work";
     let Some(mut browser) = Browser::start(test).await else { return };

@@ -158,7 +158,7 @@ async fn routes_work_on_every_node_and_lose_no_request_during_an_update() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
     let cluster = start(1, 0).await;
     let (root, (chain, key)) = (run::folder().join("root.pem"), certificate("good"));
@@ -188,7 +188,7 @@ async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn traefik_route_is_served_next_to_ten_thousand_idle_connections() {
     let files = nix::sys::resource::Resource::RLIMIT_NOFILE;
     let (_, files_max) = nix::sys::resource::getrlimit(files).unwrap();

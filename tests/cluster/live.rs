@@ -139,7 +139,7 @@ async fn processes_are_updated_in_each_order() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn containers_are_updated_in_each_order() {
     let test = "containers_are_updated_in_each_order";
     test_rolling_updates(TestRuntime::Docker, test).await;
@@ -197,7 +197,7 @@ async fn failed_update_of_processes_pauses_or_rolls_back() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn failed_update_of_containers_pauses_or_rolls_back() {
     let test = "failed_update_of_containers_pauses_or_rolls_back";
     test_failed_updates(TestRuntime::Docker, test).await;
@@ -409,7 +409,7 @@ async fn update_of_processes_continues_after_leader_loss() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn update_of_containers_continues_after_leader_loss() {
     let test = "update_of_containers_continues_after_leader_loss";
     test_leader_loss(TestRuntime::Docker, test).await;
@@ -503,7 +503,7 @@ async fn processes_keep_running_when_their_daemon_restarts() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn containers_keep_running_when_their_daemon_restarts() {
     let test = "containers_keep_running_when_their_daemon_restarts";
     test_restarted_daemons(TestRuntime::Docker, test).await;

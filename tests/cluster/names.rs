@@ -189,7 +189,7 @@ fn page_service(name: &str, networks: &[&str], node: usize, cluster: &TestCluste
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks() {
     let test = "containers_on_different_hosts_reach_each_other_only_on_shared_networks";
     let Some((hosts, engines)) = hosts_with_engines(3, test).await else { return };

@@ -94,7 +94,7 @@ async fn start_helper(cluster: &TestCluster, name: &str, network: &str, node: us
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn tasks_reach_nginx_postgres_and_redis_only_on_shared_networks() {
     let test = "tasks_reach_nginx_postgres_and_redis_only_on_shared_networks";
     if !nix::unistd::geteuid().is_root() {

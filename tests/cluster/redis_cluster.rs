@@ -28,7 +28,7 @@ struct RedisMember {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
     let test = "redis_cluster_forms_and_survives_the_loss_of_a_node";
     if !Path::new("/usr/bin/redis-server").exists() {

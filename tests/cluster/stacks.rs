@@ -165,7 +165,7 @@ async fn check_application(test: &str, app: ExampleApplication) {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn pet_store_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "petstore.yaml",
@@ -181,7 +181,7 @@ async fn pet_store_is_deployed_updated_and_restored() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn web_with_redis_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "redis.yaml",
@@ -197,7 +197,7 @@ async fn web_with_redis_is_deployed_updated_and_restored() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn scaled_web_with_a_port_range_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "scaled.yaml",
@@ -228,7 +228,7 @@ async fn web_that_waits_for_a_healthy_database_is_deployed_updated_and_restored(
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn application_server_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "tomcat.yaml",

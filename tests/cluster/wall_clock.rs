@@ -37,7 +37,7 @@ pub fn identity_of(cluster: &TestCluster, index: usize) -> NodeIdentity {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn clock_jumps_do_not_affect_running_nodes() {
     let test = "clock_jumps_do_not_affect_running_nodes";
     let mut clocks = Vec::new();

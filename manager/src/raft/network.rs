@@ -263,8 +263,8 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
                 Ok(stream) => stream,
                 Err(error) => {
                     let error = RPCError::Unreachable(self.unreachable(&error));
-                    // Openraft pauses after an error while it produces the next request. If nobody read this request, it would
-                    // try again at once.
+                    // Openraft waits for its backoff inside `input.next()`. Without this call, it would retry in a busy
+                    // loop.
                     let _ = tokio::time::timeout(time, input.next()).await;
                     return Err(error);
                 }

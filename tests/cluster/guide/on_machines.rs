@@ -100,61 +100,61 @@ async fn backups_commands_have_their_effects() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn data_commands_have_their_effects() {
     run_page("data").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn migrating_commands_have_their_effects() {
     run_page("migrating").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn networking_commands_have_their_effects() {
     run_page("networking").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn operating_commands_have_their_effects() {
     run_page("operating").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn quick_start_commands_have_their_effects() {
     run_page("quick-start").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn secrets_commands_have_their_effects() {
     run_page("secrets").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn security_commands_have_their_effects() {
     run_page("security").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn services_commands_have_their_effects() {
     run_page("services").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn stacks_commands_have_their_effects() {
     run_page("stacks").await;
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn troubleshooting_commands_have_their_effects() {
     run_page("troubleshooting").await;
 }

@@ -200,7 +200,7 @@ async fn external_account_is_only_bound_once() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
     let test = "orders_survive_failures_the_loss_of_the_leader_and_a_restore";
     if !is_installed(test) {
@@ -248,7 +248,7 @@ async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn certificates_are_renewed_before_they_expire() {
     let test = "certificates_are_renewed_before_they_expire";
     if !is_installed(test) {
@@ -274,7 +274,7 @@ async fn certificates_are_renewed_before_they_expire() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn rate_limit_is_shown_and_no_request_is_sent_until_it_ends() {
     let test = "rate_limit_is_shown_and_no_request_is_sent_until_it_ends";
     if !is_installed(test) {

@@ -39,7 +39,7 @@ const REQUESTS: [(&str, &str, u16, &str); 25] = [
 ];
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn published_examples_for_traefik_work_without_it() {
     if !is_installed(TEST) || !TestRuntime::Docker.is_available(TEST) {
         return;

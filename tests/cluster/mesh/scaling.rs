@@ -58,7 +58,7 @@ async fn service_scales_to_zero_and_back_and_follows_its_requests() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn scaling_and_rollouts_follow_queries_to_prometheus() {
     const TEST: &str = "scaling_and_rollouts_follow_queries_to_prometheus";
     let (folder, address) = (run::folder(), run::address());

@@ -201,7 +201,7 @@ async fn blocked_tcp_port_is_reported_and_traffic_uses_quic() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn hanging_traffic_process_is_replaced_and_node_without_daemon_is_down_after_30_s() {
     let mut cluster = start(options(1, 2)).await;
     let door = published_address(&cluster, ENTRY, WEB);

@@ -46,7 +46,7 @@ nslookup -type=a a.example | sed -n 's/^Address: //p'
 ";
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn fixed_addresses_work_on_every_node_and_host_settings_are_applied() {
     let Some(machines) = Machines::start(TEST).await else { return };
     machines.import(NODES, "peer:1", Path::new(env!("CARGO_BIN_EXE_mesh-peer")), "", "[]").await;

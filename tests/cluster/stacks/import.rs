@@ -74,7 +74,7 @@ async fn compose_up(engine: &TestEngine, folder: &Path) -> bool {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn compose_project_is_imported_with_its_data_or_runs_again() {
     if !TestRuntime::Docker.is_available(TEST) {
         return;

@@ -38,7 +38,7 @@ struct LargeFileCluster {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
     const TEST: &str = "large_file_bypasses_raft_and_survives_lost_managers_and_a_restore";
     if !TestRuntime::Docker.is_available(TEST) {

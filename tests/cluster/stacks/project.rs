@@ -114,7 +114,7 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() {
     const TEST: &str = "host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them";
     let Some(mut test) = ProjectCluster::start(TEST).await else { return };

@@ -15,7 +15,7 @@ const TEST: &str = "example_of_traefik_reaches_all_replicas";
 const INSTALLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/clients/traefik/bin/traefik");
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn example_of_traefik_reaches_all_replicas() {
     let traefik = std::env::var_os("SWARM_TRAEFIK").map_or(INSTALLED.into(), PathBuf::from);
     if !traefik.exists() {

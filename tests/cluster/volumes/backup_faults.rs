@@ -12,7 +12,7 @@ use super::setup::VolumeCluster;
 use super::{LATER, running};
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
     const TEST: &str = "backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase";
     let Some(mut test) = VolumeCluster::start(TEST, 3).await else { return };
@@ -95,7 +95,7 @@ async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
     const TEST: &str = "service_continues_after_a_full_disk_and_a_cancelled_command";
     if !disk::available(TEST) {

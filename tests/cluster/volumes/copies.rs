@@ -47,7 +47,7 @@ async fn volumes_move_back_and_forth_and_changed_copies_are_kept() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn standby_update_only_transfers_the_changed_block() {
     const TEST: &str = "standby_update_only_transfers_the_changed_block";
     let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
@@ -130,7 +130,7 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn move_loses_nothing_if_any_node_is_killed_in_any_phase() {
     const TEST: &str = "move_loses_nothing_if_any_node_is_killed_in_any_phase";
     let Some(mut test) = VolumeCluster::start(TEST, 3).await else { return };
@@ -168,7 +168,7 @@ async fn move_loses_nothing_if_any_node_is_killed_in_any_phase() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn move_fails_safely_with_a_full_disk_or_an_anonymous_volume() {
     const TEST: &str = "move_fails_safely_with_a_full_disk_or_an_anonymous_volume";
     if !disk::available(TEST) {

@@ -11,7 +11,7 @@ use super::LATER;
 use super::setup::VolumeCluster;
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn task_without_a_daemon_is_killed_before_its_replacement_starts() {
     const TEST: &str = "task_without_a_daemon_is_killed_before_its_replacement_starts";
     let Some(mut test) = VolumeCluster::start(TEST, 1).await else { return };

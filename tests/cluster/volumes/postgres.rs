@@ -96,7 +96,7 @@ async fn postgres_under_load_loses_no_committed_row_in_a_move() {
 
 /// Uses the commands of the guide on a backup that was made under load.
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
     const TEST: &str = "postgres_is_restored_without_swarm_and_passes_amcheck";
     if !Path::new("/usr/lib/postgresql").exists() {
@@ -146,7 +146,7 @@ async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
 
 /// Uses the commands of the guide, while another client is connected.
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn postgres_is_restored_from_its_dump() {
     const TEST: &str = "postgres_is_restored_from_its_dump";
     if !Path::new("/usr/lib/postgresql").exists() {
@@ -176,7 +176,7 @@ async fn postgres_is_restored_from_its_dump() {
 }
 
 #[tokio::test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn idle_postgres_stops_and_starts_for_the_next_client() {
     const TEST: &str = "idle_postgres_stops_and_starts_for_the_next_client";
     if !Path::new("/usr/lib/postgresql").exists() {

@@ -118,7 +118,7 @@ fn print_reduced(
     // Each attempt would take minutes on real machines.
     if !options.real {
         println!("reducing {} steps", steps.len());
-        // The consequence of a step can appear during a later step that is not needed.
+        // A violation can appear some seconds after its cause. With a final wait, the steps in between can be removed.
         let steps = [steps, &["wait 20s".into()]].concat();
         reduce::reduce(steps, |shorter| {
             play(options, shorter).is_ok_and(|played| {

@@ -8,7 +8,7 @@
 use model::random::{Random, SeededRandom};
 
 const ACTIONS: usize = 14;
-/// One in this number of actions is enabled for a seed.
+/// With 4, a seed enables about a quarter of the commands and faults.
 const ENABLED_ONE_IN: usize = 4;
 const NODE: &str = "{@db|@db|@db|@web|@web|n1|n2|n3|n4}";
 const PAUSE: &str = "{||wait 1s|wait 3s|wait 10s|wait 20s|wait 40s|check}";

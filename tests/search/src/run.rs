@@ -18,7 +18,7 @@ use crate::machines::{NODES, SearchMachines, hostname};
 use crate::program::{Rows, RunningProgram, parse_rows};
 
 const COMMAND_TIME_MAX: Duration = Duration::from_secs(600);
-/// Time between two looks at the programs. Each database gets a row at each look.
+/// Interval at which the running containers are listed, and one row is written to each database.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -36,7 +36,7 @@ fn no_row_is_lost_in_any_fault() {
 }
 
 #[test]
-#[ignore = "takes long"]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 fn no_row_is_lost_in_any_fault_of_real_machines() {
     passes("every-fault", &["--real"]);
 }

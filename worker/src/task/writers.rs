@@ -37,7 +37,8 @@ impl TaskTable {
     }
 }
 
-/// The spec does not show these volumes. They belong to the name of the slot, so they also outlive a removed service.
+/// Returns `true` if the task gets the anonymous volumes of an earlier task. That task can belong to a removed service
+/// with the same name.
 fn inherits_anonymous_volumes(task: &DesiredTask) -> bool {
     task.assigned.data.iter().any(|data| !data.anonymous.is_empty())
 }

@@ -22,8 +22,9 @@ pub(super) fn find(tables: &Tables, service: &Service, target: u64) -> Option<St
         .or_else(|| wrong_target(service, target))
 }
 
-/// A rotation is no deployment, so the other services of the stack do not follow its rollback. It also retires the value with
-/// which the service has worked.
+/// Returns why a service of a stack must not return to the spec `target`. A failed rotation must only undo the
+/// rotation, because the other services do not roll back with it. A failed update must not return to an unproven spec
+/// just because the working spec is no longer allowed, for example after the rotation of its secret.
 fn wrong_target(service: &Service, target: u64) -> Option<String> {
     let target = service.version_at(target).filter(|_| service.spec().labels.contains_key(STACK_LABEL))?;
     let differs_from = |spec| !has_same_program(&without_values(&target.spec), &without_values(spec));

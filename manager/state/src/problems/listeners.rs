@@ -41,10 +41,11 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     view.tables.services.iter().filter_map(|service| describe(service)).collect()
 }
 
-/// Returns the start of the oldest task, if the service has clients and all of its ports are closed.
+/// If the service has a route or a published port, but none of its tasks listens, returns when the oldest task started.
 fn closed_since(tables: &Tables, service: &Service) -> Option<Timestamp> {
     let task = &service.spec().task;
-    // Nodes do not report the listeners of processes, and reach a container on their own network at 127.0.0.1.
+    // `open_ports` can be 0 for two kinds of reachable tasks: process tasks, whose ports are not counted, and
+    // containers on the host network that listen on 127.0.0.1.
     let is_reported = task.runtime == RuntimeKind::Container
         && task.networks.iter().all(|network| network.target != "host");
     let has_clients =

@@ -9,19 +9,19 @@ use crate::program::{Rows, RunningProgram};
 /// Lets each replica start once without the rows of its predecessor.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum DataPermit {
-    /// The user has selected a copy or a backup.
+    /// The user has recovered a copy or restored a backup, so the database may lack rows, but must not be empty.
     Older,
     Empty,
-    /// Only applies to anonymous volumes.
+    /// A node has failed or was drained, so a database with an anonymous volume may start without its rows.
     LostNode,
 }
 
 #[derive(Default)]
 pub struct WrittenData {
     pub permits: Vec<DataPermit>,
-    /// The databases, in the order of their first rows.
+    /// All database containers, in the order in which they acknowledged their first row.
     writers: Vec<DatabaseHistory>,
-    /// The used permits, as their index and the replica.
+    /// Which replica has used which permit: the index in `permits`, and the name from `replica`.
     used: Vec<(usize, String)>,
     /// The acknowledged rows that nobody else has destroyed, with their times.
     acknowledged: BTreeMap<u64, Duration>,
@@ -34,7 +34,8 @@ struct DatabaseHistory {
 }
 
 impl WrittenData {
-    /// `rows` are all rows that the database has after it has acknowledged `row`.
+    /// Records that a database has acknowledged `row`, and checks G2 to G4. `rows` is its whole content after this
+    /// write.
     pub fn row_written(
         &mut self,
         facts: &RunFacts,
@@ -76,7 +77,7 @@ impl WrittenData {
         self.acknowledged.retain(|row, _| copies(disks, *row) > 0);
     }
 
-    /// For clients, a single replica is the successor of the first replica, whatever its slot is.
+    /// Checks that a database with one replica runs slot 1. Another slot would have other data.
     pub(super) fn check_replicas(&self, facts: &RunFacts, report: &ClusterReport) -> Result<(), Violation> {
         for program in facts.working("db").filter(|program| program.variable("SLOT") != "1") {
             let is_alone = report

@@ -12,7 +12,7 @@ const ADAPTATION_TIME: Duration = Duration::from_secs(75);
 #[derive(Default)]
 pub struct RunFacts {
     pub now: Duration,
-    /// The first nodes are managers.
+    /// Number of managers. They are the nodes with the lowest indexes.
     pub managers: usize,
     pub programs: Vec<RunningProgram>,
     pub faults: BTreeMap<usize, MachineFault>,

@@ -30,7 +30,7 @@ pub const TREASURE: &str = "only for admins";
 #[derive(Clone, Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{rule}: {details}")]
 pub struct Violation {
-    /// The same for all counterexamples to one rule, and starts with its guarantee.
+    /// Fixed text such as `G2: a database starts empty`. The reduction compares it to recognize the same failure.
     pub rule: String,
     pub details: String,
 }
@@ -74,7 +74,8 @@ impl GuaranteeChecks {
         self.rollbacks.record_working(&self.facts);
     }
 
-    /// The backup lacks all later changes, such as anonymous volumes and releases.
+    /// Forgets what a restored cluster backup may undo: later changes, job runs, anonymous volumes and `volume
+    /// release`.
     pub fn cluster_restored(&mut self) {
         self.facts.disturb();
         self.facts.was_restored = true;

@@ -1,4 +1,4 @@
-//! G6: a service that has responded loses no request, whatever users deploy or drain. Only a new fault is an excuse.
+//! G6: once a service responds, deployments and drains must not make a request fail. Requests may fail around faults.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +11,7 @@ const RESPONSES_MIN: usize = 3 * NODES;
 
 #[derive(Default)]
 pub struct RequestHistory {
-    /// Number of responses since the last excuse.
+    /// Number of successful requests since the last time at which requests were allowed to fail.
     responses: usize,
     /// Requests that were sent after this time must succeed.
     reachable_since: Option<Duration>,

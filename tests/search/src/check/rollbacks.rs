@@ -71,12 +71,12 @@ impl DeployedRevisions {
     }
 }
 
-/// The runs of jobs are not replaced.
+/// Returns all programs except jobs, whose running tasks a rollback does not replace.
 fn servers(facts: &RunFacts) -> impl Iterator<Item = &RunningProgram> {
     facts.programs.iter().filter(|program| !program.has_role("job"))
 }
 
-/// Services that are not in the file keep running.
+/// Returns `true` if the program has the version in this Compose file, or if the file does not contain its service.
 fn belongs_to(program: &RunningProgram, versions: &ServiceVersions) -> bool {
     versions.get(program.service()).is_none_or(|version| version == program.variable("VERSION"))
 }

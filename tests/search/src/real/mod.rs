@@ -151,7 +151,7 @@ impl SearchMachines for RealMachines {
                 node.programs.clear();
             }
             MachineFault::KillDaemon => node.daemon.kill_daemon(),
-            // The containers of a test engine would end with it.
+            // Suspends the engine instead of killing it, because killing a `TestEngine` also kills its containers.
             MachineFault::KillEngine => node.engine.signal(Signal::SIGSTOP)?,
             MachineFault::ClockAhead => node.clock.set(CLOCK_JUMP.as_secs() as i64)?,
             MachineFault::ClockBehind => node.clock.set(-(CLOCK_JUMP.as_secs() as i64))?,

@@ -1,4 +1,4 @@
-//! The parts of Linux that daemons ask directly about containers and about time.
+//! Simulates the kernel files that daemons read: the control groups of containers, and `/proc/uptime`.
 //!
 //! The simulation has its own mounts, network and process IDs, so it can replace these files, and leaves nothing behind.
 
@@ -21,7 +21,7 @@ use nix::unistd::{Pid, getpid, gettid};
 /// A tmpfs with all files of the simulation.
 pub const ROOT: &str = "/run";
 const CONTROL_GROUPS: &str = "/sys/fs/cgroup";
-/// Real time between two looks at a busy thread.
+/// How long the simulation sleeps, in real time, before it checks again whether other threads are busy.
 const BUSY_PAUSE: Duration = Duration::from_micros(50);
 
 pub struct SimulatedKernel {

@@ -35,12 +35,12 @@ use crate::program::{Rows, RunningProgram};
 
 /// Each process runs once in this time, so it is also the delay of a message.
 const TICK: Duration = Duration::from_millis(25);
-/// Number of ticks that work in other threads, such as a write to a disk, can take.
+/// After this number of ticks, virtual time waits until other threads have finished their work, such as disk writes.
 const THREAD_TICKS_MAX: u128 = 2;
 /// Time in which a daemon starts, or handles a local request.
 const DAEMON_WAIT: Duration = Duration::from_secs(1);
 
-/// A moment that needs more processor time fails the run.
+/// Maximum processor time for one call of `pass`. More means that a daemon is in a busy loop, and fails the run.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(10);
 
 static FIRST_PANIC: OnceLock<String> = OnceLock::new();

@@ -26,7 +26,8 @@ pub struct VirtualNode {
     pub is_slow: bool,
     index: usize,
     folder: PathBuf,
-    /// The daemon's request for a traffic process, which must not be started inside of its runtime.
+    /// Set when the daemon wants a traffic process. `run` starts it later, because tokio does not permit dropping the
+    /// runtime of the previous one from async code.
     traffic_request: Arc<Mutex<Option<(NodeId, OwnedFd)>>>,
     span: tracing::Span,
 }

@@ -14,7 +14,7 @@ impl ScenarioRun {
 
     pub(super) fn recover(&mut self, user: usize, node: Option<&str>) -> anyhow::Result<()> {
         let mut options = node.map(|node| format!("--node {node}")).unwrap_or_default();
-        // The user is careless, but does not lie.
+        // `--node-is-off` is only given if it is true: all faulty machines have crashed.
         if self.checks.facts.faults.values().all(|fault| *fault == MachineFault::Crash) {
             options += " --node-is-off";
         }
@@ -57,7 +57,7 @@ impl ScenarioRun {
         self.end_fault(node)
     }
 
-    /// Swarm is responsible for the rows that are missing before `destroy`, but not for those that it deletes.
+    /// Checks that no row is lost so far, runs `destroy`, and then stops expecting the rows that `destroy` has deleted.
     fn destroy_data(&mut self, destroy: impl FnOnce(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
         self.checks.facts.had_obstacle = true;
         self.checks.data.check_disks(&self.rows_on_disks())?;

@@ -121,7 +121,7 @@ impl ScenarioRun {
         Ok(())
     }
 
-    /// Makes a change that nothing else overwrites.
+    /// Creates a config with a unique name. The check of G1 later verifies that it still exists.
     fn write_note(&mut self, user: usize) -> anyhow::Result<()> {
         let name = format!("note-{}", self.count("notes"));
         self.write_file("note.txt", &name)?;

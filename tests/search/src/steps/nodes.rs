@@ -64,7 +64,7 @@ impl ScenarioRun {
         let Some(manager) = other.filter(|_| facts.faults.is_empty()) else { return Ok(()) };
         self.begin_fault(node, MachineFault::Crash)?;
         std::fs::remove_dir_all(self.machines.layout(node).state)?;
-        // An earlier backup of the cluster does not know the new identity of the machine.
+        // Keeps later steps from restoring a cluster backup that lacks the new node ID of this machine.
         let _ = std::fs::remove_file(self.machines.project().join("cluster.backup"));
         let name = hostname(node);
         self.insist(manager, &format!("node update --role worker {name}"))?;
