@@ -7,6 +7,6 @@
 # `--report-time` is an unstable option of Rust's test runner. RUSTC_BOOTSTRAP makes it available on a stable toolchain.
 # Only the test program gets this variable. For cargo and rustc, it would change the fingerprint of every crate.
 case $1 in
-  */deps/*) RUSTC_BOOTSTRAP=1 exec "$@" -Zunstable-options --report-time ;;
+  */deps/*) RUSTC_BOOTSTRAP=1 exec "$(dirname "$0")/../tests/harness/runner.sh" "$@" -Zunstable-options --report-time ;;
   *) exec "$@" ;;
 esac

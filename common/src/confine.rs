@@ -172,7 +172,7 @@ mod tests {
             });
             match attempts.join().unwrap() {
                 (gaps, results) if gaps.is_empty() => assert_eq!(results, expected, "{confinement:?}"),
-                (gaps, _) => println!("SKIPPED: confinement of child processes: {}", gaps.join(", ")),
+                (gaps, _) => crate::skip::skipped("child processes", "confinement", &gaps.join(", ")),
             }
         }
     }

@@ -5,7 +5,7 @@
 //! - `disk`: a small disk that can be full or hang. `faketime`: a wall clock that tests can set.
 //! - `client`: API requests to a daemon. `docker`: the `docker` command and a Docker SDK.
 //! - `browser`: a web browser that uses pages like a user.
-//! - `commands`: tables of command lines with their expected output. `engine`: a separate Docker Engine for one test.
+//! - `commands`: tables of command lines with their expected output. `engine`: machines with separate Docker Engines.
 //! - `services`: service specs for each runtime, and waiting for their tasks.
 //! - `machine`: limits the number of daemons that run at the same time. `sample`: selects the size of exhaustive tests.
 //! - `wait`: waits for a state with a deadline. `skip`: reports a test that this machine cannot run.
@@ -32,5 +32,6 @@ pub mod record;
 pub mod run;
 pub mod sample;
 pub mod services;
-pub mod skip;
 pub mod wait;
+
+pub use common::skip;

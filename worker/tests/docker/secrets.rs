@@ -41,7 +41,7 @@ async fn output(node: &DockerTestNode, task: &TaskSetup) -> String {
 async fn container_gets_requested_files() {
     let Some(node) = DockerTestNode::of("container_gets_requested_files") else { return };
     if !nix::unistd::geteuid().is_root() {
-        return; // only root can change the owner of files
+        return common::skip::skipped("owners of secrets", "root", "only root can change the owner of files");
     }
     let owned =
         TaskFile { uid: 1000, gid: 2000, mode: 0o400, ..file(PayloadKind::Secret, "a/key", "hunter2") };

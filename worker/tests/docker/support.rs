@@ -1,12 +1,12 @@
 //! Support for tests with a real Docker Engine: a test image, tasks, and the removal of everything that a test creates.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
+pub use common::skip::skipped;
 use futures_util::StreamExt;
 use model::object::container::ContainerSpec;
 use model::object::service::NetworkAttachment;
@@ -27,21 +27,6 @@ pub const SOON: Duration = Duration::from_secs(60);
 
 /// Image that contains only a static busybox. It is created once per engine and kept for later test runs.
 pub const IMAGE: &str = "swarm-tests-busybox:1";
-
-/// Environment variable with the names of required programs, separated by commas. A test that is skipped because one of
-/// them is missing fails instead.
-const REQUIRE: &str = "SWARM_TESTS_REQUIRE";
-
-/// Reports that `test` is skipped because `what` is missing. Panics if `what` is required on this machine.
-pub fn skipped(test: &str, what: &str, reason: &str) {
-    let required = std::env::var(REQUIRE).unwrap_or_default();
-    assert!(
-        !required.split(',').any(|name| name.trim() == what),
-        "{test} needs {what}, which {REQUIRE} requires: {reason}"
-    );
-    // Write to stderr directly, because the test runner hides the output of `eprintln` if the test passes.
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {test}: no {what}: {reason}");
-}
 
 /// A simulated node on the engine. Its containers and networks are removed when it is dropped.
 pub struct DockerTestNode {

@@ -29,7 +29,7 @@ fn group(world: &ProcessTestNode, setup: &TaskSetup) -> Option<PathBuf> {
             !nix::unistd::Uid::effective().is_root() || !has_version_two(),
             "root must be able to create version 2 groups"
         );
-        eprintln!("SKIPPED: no write access to version 2 control groups");
+        common::skip::skipped("attached processes", "control groups", "no write access to version 2");
     }
     group
 }

@@ -49,8 +49,7 @@ async fn no_new_privileges_is_applied() {
 #[tokio::test]
 async fn task_runs_as_its_user_in_its_own_folder() {
     if !nix::unistd::Uid::effective().is_root() {
-        eprintln!("SKIPPED: only root can run tasks as other users");
-        return;
+        return common::skip::skipped("users of tasks", "root", "only root can run tasks as other users");
     }
     let world = ProcessTestNode::new();
     let job = shell_with("id -u; id -g; id -G; umask; touch mine && stat -c %u:%g $PWD/mine", |spec| {
@@ -75,7 +74,7 @@ async fn memory_and_pids_limits_are_enforced() {
     let world = ProcessTestNode::new();
     let hog = limited("x=$(head -c 200000000 /dev/zero | tr '\\0' x); echo ${#x}", 32 << 20, 0);
     if !world_has_groups(&world, &hog, "memory").await {
-        eprintln!("SKIPPED: no write access to memory control groups");
+        common::skip::skipped("memory limit", "control groups", "no write access");
     } else {
         world.start(&hog).await;
         let exit = world.exit(&hog).await;
@@ -84,7 +83,7 @@ async fn memory_and_pids_limits_are_enforced() {
     }
     let many = limited("for i in 1 2 3 4 5 6 7 8; do sleep 1000 & done; wait", 0, 4);
     if !world_has_groups(&world, &many, "pids").await {
-        eprintln!("SKIPPED: no write access to control groups for processes");
+        common::skip::skipped("process limit", "control groups", "no write access");
     } else {
         world.start(&many).await;
         assert_ne!(world.exit(&many).await.code, 0);

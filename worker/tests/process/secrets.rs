@@ -75,7 +75,7 @@ async fn files_are_deleted_with_their_task() {
 #[tokio::test]
 async fn other_users_cannot_read_secrets() {
     if !nix::unistd::geteuid().is_root() {
-        return; // only root can switch to another user
+        return common::skip::skipped("owners of secrets", "root", "only root can switch to another user");
     }
     let world = ProcessTestNode::new();
     let mut web = with(

@@ -57,8 +57,7 @@ fn systemd_knows_all_settings_of_the_unit() {
     fs::write(&file, UNIT.replace("/usr/local/bin/swarm", "/bin/sh")).unwrap();
     let output = match Command::new("systemd-analyze").args(["--man=no", "verify"]).arg(&file).output() {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            eprintln!("SKIPPED: the program systemd-analyze is missing");
-            return;
+            return common::skip::skipped("systemd unit", "systemd-analyze", "the program is not installed");
         }
         output => output.unwrap(),
     };

@@ -1,14 +1,14 @@
 //! Tests with the real `docker` client on the API's socket. Tests that run containers also need a Docker Engine on this
 //! machine.
 //!
-//! If the client or the engine is missing, a test prints SKIPPED to the terminal and checks nothing.
+//! If the client or the engine is missing, a test is reported as ignored.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use common::skip::skipped;
 use model::object::{NodeAvailability, NodeId, NodeRole, NodeState};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
@@ -18,12 +18,6 @@ use super::fake::{FakeCluster, FakeHost, id_of};
 use crate::EngineSettings;
 
 pub const ENGINE: &str = "/var/run/docker.sock";
-
-pub fn skip(test: &str, reason: &str) {
-    // Write directly to stderr, because the test harness captures the output of `eprintln` and hides it if the test
-    // passes.
-    let _ = writeln!(std::io::stderr(), "\nSKIPPED: {test}: {reason}\n");
-}
 
 /// Prepares a `docker` command without this machine's own Docker settings.
 pub fn docker_command(api: &TestApi) -> Command {
@@ -96,7 +90,7 @@ pub async fn has_docker_client(test: &str) -> bool {
     let found =
         Command::new("docker").arg("--version").output().await.is_ok_and(|output| output.status.success());
     if !found {
-        skip(test, "no docker client found");
+        skipped(test, "docker", "the command is not installed");
     }
     found
 }
@@ -284,13 +278,13 @@ impl ContainerTest {
         let busybox =
             ["/bin/busybox", "/usr/bin/busybox"].map(Path::new).into_iter().find(|path| path.exists());
         let Some(busybox) = busybox else {
-            skip(test, "no busybox found to create an image");
+            skipped(test, "busybox", "the program is not installed");
             return None;
         };
         let engine = EngineSettings { socket: Some(PathBuf::from(ENGINE)) };
         let api = TestApi::with_engine(FakeHost::manager(&FakeCluster::new()), engine);
         if !run_docker(&api, &["ps"]).await.ok {
-            skip(test, "no Docker Engine responds on this machine");
+            skipped(test, "docker", "the engine does not respond");
             return None;
         }
         let image = format!("swarm-api-test-{}-{test}:latest", std::process::id());
@@ -298,7 +292,7 @@ impl ContainerTest {
         containers.import(busybox).await;
         if !containers.docker(&["run", "--rm", &containers.image, "true"]).await.ok {
             containers.end().await;
-            skip(test, "the engine cannot run a container with a static busybox");
+            skipped(test, "docker", "the engine cannot run a container with a static busybox");
             return None;
         }
         Some(containers)
@@ -403,7 +397,7 @@ async fn containers_run_through_the_api() {
         let terminal = run(command).await;
         assert!(terminal.ok && terminal.out.contains("on a terminal"), "{}{}", terminal.out, terminal.err);
     } else {
-        skip("exec -it", "no `script` found to create a terminal");
+        skipped("exec -it", "script", "the program is not installed");
     }
 
     // `docker cp` transfers files as archives, and the engine describes them in its own header.

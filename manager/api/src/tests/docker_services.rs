@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::frame::write_message;
+use common::skip::skipped;
 use model::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
 use model::wire::logs::{LogLine, LogMessage, LogStream};
 
 use super::client::TestApi;
-use super::docker::{ENGINE, docker_stdout, has_docker_client, run_docker, skip};
+use super::docker::{ENGINE, docker_stdout, has_docker_client, run_docker};
 use super::fake::{FakeCluster, FakeHost, NOW, id_of};
 use crate::EngineSettings;
 
@@ -297,7 +298,7 @@ async fn old_engine_does_not_limit_service_features() {
         return;
     }
     if !Path::new(ENGINE).exists() {
-        return skip(test, "no Docker Engine found");
+        return skipped(test, "docker", "the engine does not respond");
     }
     let cluster = FakeCluster::new();
     let engine = EngineSettings { socket: Some(PathBuf::from(ENGINE)) };

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::shutdown::BackgroundTasks;
+use common::skip::skipped;
 use model::object::task::ContainerStatus;
 use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::json;
@@ -16,7 +17,7 @@ use tokio::process::Command;
 
 use super::client::{TestApi, read_until};
 use super::docker::{
-    ContainerTest, ENGINE, docker_command, docker_stdout, has_docker_client, run_docker, run_with_input, skip,
+    ContainerTest, ENGINE, docker_command, docker_stdout, has_docker_client, run_docker, run_with_input,
 };
 use super::engine::{FakeEngineSocket, expect_closed, send};
 use super::fake::{FakeCluster, FakeHost};
@@ -272,7 +273,7 @@ async fn docker_commands_work_for_containers_on_other_nodes() {
     if Path::new("/usr/bin/script").exists() {
         use_terminal(api).await;
     } else {
-        skip("exec -it", "no `script` found to create a terminal");
+        skipped("exec -it", "script", "the program is not installed");
     }
 
     let folder = tempfile::tempdir().expect("create a temporary folder");

@@ -142,7 +142,7 @@ mod tests {
     async fn ports_that_any_firewall_drops_or_rejects_are_closed() {
         // Only the thread of this test and the programs that it starts use the new namespace.
         if let Err(reason) = unshare(CloneFlags::CLONE_NEWNET) {
-            return eprintln!("SKIPPED: no network namespaces: {reason}");
+            return common::skip::skipped("closed ports", "namespaces", &reason.to_string());
         }
         let firewall = "table inet other { chain input { type filter hook input priority 10; policy drop;
             tcp dport 80 accept; udp dport 53 accept; tcp dport 81 reject; }; }";

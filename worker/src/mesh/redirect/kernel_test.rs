@@ -113,7 +113,9 @@ async fn run(script: &str) -> Result<String, String> {
 async fn container_reaches_only_sockets_of_the_mesh() {
     let container = match SimulatedContainer::start().await {
         Ok(container) => container,
-        Err(reason) => return eprintln!("SKIPPED: no network namespaces and packet filter rules: {reason}"),
+        Err(reason) => {
+            return common::skip::skipped("redirection in the kernel", "namespaces", &reason.to_string());
+        }
     };
     let mesh = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
     marks::mark(&mesh);

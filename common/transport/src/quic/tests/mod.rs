@@ -210,7 +210,7 @@ fn loopbacks() -> Vec<SocketAddr> {
     let mut found = vec!["127.0.0.1:0".parse().unwrap()];
     match UdpSocket::bind("[::1]:0") {
         Ok(_) => found.push("[::1]:0".parse().unwrap()),
-        Err(error) => eprintln!("SKIPPED: this machine has no IPv6 loopback address: {error}"),
+        Err(error) => common::skip::skipped("connections on ::1", "ipv6", &error.to_string()),
     }
     found
 }
