@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster};
 use harness::docker::DockerCommand;
-use harness::engine::TestEngine;
-use harness::netns;
-use harness::node::NodeOptions;
+use harness::engine::TestMachines;
 use harness::services::{IMAGE, TestRuntime};
 use serde_json::json;
 
@@ -44,22 +42,10 @@ async fn reaches(cluster: &TestCluster, docker: &DockerCommand, container: &str,
 #[tokio::test]
 async fn standalone_containers_use_attachable_networks_on_every_node() {
     let test = "standalone_containers_use_attachable_networks_on_every_node";
-    if !TestRuntime::Docker.is_available(test) {
-        return;
-    }
-    let Some(hosts) = netns::hosts(2, test) else { return };
-    let mut engines = Vec::new();
-    for index in 0..2 {
-        let Some(engine) = TestEngine::start_on_host(&hosts.namespace(index), test).await else { return };
-        engines.push(engine);
-    }
-    let with_engine = |(options, engine): (NodeOptions, &TestEngine)| {
-        options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-    };
-    let options = hosts.options().into_iter().zip(&engines).map(with_engine).collect();
-    let mut cluster = TestCluster::with_options(1, options).await.unwrap();
+    let Some(machines) = TestMachines::start(2, test).await else { return };
+    let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
     let client = cluster.client(0);
-    let docker = |index: usize| engines[index].docker().with_socket(cluster.client(index).socket());
+    let docker = |index: usize| machines.engines[index].docker().with_socket(cluster.client(index).socket());
     let (manager, worker) = (docker(0), docker(1));
     for network in ["front", "back"] {
         manager
@@ -209,7 +195,7 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
         };
         cluster.wait_until(&format!("the network {network} can be removed"), SOON, gone).await.unwrap();
     }
-    for engine in &engines {
+    for engine in &machines.engines {
         let gone = async || {
             let arguments = ["network", "ls", "--format", "{{.Name}}", "-f", "name=swarm-"];
             match engine

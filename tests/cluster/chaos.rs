@@ -15,7 +15,7 @@ use common::clock::SystemClock;
 use common::shutdown::BackgroundTasks;
 use harness::client::NodeClient;
 use harness::cluster::TestCluster;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::faketime::{WallClock, wall_clock};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::loads::{LoadOptions, WriteLoad};
@@ -97,20 +97,13 @@ async fn run_round(seed: u64, length: Duration) -> Option<ChaosResult> {
     if !disk::available(TEST) {
         return None;
     }
-    let (mut clocks, mut nodes, mut engines) = (Vec::new(), Vec::new(), Vec::new());
-    for (index, options) in hosts.options().into_iter().enumerate() {
-        let clock = wall_clock(TEST)?;
-        let mut engine = "none".to_owned();
-        if index >= NODES - ENGINES {
-            let started = TestEngine::start_on_host(&hosts.namespace(index), TEST).await?;
-            engine = format!("unix://{}", started.socket().display());
-            engines.push(started);
-        }
-        nodes.push(
-            clock.apply_to(options.on_a_disk_of(DISK_BYTES).with_argument(&format!("--engine={engine}"))),
-        );
-        clocks.push(clock);
-    }
+    let clocks: Vec<WallClock> = (0..NODES).map(|_| wall_clock(TEST)).collect::<Option<_>>()?;
+    let nodes = hosts.options().into_iter().zip(&clocks);
+    let mut nodes: Vec<_> =
+        nodes.map(|(node, clock)| clock.apply_to(node.on_a_disk_of(DISK_BYTES))).collect();
+    let (without_engine, with_engine) = nodes.split_at_mut(NODES - ENGINES);
+    without_engine.iter_mut().for_each(|node| node.arguments.push("--engine=none".into()));
+    let mut engines = start_engines(with_engine, TEST).await?;
     let mut cluster = TestCluster::with_options(MANAGERS, nodes).await.unwrap();
     let managers: Vec<PathBuf> = cluster.nodes[..MANAGERS].iter().map(|node| node.socket()).collect();
     let registers = (0..NODES).map(|index| cluster.id(index).to_owned()).collect();

@@ -9,7 +9,7 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::docker::DockerCommand;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::node::TestDaemon;
 use harness::services::{IMAGE, TestRuntime, TestTask};
 use serde_json::json;
@@ -32,14 +32,9 @@ struct TwoEngines {
 
 impl TwoEngines {
     async fn start(test: &str) -> Option<Self> {
-        if !TestRuntime::Docker.is_available(test) {
-            return None;
-        }
-        let engines = vec![TestEngine::start(test).await?, TestEngine::start(test).await?];
-        let options = options(1, 1).into_iter().zip(&engines).map(|(options, engine)| {
-            options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-        });
-        let cluster = TestCluster::with_slow_failure_detection(1, options.collect()).await.unwrap();
+        let mut nodes = options(1, 1);
+        let engines = start_engines(&mut nodes, test).await?;
+        let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
         let service = TestRuntime::Docker
             .service("web", 2)
             .shell("echo ready; while true; do sleep 1; done")

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::docker::DockerCommand;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::services::{TestRuntime, TestSpec};
 use nix::sys::signal::Signal;
 use serde_json::json;
@@ -17,12 +17,8 @@ const LATER: Duration = Duration::from_secs(120);
 
 /// Starts a node with its own engine, and a service with two tasks.
 async fn node_with_two_tasks(test: &str) -> Option<(TestCluster, TestEngine)> {
-    if !TestRuntime::Docker.is_available(test) {
-        return None;
-    }
-    let engine = TestEngine::start(test).await?;
-    let argument = format!("--engine=unix://{}", engine.socket().display());
-    let nodes = options(1, 0).into_iter().map(|node| node.with_argument(&argument)).collect();
+    let mut nodes = options(1, 0);
+    let engine = start_engines(&mut nodes, test).await?.remove(0);
     let cluster = TestCluster::with_options(1, nodes).await.unwrap();
     cluster.client(0).create_service(&service()).await.unwrap();
     cluster.wait_for_running("web", 2, LATER).await.unwrap();

@@ -10,10 +10,9 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use harness::cluster::TestCluster;
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
-use harness::netns::{self, NetworkHosts};
-use harness::node::NodeOptions;
-use harness::services::{TestRuntime, TestSpec, TestTask, summary};
+use harness::engine::TestMachines;
+use harness::netns::NetworkHosts;
+use harness::services::{TestSpec, TestTask, summary};
 use harness::skip::skipped;
 use serde_json::{Value, json};
 
@@ -28,20 +27,9 @@ async fn etcd_forms_survives_a_lost_node_and_keeps_its_quorum_during_an_update()
     if !Path::new("/usr/bin/etcd").exists() {
         return skipped(TEST, "etcd", "/usr/bin/etcd does not exist");
     }
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
-    let Some(hosts) = netns::hosts(3, TEST) else { return };
-    let namespaces = [0, 1, 2].map(|index| hosts.namespace(index));
-    let starts = namespaces.iter().map(|namespace| TestEngine::start_on_host(namespace, TEST));
-    let engines: Option<Vec<_>> = futures_util::future::join_all(starts).await.into_iter().collect();
-    let Some(mut engines) = engines else { return };
-    let with_engine = |(options, engine): (NodeOptions, &TestEngine)| {
-        options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-    };
-    let options = hosts.options().into_iter().zip(&engines).map(with_engine).collect();
-    let mut cluster = TestCluster::with_options(1, options).await.unwrap();
-    let mut client = EtcdClient { hosts: &hosts, written: 0 };
+    let Some(mut machines) = TestMachines::start(3, TEST).await else { return };
+    let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
+    let mut client = EtcdClient { hosts: &machines.hosts, written: 0 };
 
     // No member is healthy until it has found another one by its hostname.
     let deploy = ["stack", "deploy", "--detach", "-c", COMPOSE_FILE, "store"];
@@ -53,7 +41,7 @@ async fn etcd_forms_survives_a_lost_node_and_keeps_its_quorum_during_an_update()
 
     // A machine fails, and the other members continue. An update must not take away a second member.
     cluster.nodes[2].kill();
-    engines[2].kill();
+    machines.engines[2].kill();
     cluster.wait_for_node_state(2, "down", LATER).await.unwrap();
     client.write(&cluster).await;
     let force = |mut spec: TestSpec| {
@@ -73,7 +61,7 @@ async fn etcd_forms_survives_a_lost_node_and_keeps_its_quorum_during_an_update()
     assert!(cluster.wait_for_running(SERVICE, 3, LATER).await.unwrap().iter().all(is_old));
 
     // The machine returns. Its member joins with its old data, and the update continues with the other members.
-    engines[2].launch().await.unwrap();
+    machines.engines[2].launch().await.unwrap();
     cluster.nodes[2].launch().await.unwrap();
     let mut replaced = Vec::new();
     let updated = async || {

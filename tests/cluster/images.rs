@@ -15,10 +15,9 @@ use common::shutdown::BackgroundTasks;
 use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
-use harness::node::NodeOptions;
+use harness::engine::{TestEngine, start_engines};
 use harness::run;
-use harness::services::{IMAGE, TestRuntime};
+use harness::services::IMAGE;
 use model::engine_api::access::AuditAnswer;
 use model::limits::FRAME_BYTES_MAX;
 use model::wire::images::{ImageRequest, ImageResponse};
@@ -199,17 +198,14 @@ async fn request_without_a_task(cluster: &mut TestCluster, worker: usize, image:
 #[tokio::test]
 async fn built_image_reaches_all_nodes_without_a_registry() {
     const TEST: &str = "built_image_reaches_all_nodes_without_a_registry";
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
-    let started = join_all((0..3).map(|_| TestEngine::start(TEST))).await;
-    let Some(engines) = started.into_iter().collect::<Option<Vec<TestEngine>>>() else { return };
+    let mut nodes = options(3, 1);
+    let Some(engines) = start_engines(&mut nodes[..3], TEST).await else { return };
     let proxies: Vec<EngineProxy> =
         engines.iter().map(|engine| EngineProxy::start(&engine.socket())).collect();
     let sockets = proxies.iter().map(|proxy| format!("--engine=unix://{}", proxy.socket.display()));
-    let sockets = sockets.chain(["--engine=none".to_owned()]);
-    let with_engine = |(node, engine): (NodeOptions, String)| node.with_argument(&engine);
-    let nodes = options(3, 1).into_iter().zip(sockets).map(with_engine).collect();
+    for (node, engine) in nodes.iter_mut().zip(sockets.chain(["--engine=none".to_owned()])) {
+        node.arguments = vec![engine];
+    }
     let mut cluster = TestCluster::with_slow_failure_detection(3, nodes).await.unwrap();
 
     // Both other nodes need all layers, and after a change only the top layer.

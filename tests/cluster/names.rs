@@ -7,9 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster, options};
-use harness::engine::TestEngine;
-use harness::netns;
-use harness::node::NodeOptions;
+use harness::engine::TestMachines;
 use harness::services::{TestRuntime, TestSpec};
 use harness::skip::skipped;
 use serde_json::json;
@@ -163,19 +161,6 @@ async fn processes_reach_each_other_by_name_only_on_shared_networks() {
     }
 }
 
-/// Starts `count` hosts, each with its own network and Docker Engine.
-pub async fn hosts_with_engines(count: usize, test: &str) -> Option<(netns::NetworkHosts, Vec<TestEngine>)> {
-    if !TestRuntime::Docker.is_available(test) {
-        return None;
-    }
-    let hosts = netns::hosts(count, test)?;
-    let mut engines = Vec::new();
-    for index in 0..count {
-        engines.push(TestEngine::start_on_host(&hosts.namespace(index), test).await?);
-    }
-    Some((hosts, engines))
-}
-
 /// Returns a service with one container on this node and these networks. The container runs a web server whose page
 /// contains `name`.
 fn page_service(name: &str, networks: &[&str], node: usize, cluster: &TestCluster) -> TestSpec {
@@ -192,12 +177,8 @@ fn page_service(name: &str, networks: &[&str], node: usize, cluster: &TestCluste
 #[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks() {
     let test = "containers_on_different_hosts_reach_each_other_only_on_shared_networks";
-    let Some((hosts, engines)) = hosts_with_engines(3, test).await else { return };
-    let with_engine = |(options, engine): (NodeOptions, &TestEngine)| {
-        options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-    };
-    let options = hosts.options().into_iter().zip(&engines).map(with_engine).collect();
-    let mut cluster = TestCluster::with_options(1, options).await.unwrap();
+    let Some(machines) = TestMachines::start(3, test).await else { return };
+    let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
     let client = cluster.client(0);
     create_network(&cluster, "front").await;
     create_network(&cluster, "back").await;
@@ -214,7 +195,7 @@ async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks(
     }
     let ask = async |from: &str, to: &str| {
         let (node, container) = &containers[from];
-        engines[*node]
+        machines.engines[*node]
             .docker()
             .run(&["exec", container, "sh", "-c", PAGE, to])
             .await
@@ -237,8 +218,11 @@ async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks(
         let vip = vip.as_str().and_then(|text| text.split('/').next()).expect("an address").to_owned();
         let (node, container) = &containers[to];
         let format = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
-        let own =
-            engines[*node].docker().run_successfully(&["inspect", "-f", format, container]).await.unwrap();
+        let own = machines.engines[*node]
+            .docker()
+            .run_successfully(&["inspect", "-f", format, container])
+            .await
+            .unwrap();
         for address in [to.to_owned(), vip, own] {
             // A response alone is no error, because a container of another service can have the same address on this
             // host.
@@ -256,7 +240,7 @@ async fn containers_on_different_hosts_reach_each_other_only_on_shared_networks(
 #[tokio::test]
 async fn container_waits_for_the_rules_of_its_node_and_then_resolves_names() {
     let test = "container_waits_for_the_rules_of_its_node_and_then_resolves_names";
-    let Some((hosts, engines)) = hosts_with_engines(1, test).await else { return };
+    let Some(mut machines) = TestMachines::start(1, test).await else { return };
     // The first attempt to redirect the connections of containers fails, as it does on an overloaded machine.
     let programs = tempfile::tempdir().unwrap();
     let path = std::env::var("PATH").unwrap();
@@ -269,16 +253,18 @@ async fn container_waits_for_the_rules_of_its_node_and_then_resolves_names() {
     let nft = programs.path().join("nft");
     std::fs::write(&nft, script).unwrap();
     std::fs::set_permissions(&nft, PermissionsExt::from_mode(0o755)).unwrap();
-    let options = (hosts.options().remove(0))
-        .with_argument(&format!("--engine=unix://{}", engines[0].socket().display()))
-        .with_environment("PATH", &format!("{}:{path}", programs.path().display()));
+    let options =
+        machines.nodes.remove(0).with_environment("PATH", &format!("{}:{path}", programs.path().display()));
     let cluster = TestCluster::with_options(1, vec![options]).await.unwrap();
     create_network(&cluster, "front").await;
     cluster.client(0).create_service(&page_service("web", &["front"], 0, &cluster)).await.unwrap();
     let container = cluster.wait_for_running("web", 1, LATER).await.unwrap().remove(0).container;
     assert!(programs.path().join("nft.failed").exists());
     let responds = async || {
-        let page = engines[0].docker().run_successfully(&["exec", &container, "sh", "-c", PAGE, "web"]).await;
+        let page = machines.engines[0]
+            .docker()
+            .run_successfully(&["exec", &container, "sh", "-c", PAGE, "web"])
+            .await;
         page.map_err(|error| format!("{error:#}"))
     };
     assert_eq!(cluster.wait_until("web reaches itself by name", SOON, responds).await.unwrap(), "web");

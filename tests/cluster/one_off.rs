@@ -6,7 +6,6 @@ use std::time::Duration;
 use harness::binary;
 use harness::cluster::SOON;
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
 use harness::node::TestDaemon;
 use harness::sample;
 use harness::services::{IMAGE, TestRuntime};
@@ -28,15 +27,7 @@ const LIST: &str = "find . ! -type d -printf '%P %y %m %s %l\\n' -o -printf '%P 
 #[tokio::test]
 async fn one_off_tasks_and_copies_work_on_every_node() {
     const TEST: &str = "one_off_tasks_and_copies_work_on_every_node";
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
-    let mut engines = Vec::new();
-    for _ in 0..2 {
-        let Some(engine) = TestEngine::start(TEST).await else { return };
-        engines.push(engine);
-    }
-    let cluster = cluster_with_engines(&engines).await;
+    let Some((engines, cluster)) = cluster_with_engines(0, TEST).await else { return };
     let remote = format!("node.id=={}", cluster.id(1));
     let service = TestRuntime::Docker
         .service("web", 1)

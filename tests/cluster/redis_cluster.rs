@@ -5,13 +5,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster};
-use harness::engine::TestEngine;
-use harness::node::NodeOptions;
+use harness::engine::{TestEngine, TestMachines};
 use harness::services::TestRuntime;
 use harness::skip::skipped;
 use serde_json::json;
 
-use crate::names::{create_network, hosts_with_engines};
+use crate::names::create_network;
 
 /// Deadline for operations of a Docker Engine on a busy machine.
 const LATER: Duration = Duration::from_secs(180);
@@ -34,12 +33,8 @@ async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
     if !Path::new("/usr/bin/redis-server").exists() {
         return skipped(test, "servers", "redis-server is not installed: run deploy/ci-dependencies.sh");
     }
-    let Some((hosts, mut engines)) = hosts_with_engines(3, test).await else { return };
-    let with_engine = |(options, engine): (NodeOptions, &TestEngine)| {
-        options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-    };
-    let options = hosts.options().into_iter().zip(&engines).map(with_engine).collect();
-    let mut cluster = TestCluster::with_options(1, options).await.unwrap();
+    let Some(mut machines) = TestMachines::start(3, test).await else { return };
+    let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
     create_network(&cluster, "back").await;
     // The containers use the programs of this machine, which is faster than importing them into each engine.
     let folders = ["/usr", "/lib", "/lib64"].into_iter().filter(|folder| Path::new(folder).exists());
@@ -60,7 +55,7 @@ async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
 
     // Each host has a master, and the replica of the next host's master.
     let pairs = [0, 2, 4].map(|master| (&members[master], &members[(master + 5) % 6]));
-    let run = async |member, script: &str| succeeds(&cluster, &engines, member, script).await;
+    let run = async |member, script: &str| succeeds(&cluster, &machines.engines, member, script).await;
     let first = run(&members[0], "hostname -i").await;
     for (index, (master, replica)) in pairs.into_iter().enumerate() {
         let slots = format!("{} {}", index * 16_384 / 3, (index + 1) * 16_384 / 3 - 1);
@@ -82,9 +77,10 @@ async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
     run(&members[5], &format!("busybox ping -c 1 -W 1 {first}")).await;
 
     cluster.nodes[2].kill();
-    engines[2].kill();
+    machines.engines[2].kill();
     let read_and_write = "[ $(seq 30 | sed 's/.*/getset key& value/' | redis | grep -c value) = 30 ]";
-    succeeds(&cluster, &engines, &members[0], &format!("redis cluster nodes; {read_and_write}")).await;
+    succeeds(&cluster, &machines.engines, &members[0], &format!("redis cluster nodes; {read_and_write}"))
+        .await;
 }
 
 /// Runs a shell script in the container of a member until it succeeds, and returns its output.

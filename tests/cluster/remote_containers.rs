@@ -10,8 +10,8 @@ use harness::binary;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::docker::{DockerCommand, ProgramOutput};
-use harness::engine::TestEngine;
-use harness::node::{NodeOptions, TestDaemon};
+use harness::engine::{TestEngine, start_engines};
+use harness::node::TestDaemon;
 use harness::services::{TestRuntime, TestTask};
 use harness::skip::skipped;
 use serde_json::json;
@@ -30,13 +30,11 @@ const SCRIPT: &str =
 const TERMINAL_SCRIPT: &str = "trap \"exit 5\" INT; until [ \"$(stty size)\" = \"33 101\" ]; do sleep 0.1; done; \
     echo resized; while true; do sleep 0.1; done";
 
-/// Starts one node for each engine, of which the first two are managers.
-pub async fn cluster_with_engines(engines: &[TestEngine]) -> TestCluster {
-    let with_engine = |(options, engine): (NodeOptions, &TestEngine)| {
-        options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-    };
-    let options = options(2, engines.len() - 2).into_iter().zip(engines).map(with_engine).collect();
-    TestCluster::with_slow_failure_detection(2, options).await.unwrap()
+/// Starts two managers and this number of workers, each with its own engine.
+pub async fn cluster_with_engines(workers: usize, test: &str) -> Option<(Vec<TestEngine>, TestCluster)> {
+    let mut nodes = options(2, workers);
+    let engines = start_engines(&mut nodes, test).await?;
+    Some((engines, TestCluster::with_slow_failure_detection(2, nodes).await.unwrap()))
 }
 
 /// Runs a program with this standard input, and returns its standard output.
@@ -56,15 +54,7 @@ pub async fn run_with_input(program: std::process::Command, input: &[u8]) -> Vec
 #[tokio::test]
 async fn docker_commands_reach_tasks_on_every_node() {
     const TEST: &str = "docker_commands_reach_tasks_on_every_node";
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
-    let mut engines = Vec::new();
-    for _ in 0..3 {
-        let Some(engine) = TestEngine::start(TEST).await else { return };
-        engines.push(engine);
-    }
-    let mut cluster = cluster_with_engines(&engines).await;
+    let Some((engines, mut cluster)) = cluster_with_engines(1, TEST).await else { return };
     let service = TestRuntime::Docker
         .service("web", 3)
         .shell(SCRIPT)

@@ -14,8 +14,7 @@ use std::time::Duration;
 
 use harness::cluster::{TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
-use harness::node::NodeOptions;
+use harness::engine::start_engines;
 use harness::services::{TestRuntime, TestTask};
 use serde_json::{Value, json};
 
@@ -28,17 +27,8 @@ async fn database_waits_for_its_node_and_finds_its_data_again() {
     if !TestRuntime::Docker.is_available(TEST) {
         return;
     }
-    let mut engines = Vec::new();
-    for _ in 0..2 {
-        let Some(engine) = TestEngine::start(TEST).await else { return };
-        engines.push(engine);
-    }
-    let mut engines_left = engines.iter().peekable();
-    let with_engine = |(index, options): (usize, NodeOptions)| match engines_left.next_if(|_| index > 0) {
-        Some(engine) => options.with_argument(&format!("--engine=unix://{}", engine.socket().display())),
-        None => options,
-    };
-    let options = options(1, 2).into_iter().enumerate().map(with_engine).collect();
+    let mut options = options(1, 2);
+    let Some(_engines) = start_engines(&mut options[1..], TEST).await else { return };
     let mut cluster = TestCluster::with_options(1, options).await.unwrap();
     // Each start adds a line. The task only gets the state `running` if the file has the expected number of lines.
     let script = "echo start >> /data/log; [ $(wc -l < /data/log) = $STARTS ] && exec sleep 1000";

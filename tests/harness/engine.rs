@@ -1,4 +1,4 @@
-//! Separate Docker Engine for one test, so that the test can kill, stop and restart it without affecting other
+//! Machines with separate Docker Engines. A test can kill, stop and restart such an engine without affecting other
 //! containers on this machine.
 
 use std::path::PathBuf;
@@ -6,12 +6,13 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
+use futures_util::future::join_all;
 use nix::mount::{MsFlags, mount};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::docker::DockerCommand;
-use crate::netns;
+use crate::netns::{self, NetworkHosts};
 use crate::node::NodeOptions;
 use crate::run;
 use crate::services;
@@ -19,6 +20,32 @@ use crate::skip::skipped;
 use crate::wait::wait_until;
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
+
+/// Hosts with a network namespace and an engine each. Stop their daemons before you drop this value.
+pub struct TestMachines {
+    /// Options for the daemon of each machine.
+    pub nodes: Vec<NodeOptions>,
+    pub engines: Vec<TestEngine>,
+    pub hosts: NetworkHosts,
+}
+
+impl TestMachines {
+    /// Starts `count` machines without daemons. If this machine cannot run them, reports `test` as skipped.
+    pub async fn start(count: usize, test: &str) -> Option<Self> {
+        let hosts = netns::hosts(count, test)?;
+        let mut nodes = hosts.options();
+        let engines = start_engines(&mut nodes, test).await?;
+        Some(Self { nodes, engines, hosts })
+    }
+}
+
+/// Starts an engine with the test image for each node, and changes the node's options to use this engine. If this machine
+/// cannot run an engine, reports `test` as skipped.
+///
+/// If a node has a network namespace, its engine has bridges and firewall rules there, as on a separate machine.
+pub async fn start_engines(nodes: &mut [NodeOptions], test: &str) -> Option<Vec<TestEngine>> {
+    join_all(nodes.iter_mut().map(|node| TestEngine::start(node, test))).await.into_iter().collect()
+}
 
 pub struct TestEngine {
     folder: PathBuf,
@@ -30,17 +57,7 @@ pub struct TestEngine {
 }
 
 impl TestEngine {
-    /// Starts an engine and imports the test image. If this machine cannot run an engine, reports `test` as skipped.
-    pub async fn start(test: &str) -> Option<TestEngine> {
-        Self::start_in(None, test).await
-    }
-
-    /// Starts an engine in the network namespace of a host, with bridges and firewall rules as on a separate machine.
-    pub async fn start_on_host(namespace: &str, test: &str) -> Option<TestEngine> {
-        Self::start_in(Some(namespace.into()), test).await
-    }
-
-    async fn start_in(namespace: Option<String>, test: &str) -> Option<TestEngine> {
+    async fn start(node: &mut NodeOptions, test: &str) -> Option<TestEngine> {
         for program in ["dockerd", "unshare"] {
             if let Err(error) = Command::new(program).arg("--version").stdout(Stdio::null()).status() {
                 skipped(test, "dockerd", &format!("{program}: {error}"));
@@ -58,12 +75,17 @@ impl TestEngine {
         std::fs::create_dir(&memory).expect("create a folder");
         mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::empty(), Some("mode=711"))
             .expect("mount a tmpfs");
-        let mut engine = TestEngine { folder, namespace, docker, process: None };
+        let mut engine = TestEngine { folder, namespace: node.namespace.clone(), docker, process: None };
         if let Err(error) = engine.launch().await {
             skipped(test, "dockerd", &format!("{error:#}"));
             return None;
         }
-        services::import_image(&engine.socket()).expect("import the test image");
+        if let Err(error) = services::import_image(&engine.socket()) {
+            skipped(test, "busybox", &format!("cannot import the test image: {error:#}"));
+            return None;
+        }
+        node.arguments.push(format!("--engine=unix://{}", engine.socket().display()));
+        node.secrets_folder = Some(memory.join("secrets"));
         Some(engine)
     }
 
@@ -116,12 +138,6 @@ impl TestEngine {
         .await?;
         let log = || std::fs::read_to_string(at("log")).unwrap_or_default();
         answered.map_err(|status| anyhow::anyhow!("the engine exited with {status}: {}", log()))
-    }
-
-    /// Returns the options of a node that uses this engine, with a folder for secrets that the engine can read.
-    pub fn used_by(&self, node: NodeOptions) -> NodeOptions {
-        let node = node.with_argument(&format!("--engine=unix://{}", self.socket().display()));
-        NodeOptions { secrets_folder: Some(self.folder.join("memory/secrets")), ..node }
     }
 
     /// Applies the settings that the engine can change while it runs. They last until the next launch.

@@ -54,7 +54,7 @@ pub fn enter(namespace: &str) -> Command {
 }
 
 impl NetworkHosts {
-    pub fn new(count: usize) -> anyhow::Result<NetworkHosts> {
+    fn new(count: usize) -> anyhow::Result<NetworkHosts> {
         static SERIAL: AtomicU32 = AtomicU32::new(1);
         anyhow::ensure!(count < 250, "the switch has 250 ports");
         let serial = SERIAL.fetch_add(1, Ordering::Relaxed);

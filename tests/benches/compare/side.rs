@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::Context;
 use bollard::query_parameters::{KillContainerOptionsBuilder, ListContainersOptionsBuilder};
 use harness::docker::sdk;
-use harness::engine::TestEngine;
-use harness::netns::{self, NetworkHosts};
+use harness::engine::{TestEngine, TestMachines};
+use harness::netns::NetworkHosts;
 use harness::node::TestDaemon;
 use harness::run;
 use harness::services::TEST_LABEL;
@@ -49,18 +49,14 @@ impl ComparedCluster {
     /// Starts a cluster with one manager and waits until all nodes are ready. Returns `None` if this machine cannot run
     /// Docker Engines or create network namespaces.
     pub async fn start(whose: ComparedSystem) -> anyhow::Result<Option<Self>> {
-        let Some(hosts) = netns::hosts(MACHINES, SECTION) else { return Ok(None) };
-        let (mut engines, mut clients, mut daemons) = (Vec::new(), Vec::new(), Vec::new());
-        for (index, options) in hosts.options().into_iter().enumerate() {
-            let Some(engine) = TestEngine::start_on_host(&hosts.namespace(index), SECTION).await else {
-                return Ok(None);
-            };
+        let Some(machines) = TestMachines::start(MACHINES, SECTION).await else { return Ok(None) };
+        let TestMachines { nodes, engines, hosts } = machines;
+        let (mut clients, mut daemons) = (Vec::new(), Vec::new());
+        for (options, engine) in nodes.into_iter().zip(&engines) {
             clients.push(sdk(&engine.socket()).await?);
             if whose == ComparedSystem::Ours {
-                let socket = format!("--engine=unix://{}", engine.socket().display());
-                daemons.push(TestDaemon::start(options.with_argument(&socket)).await?);
+                daemons.push(TestDaemon::start(options).await?);
             }
-            engines.push(engine);
         }
         let name = match whose {
             ComparedSystem::Docker => "Docker Swarm mode",

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::run;
-use harness::services::{IMAGE, TestRuntime};
+use harness::services::IMAGE;
 use harness::skip::skipped;
 
 const TEST: &str = "compose_project_is_imported_with_its_data_or_runs_again";
@@ -76,12 +76,9 @@ async fn compose_up(engine: &TestEngine, folder: &Path) -> bool {
 #[tokio::test]
 #[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn compose_project_is_imported_with_its_data_or_runs_again() {
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
-    let (Some(engine), Some(other)) = tokio::join!(TestEngine::start(TEST), TestEngine::start(TEST)) else {
-        return;
-    };
+    let mut nodes = options(1, 1);
+    let Some(engines) = start_engines(&mut nodes, TEST).await else { return };
+    let engine = &engines[0];
     let folder = run::folder();
     for (name, content) in [
         ("shop.yaml", FILE.replace("IMAGE", IMAGE).as_str()),
@@ -92,9 +89,8 @@ async fn compose_project_is_imported_with_its_data_or_runs_again() {
     ] {
         std::fs::write(folder.join(name), content).unwrap();
     }
-    let nodes = options(1, 1).into_iter().zip([&engine, &other]).map(|(node, engine)| engine.used_by(node));
-    let cluster = TestCluster::with_slow_failure_detection(1, nodes.collect()).await.unwrap();
-    if !compose_up(&engine, &folder).await {
+    let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
+    if !compose_up(engine, &folder).await {
         return skipped(TEST, "compose", "Docker Compose is not installed");
     }
     let swarm = async |line: &str, code: i32| {

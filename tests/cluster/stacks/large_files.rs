@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::run;
 use harness::services::TestRuntime;
 use harness::wait::wait_until;
@@ -44,11 +44,10 @@ async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
     if !TestRuntime::Docker.is_available(TEST) {
         return;
     }
-    let Some(engine) = TestEngine::start(TEST).await else { return };
     let mut options = options(3, 1);
-    options[WORKER] = engine.used_by(options[WORKER].clone());
+    let Some(mut engines) = start_engines(&mut options[WORKER..], TEST).await else { return };
     let cluster = TestCluster::with_slow_failure_detection(3, options).await.unwrap();
-    let mut test = LargeFileCluster { cluster, engine, folder: run::folder() };
+    let mut test = LargeFileCluster { cluster, engine: engines.remove(0), folder: run::folder() };
     fs::create_dir_all(test.folder.join("rows")).unwrap();
     fs::write(test.folder.join("compose.yaml"), COMPOSE).unwrap();
     fs::write(test.folder.join("passphrase"), "secret").unwrap();

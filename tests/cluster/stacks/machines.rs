@@ -6,10 +6,9 @@ use anyhow::ensure;
 use futures_util::future::join_all;
 use harness::cluster::TestCluster;
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, TestMachines};
 use harness::netns::{self, NetworkHosts};
 use harness::run;
-use harness::services::TestRuntime;
 
 pub const NODES: usize = 3;
 
@@ -33,14 +32,9 @@ pub struct Machines {
 
 impl Machines {
     pub async fn start(test: &str) -> Option<Self> {
-        if !TestRuntime::Docker.is_available(test) {
-            return None;
-        }
-        let hosts = netns::hosts(NODES, test)?;
-        let start = async |node| TestEngine::start_on_host(&hosts.namespace(node), test).await;
-        let engines: Vec<_> = join_all((0..NODES).map(start)).await.into_iter().collect::<Option<_>>()?;
-        let options = hosts.options().into_iter().zip(&engines).map(|(node, engine)| engine.used_by(node));
-        let options = options
+        let TestMachines { nodes, engines, hosts } = TestMachines::start(NODES, test).await?;
+        let options = nodes
+            .into_iter()
             .zip(1..)
             .map(|(node, number)| node.with_environment("SWARM_NODE_NAME", &format!("node{number}")));
         let cluster = TestCluster::with_slow_failure_detection(1, options.collect()).await.unwrap();

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use harness::cluster::{TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::run;
-use harness::services::{IMAGE, TestRuntime};
+use harness::services::IMAGE;
 use harness::wait::wait_until;
 use serde_json::Value;
 
@@ -37,7 +37,7 @@ services:
 
 struct ProjectCluster {
     cluster: TestCluster,
-    engines: [TestEngine; 2],
+    engines: Vec<TestEngine>,
     folder: PathBuf,
 }
 
@@ -150,21 +150,15 @@ async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() 
 
 impl ProjectCluster {
     async fn start(test: &str) -> Option<Self> {
-        if !TestRuntime::Docker.is_available(test) {
-            return None;
-        }
-        let (first, second) = tokio::join!(TestEngine::start(test), TestEngine::start(test));
-        let engines = [first?, second?];
+        let mut nodes = options(1, 1);
+        let engines = start_engines(&mut nodes, test).await?;
         let docker = engines[0].docker();
         docker.run_successfully(&["create", "--name", "base", IMAGE, "true"]).await.unwrap();
         docker
             .run_successfully(&["commit", "--change", "VOLUME /rows", "base", "with-volume:1"])
             .await
             .unwrap();
-        let options = options(1, 1).into_iter().zip(&engines).map(|(options, engine)| {
-            options.with_argument(&format!("--engine=unix://{}", engine.socket().display()))
-        });
-        let cluster = TestCluster::with_slow_failure_detection(1, options.collect()).await.unwrap();
+        let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
         let test = Self { cluster, engines, folder: run::folder() };
         let files =
             [("index.html", "hello "), ("conf/site", "one"), ("rows/first", "seed"), ("pages/home", "")];

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use harness::cluster::{TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
+use harness::engine::start_engines;
 use harness::run;
 use harness::sample::rounds;
 use harness::services::{TestRuntime, TestSpec};
@@ -152,13 +152,12 @@ async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
 
 /// Starts a cluster whose only node has an engine of its own.
 async fn single_node(test: &str) -> Option<VolumeCluster> {
-    let engine = TestEngine::start(test).await?;
-    let argument = format!("--engine=unix://{}", engine.socket().display());
-    let options = options(1, 0).into_iter().map(|options| options.with_argument(&argument)).collect();
+    let mut options = options(1, 0);
+    let engines = start_engines(&mut options, test).await?;
     let cluster = TestCluster::with_slow_failure_detection(1, options).await.unwrap();
     let shared = run::folder().join("shared.sock");
     fs::create_dir(&shared).unwrap();
-    Some(VolumeCluster { cluster, engines: vec![engine], managers: 0, shared })
+    Some(VolumeCluster { cluster, engines, managers: 0, shared })
 }
 
 async fn wait_for_file(path: &Path) -> Vec<u8> {

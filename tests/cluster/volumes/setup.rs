@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use harness::cluster::{TestCluster, options};
 use harness::commands::run_swarm;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, start_engines};
 use harness::run;
 use harness::services::{TestRuntime, TestSpec};
 use harness::wait::wait_until;
@@ -29,13 +29,8 @@ impl VolumeCluster {
         if !TestRuntime::Docker.is_available(test) {
             return None;
         }
-        let (first, second) = tokio::join!(TestEngine::start(test), TestEngine::start(test));
-        let engines = vec![first?, second?];
         let mut options = options(managers, 2);
-        for (options, engine) in options[managers..].iter_mut().zip(&engines) {
-            *options =
-                options.clone().with_argument(&format!("--engine=unix://{}", engine.socket().display()));
-        }
+        let engines = start_engines(&mut options[managers..], test).await?;
         let cluster = TestCluster::with_slow_failure_detection(managers, options).await.unwrap();
         Some(Self::of(cluster, engines, managers))
     }

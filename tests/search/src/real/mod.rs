@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use common::clock::SystemClock;
-use harness::engine::TestEngine;
+use harness::engine::{TestEngine, TestMachines};
 use harness::faketime::{WallClock, wall_clock};
 use harness::netns::NetworkHosts;
 use harness::node::{NodeOptions, TestDaemon};
@@ -51,9 +51,12 @@ struct RealNode {
 impl RealMachines {
     pub fn start() -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let hosts = NetworkHosts::new(NODES)?;
+        let machines =
+            runtime.block_on(TestMachines::start(NODES, TEST)).context("cannot start the machines")?;
+        let TestMachines { nodes, engines, hosts } = machines;
         let image = build_image()?;
-        let starts = (0..NODES).map(|index| RealNode::start(&hosts, index, &image));
+        let starts = nodes.into_iter().zip(engines).enumerate();
+        let starts = starts.map(|(index, (options, engine))| RealNode::start(index, options, engine, &image));
         let nodes = runtime.block_on(futures_util::future::try_join_all(starts))?;
         Ok(Self { nodes, hosts, project: run::folder(), runtime })
     }
@@ -66,8 +69,12 @@ impl RealMachines {
 }
 
 impl RealNode {
-    async fn start(hosts: &NetworkHosts, index: usize, image: &str) -> anyhow::Result<Self> {
-        let engine = TestEngine::start_on_host(&hosts.namespace(index), TEST).await.context("no engine")?;
+    async fn start(
+        index: usize,
+        options: NodeOptions,
+        engine: TestEngine,
+        image: &str,
+    ) -> anyhow::Result<Self> {
         for (name, change) in [("app", "WORKDIR /"), ("app-with-volume", "VOLUME /data")] {
             engine
                 .docker()
@@ -75,11 +82,9 @@ impl RealNode {
                 .await?;
         }
         let clock = wall_clock(TEST).context("no libfaketime")?;
-        let options = NodeOptions::named(&hostname(index))
-            .with_environment("SWARM_NODE_NAME", &hostname(index))
-            .at(hosts.addr(index))
-            .in_namespace(&hosts.namespace(index));
-        let daemon = TestDaemon::start(clock.apply_to(engine.used_by(options))).await?;
+        let options = NodeOptions { name: hostname(index), ..options }
+            .with_environment("SWARM_NODE_NAME", &hostname(index));
+        let daemon = TestDaemon::start(clock.apply_to(options)).await?;
         Ok(Self { daemon, engine, clock, fault: None, programs: BTreeMap::new() })
     }
 
