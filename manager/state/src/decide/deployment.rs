@@ -4,6 +4,7 @@
 //! state of the failed one. A service leaves the deployment as soon as it gets another spec, unless it was only scaled.
 //! A deployment that has replaced an unfinished one includes it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::container::MountKind;
@@ -36,7 +37,9 @@ pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> V
     let members = undone
         .flat_map(|revision| members(tables, revision))
         .filter(|member| is_irreversible(tables, member));
-    members.map(|member| member.name().to_owned()).collect()
+    // A service can be a member of several revisions.
+    let names: BTreeSet<_> = members.map(|member| member.name().to_owned()).collect();
+    names.into_iter().collect()
 }
 
 /// Makes the planner check the other services of the deployment, because `service` is being rolled back.
