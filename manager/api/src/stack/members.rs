@@ -1,4 +1,4 @@
-//! Finds the objects that belong to a stack, and converts them to the form that revisions store. Pure.
+//! Finds the objects that belong to a stack. Pure.
 //!
 //! Labels decide which objects belong to a stack, so that Docker's clients can deploy and change the same stacks.
 
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use cluster_state::store::Tables;
 use model::object::stack::{STACK_LABEL, StackPayload};
-use model::object::{Network, Payload, Service, ServiceSpec};
+use model::object::{Network, Payload, Service};
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
@@ -77,24 +77,6 @@ pub fn check_member(object: &str, labels: &BTreeMap<String, String>, stack: &str
         "{object} exists but does not belong to stack {stack}. Remove it, or use another name in the stack"
     );
     Err(ApiError::invalid(message).with_subject(object))
-}
-
-/// Returns the spec in the form that revisions store. It refers to networks by name, because a network that is created
-/// again has another ID. References that follow the newest version of a secret or config have no version, because old
-/// versions are not kept for them.
-pub fn portable(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
-    let mut spec = spec.clone();
-    for attachment in &mut spec.task.networks {
-        if let Some(network) = attachment.network().and_then(|id| tables.networks.get(id)) {
-            attachment.target = network.spec.name.clone();
-        }
-    }
-    for (_, reference) in spec.task.container.references_mut() {
-        if reference.refresh.is_some() {
-            reference.version = 0;
-        }
-    }
-    spec
 }
 
 /// Returns the error for a stack without objects and revisions, with the text of Docker's client.

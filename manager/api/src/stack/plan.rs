@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::decide::place::FreeResources;
-use cluster_state::decide::{is_failed_revision, is_unfinished_revision};
+use cluster_state::decide::{is_failed_revision, is_unfinished_revision, portable};
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::engine_api::stack::{StackResult, StackRollbackRequest};
@@ -18,7 +18,7 @@ use model::time::Timestamp;
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;
 use super::draft::{StackDraft, stack_change};
-use super::members::{StackMembers, not_found, portable};
+use super::members::{StackMembers, not_found};
 use super::services::AUTH_CHANGED;
 use crate::access::control::record_restored;
 use crate::access::proposal::{Proposer, admit};

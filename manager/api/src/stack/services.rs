@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::decide::{is_up_to_date, keep_rotated_secrets, used_version};
+use cluster_state::decide::{is_up_to_date, keep_rotated_secrets, portable, used_version};
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
@@ -16,7 +16,7 @@ use model::object::{Service, ServiceId, ServiceSpec, TaskSpec};
 use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;
 use super::host_paths::only_adds_created_paths;
-use super::members::{check_member, portable};
+use super::members::check_member;
 use super::problems::object_label;
 use super::project;
 use crate::http::error::ApiError;

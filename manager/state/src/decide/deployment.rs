@@ -16,7 +16,7 @@ use model::policy::data::{LostDataPolicy, lost_data_policy};
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;
-use super::revisions::{is_version, undone_revisions};
+use super::revisions::{RestoredRevision, is_version, undone_revisions};
 use super::up_to_date::{SpecComparison, compare};
 use super::{failure, place};
 use crate::store::Tables;
@@ -53,10 +53,18 @@ pub(super) fn members_with<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a
     revisions_of(tables, service).into_iter().flat_map(|revision| members(tables, revision)).collect()
 }
 
-/// Returns the revision that an automatic rollback of `service` restores.
-pub(super) fn restored_revision<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Arc<StackRevision>> {
-    let first = *revisions_of(tables, service).first()?;
-    tables.revisions_of_stack(&first.stack).into_iter().rfind(|revision| revision.number < first.number)
+/// Returns the revision that an automatic rollback of `service` restores. If no deployment has started the update, this is
+/// the newest revision.
+pub(super) fn restored_revision<'a>(tables: &'a Tables, service: &Service) -> Option<RestoredRevision<'a>> {
+    let mut revisions = tables.revisions_of_stack(service.spec().labels.get(STACK_LABEL)?).into_iter();
+    let Some(first) = revisions_of(tables, service).into_iter().next() else {
+        return Some(RestoredRevision { revision: revisions.next_back()?, replaced_at: None });
+    };
+    let deployed_at = first.deployed.iter().map(|deployed| deployed.at).min();
+    Some(RestoredRevision {
+        revision: revisions.rfind(|revision| revision.number < first.number)?,
+        replaced_at: Some(deployed_at.unwrap_or(first.meta.created_at)),
+    })
 }
 
 /// Rolls a service back if another service of its deployment has failed and was rolled back.

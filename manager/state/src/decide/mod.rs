@@ -87,7 +87,7 @@ pub use pass::{Ctx, ServiceReason};
 pub use phase::ServicePhase;
 pub use planner::{Decision, Planner};
 pub use retired_secrets::{keep_rotated_secrets, used_version};
-pub use revisions::{is_failed_revision, is_unfinished_revision};
+pub use revisions::{is_failed_revision, is_unfinished_revision, portable};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use update_order::OrderReason;
 

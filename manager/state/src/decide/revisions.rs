@@ -8,12 +8,25 @@ use std::sync::Arc;
 use model::object::lifecycle::UPDATE_MONITOR_DEFAULT;
 use model::object::service::ServiceSpecVersion;
 use model::object::stack::DeployedSpec;
-use model::object::{Service, StackRevision, TaskState};
+use model::object::{Service, ServiceSpec, StackRevision, TaskState};
 use model::time::Timestamp;
 
 use super::roll::is_restart;
 use super::up_to_date::has_same_program;
 use crate::store::Tables;
+
+/// The state of a stack that an automatic rollback restores: a revision, and the changes of commands while it was the newest.
+pub(super) struct RestoredRevision<'a> {
+    pub revision: &'a StackRevision,
+    /// Time of the next deployment. `None` for the newest revision.
+    pub replaced_at: Option<Timestamp>,
+}
+
+impl RestoredRevision<'_> {
+    pub fn includes_change_at(&self, at: Timestamp) -> bool {
+        self.revision.meta.created_at <= at && self.replaced_at.is_none_or(|end| at < end)
+    }
+}
 
 /// Returns `true` if the deployment of a revision has failed, or if one of its services was rolled back.
 pub fn is_failed_revision(tables: &Tables, revision: &StackRevision) -> bool {
@@ -68,6 +81,24 @@ pub(super) fn undone_revisions<'a>(tables: &'a Tables, stack: &str) -> Vec<&'a A
         .rposition(|revision| !revision.follows_unfinished && !revision.follows_failure)
         .filter(|first| *first > 0);
     revisions.split_off(first.unwrap_or(revisions.len().saturating_sub(1)))
+}
+
+/// Returns the spec in the form that revisions store. It refers to networks by name, because a network that is created
+/// again has another ID. References that follow the newest version of a secret or config have no version, because old
+/// versions are not kept for them.
+pub fn portable(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    for attachment in &mut spec.task.networks {
+        if let Some(network) = attachment.network().and_then(|id| tables.networks.get(id)) {
+            attachment.target = network.spec.name.clone();
+        }
+    }
+    for (_, reference) in spec.task.container.references_mut() {
+        if reference.refresh.is_some() {
+            reference.version = 0;
+        }
+    }
+    spec
 }
 
 pub(super) fn is_version(version: &ServiceSpecVersion, deployed: &DeployedSpec) -> bool {

@@ -3,12 +3,16 @@
 //! Pure. Not here: the rollbacks of users, which are deployments and can also create and remove services.
 
 use model::object::ports::{PortConfig, PublishMode};
-use model::object::stack::STACK_LABEL;
-use model::object::{Service, ServiceSpec};
+use model::object::service::ServiceSpecVersion;
+use model::object::{PayloadKind, Service, ServiceSpec};
 
+use super::revisions::{RestoredRevision, portable};
 use super::up_to_date::has_same_program;
 use super::{deployment, failure};
 use crate::store::Tables;
+
+/// A service that the rollback changes, with the spec that it gets.
+type ReturningService<'a> = (&'a Service, &'a ServiceSpecVersion);
 
 /// Returns why the service and the other services of its deployment cannot return to their earlier specs. `target` is the
 /// number of this spec for `service`.
@@ -17,50 +21,54 @@ pub(super) fn find(tables: &Tables, service: &Service, target: u64) -> Option<St
     if !irreversible.is_empty() {
         return Some(format!("the new version of {} may have changed data", irreversible.join(", ")));
     }
-    removed_service(tables, service)
-        .or_else(|| taken_port(tables, service, target))
-        .or_else(|| wrong_target(service, target))
-}
-
-/// Returns why a service of a stack must not return to the spec `target`. A failed rotation must only undo the
-/// rotation, because the other services do not roll back with it. A failed update must not return to an unproven spec
-/// just because the working spec is no longer allowed, for example after the rotation of its secret.
-fn wrong_target(service: &Service, target: u64) -> Option<String> {
-    let target = service.version_at(target).filter(|_| service.spec().labels.contains_key(STACK_LABEL))?;
-    let differs_from = |spec| !has_same_program(&without_values(&target.spec), &without_values(spec));
-    if service.update.as_ref().is_some_and(|update| update.started_by_rotation) {
-        return differs_from(service.spec())
-            .then(|| "the update before the rotation had not completed".into());
-    }
-    let working = service.last_working_version().filter(|_| !target.worked)?;
-    let is_skipped = working.at < target.at && differs_from(&working.spec);
-    is_skipped.then(|| {
-        "the last version that has worked has a secret or a setting that it may no longer use".into()
-    })
-}
-
-/// Removes the versions of secrets and configs.
-fn without_values(spec: &ServiceSpec) -> ServiceSpec {
-    let mut spec = spec.clone();
-    spec.task.container.references_mut().for_each(|(_, reference)| reference.version = 0);
-    spec
-}
-
-fn removed_service(tables: &Tables, service: &Service) -> Option<String> {
-    let restored = deployment::restored_revision(tables, service)?;
-    let is_removed = |name: &str| tables.service_by_name(name).is_none_or(|service| service.removed);
-    let removed = restored.services.iter().find(|spec| is_removed(&spec.name))?;
-    Some(format!("the service {} of revision {} was removed", removed.name, restored.number))
-}
-
-fn taken_port(tables: &Tables, service: &Service, target: u64) -> Option<String> {
     let members = deployment::members_with(tables, service).into_iter();
     let returning: Vec<_> = members
         .filter_map(|member| Some((&**member, failure::rollback_target(tables, member)?)))
         .chain([(service, target)])
+        .filter_map(|(member, number)| Some((member, member.version_at(number)?)))
         .collect();
-    let specs = returning.iter().filter_map(|(member, number)| member.spec_at(*number));
-    let wanted: Vec<_> = specs.flat_map(|spec| requested_ports(spec)).collect();
+    let restored = deployment::restored_revision(tables, service);
+    restored
+        .and_then(|restored| difference(tables, &restored, &returning))
+        .or_else(|| taken_port(tables, &returning))
+}
+
+/// Compares the result of the rollback with the revision that it must restore, and describes the first difference.
+fn difference(
+    tables: &Tables,
+    restored: &RestoredRevision<'_>,
+    returning: &[ReturningService<'_>],
+) -> Option<String> {
+    let number = restored.revision.number;
+    restored.revision.services.iter().find_map(|spec| {
+        let name = &spec.name;
+        let Some(service) = tables.service_by_name(name).filter(|service| !service.removed) else {
+            return restored
+                .replaced_at
+                .map(|_| format!("the service {name} of revision {number} was removed"));
+        };
+        let target = returning.iter().find(|(member, _)| member.id == service.id);
+        let result = target.map_or(&service.current, |(_, version)| version);
+        let is_restored = restored.includes_change_at(result.at)
+            || has_same_program(&comparable(tables, &result.spec), &comparable(tables, spec));
+        (!is_restored).then(|| format!("the service {name} cannot return to revision {number}"))
+    })
+}
+
+/// Removes what a rollback does not have to restore: rotations of secrets, and forced updates.
+fn comparable(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = portable(tables, spec);
+    spec.task.force_update = 0;
+    for (kind, reference) in spec.task.container.references_mut() {
+        if kind == PayloadKind::Secret {
+            (reference.version, reference.version_is_set) = (0, false);
+        }
+    }
+    spec
+}
+
+fn taken_port(tables: &Tables, returning: &[ReturningService<'_>]) -> Option<String> {
+    let wanted: Vec<_> = returning.iter().flat_map(|(_, version)| requested_ports(&version.spec)).collect();
     let stays = |other: &Service| !other.removed && returning.iter().all(|(member, _)| member.id != other.id);
     tables.services.iter().filter(|other| stays(other)).find_map(|other| {
         let mut ports = requested_ports(other.spec()).chain(&other.ports);

@@ -1,5 +1,7 @@
 //! An automatic rollback restores one revision, or pauses and says why. The tasks of `web:2` and `web:3` fail.
 
+use std::time::Duration;
+
 use model::object::{LocalData, NodeId, ServiceMode, ServiceSpec, VolumeCopy, VolumeCopyId};
 
 use super::unit::stack;
@@ -141,4 +143,30 @@ fn unfinished_revisions_do_not_displace_the_one_that_has_worked() {
     }
     fixture.roll_back(None).unwrap();
     assert_eq!(image(&fixture, "shop_web"), "web:1");
+}
+
+#[test]
+fn update_pauses_if_only_a_deleted_revision_has_changed_another_service() {
+    let mut fixture = deploy_all([stack("1", &json!({}))]);
+    for tag in (10..25).chain([2]) {
+        let mut request = stack(if tag == 10 { "1" } else { "5" }, &json!({}));
+        request["Services"][0] = stack(&tag.to_string(), &json!({}))["Services"][0].take();
+        fixture.now = fixture.now.plus(Duration::from_secs(1));
+        fixture.deploy(request).unwrap();
+    }
+    fixture.settle();
+    let obstacle = fixture.service("shop_web").update.unwrap().rollback_obstacle;
+    assert_eq!(obstacle.unwrap(), "the service shop_other cannot return to revision 1");
+}
+
+#[test]
+fn rollback_keeps_the_change_of_a_command_from_before_the_deployment() {
+    let mut fixture = deploy_all([stack("1", &json!({}))]);
+    let mut spec = ServiceSpec::clone(fixture.service("shop_web").spec());
+    spec.task.container.image = "web:5".into();
+    fixture.roll_back_service(rules::RequestedSpec::New(spec.into())).unwrap();
+    (0..4).for_each(|_| fixture.settle());
+    fixture.deploy(stack("2", &json!({}))).unwrap();
+    fixture.settle();
+    assert_eq!([image(&fixture, "shop_web"), image(&fixture, "shop_other")], ["web:5", "other:1"]);
 }
