@@ -65,6 +65,10 @@ pub struct Service {
     /// Number of the newest spec from the time before operators controlled the service, or 0 if there was no such time.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last_spec_of_admins: u64,
+    /// Number of the newest spec with which a task that was deleted since may have changed data, or 0. Only recorded in
+    /// stacks, whose automatic rollbacks must not start an older program on this data.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub last_spec_of_deleted_writers: u64,
     pub removed: bool,
     /// `true` if a client of Docker's API has created the service with several replicas. As in Docker, replicas on the same
     /// node then use the same volume.
@@ -99,6 +103,7 @@ impl Service {
             rebalance_completed: 0,
             controlled_by_operators: false,
             last_spec_of_admins: 0,
+            last_spec_of_deleted_writers: 0,
             removed: false,
             replicas_may_share_data: false,
             scaling: None,

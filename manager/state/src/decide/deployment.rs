@@ -17,7 +17,7 @@ use model::policy::data::{LostDataPolicy, lost_data_policy};
 use super::context::ServiceContext;
 use super::pass::PlanningPass;
 use super::revisions::{RestoredRevision, is_version, undone_revisions};
-use super::up_to_date::{SpecComparison, compare};
+use super::up_to_date::has_same_program;
 use super::{failure, place};
 use crate::store::Tables;
 
@@ -88,6 +88,18 @@ pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceCont
     {
         let text = failure::roll_back(pass, context, number, cause);
         pass.because(context.service.id, None, text);
+    }
+}
+
+/// Records whether a task that is about to be deleted may have changed data, because a later rollback depends on this.
+pub(super) fn record_deleted_task(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
+    let service = &context.service;
+    if task.spec > service.last_spec_of_deleted_writers
+        && !service.removed
+        && service.spec().labels.contains_key(STACK_LABEL)
+        && may_have_written(pass.tables(), service, task)
+    {
+        context.edit(pass, |service| service.last_spec_of_deleted_writers = task.spec);
     }
 }
 
@@ -162,14 +174,18 @@ fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     else {
         return false;
     };
-    tables.tasks_of_service(service.id).filter(|task| may_have_started(task)).any(|task| {
-        let is_newer = task.spec > target.number || task.spec == service.current.number;
-        let spec = service.spec_at(task.spec).filter(|_| is_newer);
-        spec.is_some_and(|spec| {
-            (has_data(spec) || place::has_anonymous_volumes(tables, service))
-                && compare(&target.spec, spec) == SpecComparison::Different
-        })
+    let writers = tables.tasks_of_service(service.id).filter(|task| may_have_written(tables, service, task));
+    writers.map(|task| task.spec).chain([service.last_spec_of_deleted_writers]).any(|number| {
+        let is_newer = number > target.number || number == service.current.number;
+        is_newer && service.spec_at(number).is_none_or(|spec| !has_same_program(&target.spec, spec))
     })
+}
+
+fn may_have_written(tables: &Tables, service: &Service, task: &Task) -> bool {
+    may_have_started(task)
+        && service
+            .spec_at(task.spec)
+            .is_some_and(|spec| has_data(spec) || place::has_anonymous_volumes(tables, service))
 }
 
 /// Returns `true` if tasks write to a volume or folder that is not a cache.

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use model::object::{ClusterSpec, Service, Task, TaskSlot, TaskState};
 
 use super::context::ServiceContext;
+use super::deployment;
 use super::pass::PlanningPass;
 
 /// Maximum number of specs that are stored for one service: the current spec and earlier ones. If there are more, the
@@ -18,19 +19,18 @@ const SPEC_VERSIONS_MAX: usize = 64;
 const SPEC_VERSIONS_KEPT: usize = 5;
 
 /// Deletes the tasks of one slot that are no longer needed. A removed service is deleted together with its last task.
-pub(super) fn slot(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
+pub(super) fn slot(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
     let tasks = pass.tasks_of_slot(context.service.id, slot);
     let (forgotten, rest): (Vec<_>, Vec<_>) = tasks.into_iter().partition(is_forgotten);
     for task in &forgotten {
-        pass.draft.remove_task(task.id);
+        delete_task(pass, context, task);
     }
     // The newest task is always kept, so only a slot with several tasks can exceed the history limit.
     if rest.len() > 1
         && let Some(kept) = kept_per_slot(pass, &context.service)
     {
         let ended = rest.iter().skip(1).filter(|task| !task.should_run() && task.status.state.is_final());
-        let old: Vec<_> = ended.skip(kept).map(|task| task.id).collect();
-        old.into_iter().for_each(|task| pass.draft.remove_task(task));
+        ended.skip(kept).for_each(|task| delete_task(pass, context, task));
     }
     if context.service.removed && !forgotten.is_empty() {
         service(pass, context);
@@ -42,6 +42,11 @@ pub(super) fn service(pass: &mut PlanningPass, context: &ServiceContext) {
     if context.service.removed && pass.tables().tasks_of_service(context.service.id).next().is_none() {
         pass.draft.remove_service(context.service.id);
     }
+}
+
+fn delete_task(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
+    deployment::record_deleted_task(pass, context, task);
+    pass.draft.remove_task(task.id);
 }
 
 fn is_forgotten(task: &Arc<Task>) -> bool {

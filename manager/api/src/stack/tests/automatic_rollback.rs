@@ -170,3 +170,19 @@ fn rollback_keeps_the_change_of_a_command_from_before_the_deployment() {
     fixture.settle();
     assert_eq!([image(&fixture, "shop_web"), image(&fixture, "shop_other")], ["web:5", "other:1"]);
 }
+
+#[test]
+fn update_pauses_if_a_deleted_task_of_a_new_version_has_used_data() {
+    let other = |replicas: u64| {
+        let mounts = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
+        json!({ "Mounts": mounts, "Mode": { "Replicated": { "Replicas": replicas } } })
+    };
+    let mut last = stack("2", &other(0));
+    last["Services"][0] = stack("3", &other(0))["Services"][0].take();
+    let mut fixture = deploy_all([stack("1", &other(1)), stack("2", &other(1))]);
+    fixture.deploy(last).unwrap();
+    fixture.settle();
+    assert_eq!(fixture.store.snapshot().tasks_of_service(fixture.service("shop_other").id).count(), 0);
+    let obstacle = fixture.service("shop_web").update.unwrap().rollback_obstacle;
+    assert_eq!(obstacle.unwrap(), "the new version of shop_other may have changed data");
+}

@@ -50,6 +50,7 @@ impl StackFixture {
                     desired => desired.min(TaskState::Shutdown),
                 };
                 (next.status.ready, next.status.applied_at) = (true, self.now);
+                next.record_milestones();
                 if next.status.state != task.status.state {
                     self.write(vec![ProposedChange::Task(ObjectWrite::update(next))]);
                 }

@@ -94,7 +94,7 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
             if pass.defer_if_full(service) {
                 return;
             }
-            clear(pass, service, slot);
+            clear(pass, context, slot);
         }
     } else {
         let missing = (wanted - filled.len()) as u64;
@@ -108,7 +108,7 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
         }
     }
     for slot in dead {
-        clear(pass, service, slot);
+        clear(pass, context, slot);
     }
 }
 
@@ -120,12 +120,11 @@ fn begin(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot, 
 }
 
 /// Stops and deletes all tasks of a slot.
-fn clear(pass: &mut PlanningPass, service: ServiceId, slot: TaskSlot) {
-    for task in pass.tasks_of_slot(service, slot) {
+fn clear(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
+    for task in pass.tasks_of_slot(context.service.id, slot) {
         pass.stop_and_delete(task.id);
     }
-    let Some(service) = pass.tables().services.get(service).cloned() else { return };
-    reap::slot(pass, &ServiceContext::new(service), slot);
+    reap::slot(pass, context, slot);
 }
 
 /// Returns all tasks of a service, sorted by slot. Within a slot, the newest task comes first.
