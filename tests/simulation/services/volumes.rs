@@ -23,10 +23,14 @@ pub fn start(world: &mut ServiceWorld, words: &[&str]) -> Result<Option<Vec<Stri
     }
 }
 
-/// Runs `stamp VOLUME NODE GENERATION`: the node reports this state of the data. A record of the node gets the same stamp.
+/// Runs `stamp VOLUME NODE GENERATION [SLOT]`: the node reports this state of the data. A record of the node gets the same
+/// stamp. Each slot has other data.
 pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
-    let [volume, node, generation] = words else { bail!("expected a volume, a node and a generation") };
-    let stamp = DataStamp { identity: 1, generation: generation.parse()?, is_retired: false };
+    let [volume, node, generation, rest @ ..] = words else {
+        bail!("expected a volume, a node and a generation")
+    };
+    let slot = rest.first().map_or(Ok(0), |slot| slot.parse())?;
+    let stamp = DataStamp { slot, ..DataStamp::new(slot + 1, generation.parse()?) };
     let (tables, data) = (world.store.snapshot(), LocalData::Volume(volume.to_string()));
     if let Some(copy) = tables.copy_on(&data, world.nodes[*node]) {
         let copy = VolumeCopy { expected: stamp.into(), ..VolumeCopy::clone(copy) };

@@ -46,7 +46,7 @@ impl VolumeFolder {
     /// Changes the stamp of the data, if it has one.
     pub fn change_stamp(&self, change: StampChange) -> io::Result<()> {
         let FoundData::Stamped(own) = stamp::find(&self.data)? else { return Ok(()) };
-        stamp::update(&self.data, |_| change.of(own.identity)).map(drop)
+        stamp::update(&self.data, |_| change.of(own)).map(drop)
     }
 
     pub fn stamp_incoming(&self, stamp: DataStamp) -> io::Result<()> {
@@ -118,7 +118,7 @@ mod tests {
         fs::create_dir(&folder.data).unwrap();
         fs::write(folder.data.join("rows"), "1").unwrap();
         folder.seal(1).unwrap();
-        let stamp = |identity, generation| DataStamp { identity, generation, is_retired: false };
+        let stamp = DataStamp::new;
         if stamp::update(&folder.data, |_| stamp(7, 10)).unwrap().is_none() {
             return println!("SKIPPED: only root can store the stamp of a volume");
         }

@@ -12,7 +12,7 @@ use crate::runtime::docker::inspected_data::InspectedData;
 /// Maximum size of the inventory, which is part of the node's description. Further volumes are left out.
 const INVENTORY_BYTES_MAX: usize = 24 << 10;
 /// Bytes that each volume adds to the inventory in addition to its name, rounded up.
-const INVENTORY_ENTRY_BYTES: usize = 64;
+const INVENTORY_ENTRY_BYTES: usize = 72;
 
 impl VolumeExchange {
     /// Returns the stamps of all volumes, or `None` if the engine does not respond.
@@ -49,7 +49,7 @@ impl VolumeExchange {
         let inspected = InspectedData::of(&self.engine, data).await?;
         let found = match inspected.found {
             FoundData::Unstamped if adopts => {
-                let stamp = inspected.take_into_use(&ExpectedData::default()).await?;
+                let stamp = inspected.take_into_use(&ExpectedData::default(), None).await?;
                 stamp.map_or(FoundData::Unverifiable, FoundData::Stamped)
             }
             found => found,

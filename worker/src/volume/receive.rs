@@ -152,7 +152,7 @@ impl VolumeExchange {
             self.check_replaceable(volume).await?;
             if let Some((change, incoming)) = change.zip(volume.incoming) {
                 let folder = volume.folder.clone();
-                blocking(move || folder.stamp_incoming(change.of(incoming.identity))).await?;
+                blocking(move || folder.stamp_incoming(change.of(incoming))).await?;
             }
         }
         let folders: Vec<VolumeFolder> = volumes.iter().map(|volume| volume.folder.clone()).collect();

@@ -125,7 +125,7 @@ impl VolumeExchange {
             let data = LocalData::Volume(name.clone());
             let inspected = InspectedData::of(&self.engine, &data).await?;
             expected.check(inspected.found).map_err(|fault| refused(format!("the {data} {fault}")))?;
-            start.stamps.push(inspected.take_into_use(expected).await?);
+            start.stamps.push(inspected.take_into_use(expected, None).await?);
             let volume = self.engine.find(name).await?;
             let volume = volume.ok_or_else(|| refused(format!("the volume {name} does not exist")))?;
             folders.push(folder_of(&volume)?);

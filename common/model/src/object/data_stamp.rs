@@ -24,6 +24,10 @@ pub struct DataStamp {
     pub generation: u64,
     /// `true` if the data has continued on another node: this copy is a standby copy, or the source of a move.
     pub is_retired: bool,
+    /// The replica that has used the data last, or 0 if the data belongs to no single replica. It identifies the data of
+    /// each replica if the cluster has no record of it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub slot: u64,
 }
 
 /// The part of a stamp that a job changes.
@@ -68,6 +72,8 @@ pub enum DataFault {
     Older,
     #[error("is outdated, because the data has continued on another node")]
     Superseded,
+    #[error("belongs to replica {0}")]
+    OfSlot(u64),
 }
 
 /// A volume or folder of a task, as its node receives it.
@@ -125,14 +131,27 @@ impl ExpectedData {
         }
     }
 
+    /// Like `check`, for the start of a task. `slot` is its slot if it needs a copy of its own.
+    pub fn check_start(&self, found: FoundData, slot: Option<u64>) -> Result<(), DataFault> {
+        self.check(found)?;
+        match (self.identity, found, slot) {
+            (None, FoundData::Stamped(stamp), Some(slot)) if ![0, slot].contains(&stamp.slot) => {
+                Err(DataFault::OfSlot(stamp.slot))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Returns the stamp of accepted data that is about to be used. Its generation then exceeds those of all copies that
     /// failed jobs have left. Data without a stamp gets `new_identity`.
     pub fn stamp_for_use(&self, found: FoundData, new_identity: u64) -> DataStamp {
-        let (identity, generation) = match found {
-            FoundData::Stamped(stamp) => (stamp.identity, stamp.generation),
-            FoundData::Missing | FoundData::Unstamped | FoundData::Unverifiable => (new_identity, 0),
+        let stamp = match found {
+            FoundData::Stamped(stamp) => stamp,
+            FoundData::Missing | FoundData::Unstamped | FoundData::Unverifiable => {
+                DataStamp::new(new_identity, 0)
+            }
         };
-        DataStamp { identity, generation: generation.max(self.issued), is_retired: false }
+        DataStamp { generation: stamp.generation.max(self.issued), is_retired: false, ..stamp }
     }
 
     /// Returns a generation that is higher than all known ones, also if the clock is behind.
@@ -156,6 +175,10 @@ impl From<DataStamp> for ExpectedData {
 }
 
 impl DataStamp {
+    pub const fn new(identity: u64, generation: u64) -> Self {
+        Self { identity, generation, is_retired: false, slot: 0 }
+    }
+
     /// Returns `true` if data with this stamp may replace a copy with the stamp `copy`.
     pub fn is_later_state_of(&self, copy: &DataStamp) -> bool {
         self.identity == copy.identity && self.generation > copy.generation
@@ -163,8 +186,8 @@ impl DataStamp {
 }
 
 impl StampChange {
-    pub fn of(self, identity: u64) -> DataStamp {
-        DataStamp { identity, generation: self.generation, is_retired: self.is_retired }
+    pub fn of(self, stamp: DataStamp) -> DataStamp {
+        DataStamp { generation: self.generation, is_retired: self.is_retired, ..stamp }
     }
 }
 
@@ -179,7 +202,7 @@ mod tests {
     use super::*;
 
     fn stamped(identity: u64, generation: u64, is_retired: bool) -> FoundData {
-        FoundData::Stamped(DataStamp { identity, generation, is_retired })
+        FoundData::Stamped(DataStamp { is_retired, ..DataStamp::new(identity, generation) })
     }
 
     #[test]
@@ -205,9 +228,26 @@ mod tests {
     }
 
     #[test]
+    fn replica_does_not_adopt_the_data_of_another_replica() {
+        #[rustfmt::skip]
+        let cases = [ // recorded identity, slot in the stamp, slot that needs its own copy, fault
+            (None,    2, Some(1), Some(DataFault::OfSlot(2))),
+            (None,    2, Some(2), None),
+            (None,    0, Some(1), None),
+            (None,    2, None,    None),
+            (Some(7), 2, Some(1), None), // a clone, or data that a user has accepted
+        ];
+        for (identity, stamped, slot, fault) in cases {
+            let found = FoundData::Stamped(DataStamp { slot: stamped, ..DataStamp::new(7, 0) });
+            let expected = ExpectedData { identity, ..ExpectedData::default() };
+            assert_eq!(expected.check_start(found, slot).err(), fault, "{identity:?} {stamped} {slot:?}");
+        }
+    }
+
+    #[test]
     fn data_that_continues_after_a_failed_move_is_newer_than_the_unused_copy() {
         let expected = ExpectedData { identity: Some(7), generation: 10, issued: 22 };
-        let unused = DataStamp { identity: 7, generation: 21, is_retired: false };
+        let unused = DataStamp::new(7, 21);
         let continued = expected.stamp_for_use(stamped(7, 20, true), 0);
         assert!(!expected.is_superseded_by(&unused));
         assert!(continued.is_later_state_of(&unused) && !continued.is_retired);

@@ -56,7 +56,7 @@ async fn data_is_released_and_recovered_without_deleting_a_copy() {
     for action in ["recover", "accept"] {
         assert!(request(action, "data", "host-3").await.error().1.contains("is missing or empty"));
     }
-    finds(other, FoundData::Stamped(DataStamp { identity: 1, generation: 0, is_retired: false }));
+    finds(other, FoundData::Stamped(DataStamp::new(1, 0)));
     assert!(request("recover", "data", "host-3").await.error().1.contains("swarm volume accept data"));
     assert_eq!(request("accept", "data", "host-3").await.status, 200);
     finds(lost, FoundData::Unverifiable);

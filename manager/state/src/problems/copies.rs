@@ -145,7 +145,7 @@ mod tests {
     use super::super::testing::{TestView, ago};
     use super::*;
 
-    const STAMP: DataStamp = DataStamp { identity: 7, generation: 1, is_retired: false };
+    const STAMP: DataStamp = DataStamp::new(7, 1);
 
     /// Returns a cluster that expects the volume of `db` on n2, and in which only `node` reports the volume.
     fn volume_found_on(node: u128) -> TestView {

@@ -25,7 +25,7 @@ pub async fn check(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunE
                 check_anonymous(volumes, setup, assigned).await?
             }
             (DataRequirement::Expected(expected), data) => {
-                expected.check(inspect(volumes, data).await?.found)
+                expected.check_start(inspect(volumes, data).await?.found, owning_slot(setup, assigned))
             }
         };
         checked.map_err(|fault| unusable(describe(&assigned.data, fault, &setup.node_hostname)))?;
@@ -36,15 +36,21 @@ pub async fn check(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunE
 /// Stamps the checked data of a task whose container exists.
 pub async fn take_into_use(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<TaskData, RunError> {
     let mut used = TaskData::default();
-    for AssignedData { data, requirement, .. } in &setup.data {
+    for assigned @ AssignedData { data, requirement, .. } in &setup.data {
         let expected = match requirement {
             DataRequirement::Expected(expected) => *expected,
             DataRequirement::Any | DataRequirement::Elsewhere => ExpectedData::default(),
         };
-        let stamped = inspect(volumes, data).await?.take_into_use(&expected).await;
+        let stamped =
+            inspect(volumes, data).await?.take_into_use(&expected, owning_slot(setup, assigned)).await;
         used.stamps.extend(stamped.map_err(|error| failed(data, &error))?.map(|stamp| (data.clone(), stamp)));
     }
     Ok(used)
+}
+
+/// Returns the slot of the task if no other replica may use its data.
+fn owning_slot(setup: &TaskSetup, assigned: &AssignedData) -> Option<u64> {
+    assigned.is_exclusive.then(|| setup.slot.number())
 }
 
 /// The random name of an anonymous volume is its identity, so it only has to exist.
@@ -88,7 +94,7 @@ fn describe(data: &LocalData, fault: DataFault, hostname: &str) -> String {
     let name = data.name_in_command();
     let remedy = match fault {
         DataFault::Missing => format!("start without data with `swarm volume release {name}`"),
-        DataFault::Different | DataFault::Older | DataFault::Superseded => {
+        DataFault::Different | DataFault::Older | DataFault::Superseded | DataFault::OfSlot(_) => {
             format!("use this content with `swarm volume accept {name}`")
         }
     };

@@ -57,9 +57,17 @@ impl InspectedData {
     }
 
     /// Marks accepted data as being in use, and returns its stamp. Returns `None` if the data cannot have a stamp.
-    pub async fn take_into_use(&self, expected: &ExpectedData) -> Result<Option<DataStamp>, InspectError> {
+    /// Without `slot`, the stamp keeps its slot.
+    pub async fn take_into_use(
+        &self,
+        expected: &ExpectedData,
+        slot: Option<u64>,
+    ) -> Result<Option<DataStamp>, InspectError> {
         let (Some(folder), expected) = (self.folder.clone(), *expected) else { return Ok(None) };
-        let next = move |found| expected.stamp_for_use(found, SystemRandom.next_u64());
+        let next = move |found| {
+            let stamp = expected.stamp_for_use(found, SystemRandom.next_u64());
+            DataStamp { slot: slot.unwrap_or(stamp.slot), ..stamp }
+        };
         Ok(blocking(move || stamp::update(&folder, next)).await?)
     }
 }

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::object::data_stamp::DataStamp;
 use model::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
 use model::policy::data::LostDataPolicy;
 
@@ -74,13 +75,26 @@ impl<'a> CopySearch<'a> {
         if sorted.nodes.is_empty() {
             sorted.nodes = current(&|copy| copy.users.iter().any(|(_, slot)| *slot == self.slot));
         }
+        // After the restore of a cluster backup, only the stamps show which replica has used which copy.
+        let unrecorded = self.unrecorded_stamps(data, &copies);
+        let has_own_copy = self.is_exclusive && !may_be_lost;
+        if sorted.nodes.is_empty() && has_own_copy {
+            sorted.nodes = newest_nodes(self.tables, data, &unrecorded, self.slot);
+        }
         // The copy of a higher slot never replaces the data of the first slot, even after `volume release`.
         let lowest = copies.values().map(KnownCopy::lowest_slot).min();
         if sorted.nodes.is_empty() && self.joins_others {
             sorted.nodes = current(&|copy| Some(copy.lowest_slot()) == lowest);
         }
-        if copies.is_empty() && (self.joins_others || self.slot == 1) {
-            sorted.nodes = reporting_nodes(self.tables, data);
+        if sorted.nodes.is_empty() && copies.is_empty() && (self.joins_others || self.slot == 1) {
+            let slots = unrecorded.values().filter(|stamp| !stamp.is_retired).map(|stamp| stamp.slot);
+            sorted.nodes = newest_nodes(self.tables, data, &unrecorded, slots.min().unwrap_or_default());
+        }
+        for (node, stamp) in &unrecorded {
+            if has_own_copy && self.excludes(stamp.slot, may_be_lost) {
+                let owner = format!("{}.{}", own.0, stamp.slot);
+                sorted.excluded.insert(*node, Exclusion::OfSlot(data.clone(), owner));
+            }
         }
         // After a rollback, tasks must be able to return to the node of released project files.
         let may_return = may_be_lost || data.is_project();
@@ -154,6 +168,16 @@ impl<'a> CopySearch<'a> {
         copies
     }
 
+    /// Returns the stamps that nodes report for copies without a record and without a task.
+    fn unrecorded_stamps(
+        &self,
+        data: &LocalData,
+        known: &BTreeMap<NodeId, KnownCopy<'_>>,
+    ) -> BTreeMap<NodeId, DataStamp> {
+        let reported = self.tables.reported_stamps(data).filter(|(node, _)| !known.contains_key(node));
+        reported.map(|(node, stamp)| (node, *stamp)).collect()
+    }
+
     /// Returns the current copies that no task may start with for now.
     fn unavailable_copies(&self, data: &LocalData) -> Vec<(NodeId, Exclusion)> {
         let is_unknown =
@@ -173,12 +197,19 @@ impl<'a> CopySearch<'a> {
     }
 }
 
-/// Returns the nodes that report the newest state of a volume without a record, for example from an earlier cluster.
-fn reporting_nodes(tables: &Tables, data: &LocalData) -> BTreeSet<NodeId> {
-    let stamps: Vec<_> = tables.reported_stamps(data).filter(|(_, stamp)| !stamp.is_retired).collect();
-    let newest =
-        stamps.iter().filter(|(_, stamp)| !stamps.iter().any(|(_, other)| other.is_later_state_of(stamp)));
-    newest.map(|(node, _)| *node).collect()
+/// Returns the nodes with the newest state of the data of a slot. Ignores further copies of data that has a record.
+fn newest_nodes(
+    tables: &Tables,
+    data: &LocalData,
+    stamps: &BTreeMap<NodeId, DataStamp>,
+    slot: u64,
+) -> BTreeSet<NodeId> {
+    let is_newest = |stamp: &DataStamp| {
+        !stamp.is_retired
+            && !stamps.values().any(|other| !other.is_retired && other.is_later_state_of(stamp))
+            && !tables.copies_of(data).any(|copy| copy.expected.identity == Some(stamp.identity))
+    };
+    stamps.iter().filter(|(_, stamp)| stamp.slot == slot && is_newest(stamp)).map(|(node, _)| *node).collect()
 }
 
 /// Returns `true` if the node can be expected to run tasks again soon.

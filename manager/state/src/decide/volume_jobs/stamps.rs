@@ -63,7 +63,8 @@ pub(super) fn on_target(job: &VolumeJob, source: &VolumeCopy) -> ExpectedData {
 
 pub fn restored_stamp(job: &VolumeJob, copy: &VolumeCopy) -> DataStamp {
     let is_same_data = matches!(&job.kind, VolumeJobKind::Restore(restore) if !restore.replaces_lost_data);
-    job.stamp_changes().1.of(copy.expected.identity.filter(|_| is_same_data).unwrap_or(job.new_history()))
+    let identity = copy.expected.identity.filter(|_| is_same_data).unwrap_or(job.new_history());
+    job.stamp_changes().1.of(DataStamp::new(identity, 0))
 }
 
 fn changed(before: ExpectedData, StampChange { generation, .. }: StampChange) -> ExpectedData {
