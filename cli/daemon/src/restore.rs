@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use manager::api::{ClusterControl, RestoreOptions};
+use manager::decide::unconfirm_copies;
 use manager::raft::{self, FirstManager};
 use manager::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
@@ -109,7 +110,7 @@ fn is_at(node: &Node, address: &str) -> bool {
 }
 
 /// Returns the changes that make this node the only manager, and that turn all other nodes into workers with the state
-/// `Down`.
+/// `Down`. Tasks only start with their volumes after all nodes have reported theirs.
 fn changes_for_restored_cluster(
     tables: &Tables,
     me: NodeId,
@@ -129,6 +130,7 @@ fn changes_for_restored_cluster(
     }
     for node in tables.nodes.iter() {
         let mut next = Node::clone(node);
+        next.status.has_unknown_volumes = true;
         if next.id == me {
             (next.spec.role, next.role) = (NodeRole::Manager, NodeRole::Manager);
             next.spec.availability = availability.unwrap_or(next.spec.availability);
@@ -144,5 +146,6 @@ fn changes_for_restored_cluster(
         next.status.message = "not seen since the cluster was restored from a backup".into();
         changes.push(ProposedChange::Node(ObjectWrite::update(next)));
     }
+    changes.extend(unconfirm_copies(tables));
     changes
 }

@@ -57,6 +57,11 @@ fn failed_job_does_not_revive_the_source_of_a_forgotten_move() {
 }
 
 #[test]
+fn restored_cluster_waits_for_the_node_of_a_recovered_copy() {
+    passes("restored-cluster-misses-a-recovery", &[]);
+}
+
+#[test]
 fn cancelled_task_leaves_no_record_of_data() {
     passes("cancelled-task-has-no-data", &[]);
 }

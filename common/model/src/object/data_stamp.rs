@@ -47,6 +47,9 @@ pub struct ExpectedData {
     /// No copy has received a higher generation from this cluster. A copy that was retired up to this generation is
     /// current nevertheless, because its move has failed or a user has recovered it.
     pub issued: u64,
+    /// `true` after the restore of a cluster backup, until all nodes have reported that they have no later state of the data.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_unconfirmed: bool,
 }
 
 /// What a node has found in the place of a volume or folder.
@@ -74,6 +77,10 @@ pub enum DataFault {
     Superseded,
     #[error("belongs to replica {0}")]
     OfSlot(u64),
+    #[error(
+        "may be outdated, because some nodes have not reported their volumes since the cluster was restored"
+    )]
+    Unconfirmed,
 }
 
 /// A volume or folder of a task, as its node receives it.
@@ -135,6 +142,7 @@ impl ExpectedData {
     pub fn check_start(&self, found: FoundData, slot: Option<u64>) -> Result<(), DataFault> {
         self.check(found)?;
         match (self.identity, found, slot) {
+            _ if self.is_unconfirmed => Err(DataFault::Unconfirmed),
             (None, FoundData::Stamped(stamp), Some(slot)) if ![0, slot].contains(&stamp.slot) => {
                 Err(DataFault::OfSlot(stamp.slot))
             }
@@ -170,7 +178,12 @@ impl ExpectedData {
 
 impl From<DataStamp> for ExpectedData {
     fn from(stamp: DataStamp) -> Self {
-        Self { identity: Some(stamp.identity), generation: stamp.generation, issued: stamp.generation }
+        Self {
+            identity: Some(stamp.identity),
+            generation: stamp.generation,
+            issued: stamp.generation,
+            is_unconfirmed: false,
+        }
     }
 }
 
@@ -208,7 +221,7 @@ mod tests {
     #[test]
     fn only_the_expected_data_or_a_later_state_is_accepted() {
         use DataFault::{Different, Missing, Older, Superseded};
-        let known = ExpectedData { identity: Some(7), generation: 10, issued: 20 };
+        let known = ExpectedData { identity: Some(7), generation: 10, issued: 20, is_unconfirmed: false };
         #[rustfmt::skip]
         let cases = [ // found, fault of known data, fault at the first use
             (FoundData::Missing,      Some(Missing),    None),
@@ -246,7 +259,7 @@ mod tests {
 
     #[test]
     fn data_that_continues_after_a_failed_move_is_newer_than_the_unused_copy() {
-        let expected = ExpectedData { identity: Some(7), generation: 10, issued: 22 };
+        let expected = ExpectedData { identity: Some(7), generation: 10, issued: 22, is_unconfirmed: false };
         let unused = DataStamp::new(7, 21);
         let continued = expected.stamp_for_use(stamped(7, 20, true), 0);
         assert!(!expected.is_superseded_by(&unused));

@@ -163,6 +163,9 @@ pub struct NodeStatus {
     pub clock_skew: Option<ClockSkew>,
     /// Time since which the manager on this node lags behind in storing the Raft log. `None` if it does not lag behind.
     pub log_behind_since: Option<Timestamp>,
+    /// `true` after the restore of a cluster backup, until the node has reported its volumes again.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_unknown_volumes: bool,
 }
 
 /// Difference between the clock of a node and the leader's clock.

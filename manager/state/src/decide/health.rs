@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::limits::CLOCK_SKEW_MAX;
-use model::object::node::{ClockSkew, NodeStatus};
+use model::object::node::{ClockSkew, NodeProblemKind, NodeStatus};
 use model::object::{NodeDescription, NodeId};
 use model::time::{Monotonic, Timestamp};
 
@@ -36,6 +36,8 @@ pub fn record_description(
     let since = |kind| status.problems_since.get(&kind).copied().unwrap_or(now);
     status.problems_since =
         description.problems.iter().map(|problem| (problem.kind, since(problem.kind))).collect();
+    // A node cannot list its volumes while its engine does not respond.
+    status.has_unknown_volumes &= status.problems_since.contains_key(&NodeProblemKind::Engine);
     let is_same = |before: &NodeDescription| {
         (&before.swarm_version, before.level_max) == (&description.swarm_version, description.level_max)
     };

@@ -83,6 +83,7 @@ use model::object::NodeId;
 pub use handover::lacks_listener;
 pub use hold::TaskHold;
 pub use mode::may_run_global_task;
+pub use newer_copies::unconfirm_copies;
 pub use pass::{Ctx, ServiceReason};
 pub use phase::ServicePhase;
 pub use planner::{Decision, Planner};

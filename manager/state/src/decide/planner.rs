@@ -221,6 +221,7 @@ impl Planner {
         let all_copies = std::mem::take(&mut self.dirty.copies);
         volumes::record(&mut pass, all_copies);
         newer_copies::check_nodes(&mut pass, &self.dirty.nodes);
+        newer_copies::confirm_copies(&mut pass, all_copies || self.dirty.placement.copies);
         if all_copies {
             volumes::replace_misplaced_tasks(&mut pass, &mut self.dirty.slots);
         }

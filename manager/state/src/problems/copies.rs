@@ -81,6 +81,34 @@ pub(super) fn unknown_copies(view: &ProblemView<'_>) -> Vec<Problem> {
     problems
 }
 
+/// Returns the volumes of services of which a node may have a later state than the restored backup of the cluster knows.
+pub(super) fn unconfirmed_copies(view: &ProblemView<'_>) -> Vec<Problem> {
+    let tables = view.tables;
+    let Some(missing) = tables.nodes.iter().find(|node| node.status.has_unknown_volumes) else {
+        return Vec::new();
+    };
+    let unconfirmed = |copy: &VolumeCopy| {
+        copy.users.keys().find_map(|service| tables.service_by_name(service))?;
+        let summary = format!(
+            "{} may have newer data, and has not reported its volumes since the cluster was restored",
+            missing.hostname_or_id()
+        );
+        Some(Problem {
+            effect: format!(
+                "No task starts with the volume, and it is not copied. Start the node, remove it with `swarm node rm {}`, or \
+                 use the data on {} with `swarm volume accept {} --node {}`.",
+                node_reference(tables, missing),
+                copy.hostname,
+                copy.data.name(),
+                node_reference(tables, tables.nodes.get(copy.node)?)
+            ),
+            ..problem(copy, "data-unconfirmed", summary, copy.meta.updated_at)
+        })
+    };
+    let copies = tables.volume_copies.iter().filter(|copy| !copy.is_outdated && copy.expected.is_unconfirmed);
+    copies.filter_map(|copy| unconfirmed(copy)).collect()
+}
+
 /// Returns a problem for each node whose machine has data that the cluster still expects on its earlier node.
 pub(super) fn rejoined_nodes(view: &ProblemView<'_>) -> Vec<Problem> {
     let tables = view.tables;
@@ -185,6 +213,18 @@ mod tests {
             view.node(3, |node| node.description.as_mut().unwrap().inventory.volumes = volumes);
             assert_eq!(view.problems(unknown_copies).len(), expected, "{identity} {is_retired}");
         }
+    }
+
+    #[test]
+    fn node_that_an_unconfirmed_copy_waits_for_is_reported() {
+        let mut view = volume_found_on(2);
+        view.node(3, |node| node.status.has_unknown_volumes = true);
+        assert_eq!(view.summaries(unconfirmed_copies), []);
+        let mut copy = VolumeCopy::clone(view.tables.volume_copies.get(VolumeCopyId(1)).unwrap());
+        copy.expected.is_unconfirmed = true;
+        view.tables.set(copy.id, Some(Arc::new(copy)));
+        let [(_, summary, _)] = &view.summaries(unconfirmed_copies)[..] else { panic!("no problem") };
+        assert!(summary.starts_with("n3 may have newer data"), "{summary}");
     }
 
     #[test]

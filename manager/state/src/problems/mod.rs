@@ -70,6 +70,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         data::failed_standby_copies,
         copies::lost_copies,
         copies::unknown_copies,
+        copies::unconfirmed_copies,
         copies::rejoined_nodes,
         backups::problems,
         labels::problems,

@@ -94,6 +94,12 @@ fn describe(data: &LocalData, fault: DataFault, hostname: &str) -> String {
     let name = data.name_in_command();
     let remedy = match fault {
         DataFault::Missing => format!("start without data with `swarm volume release {name}`"),
+        DataFault::Unconfirmed => {
+            return format!(
+                "the {data} on {hostname} {fault}. Start these nodes, remove them with `swarm node rm`, or use this content \
+                 with `swarm volume accept {name}`"
+            );
+        }
         DataFault::Different | DataFault::Older | DataFault::Superseded | DataFault::OfSlot(_) => {
             format!("use this content with `swarm volume accept {name}`")
         }

@@ -158,12 +158,6 @@ fn describe_exclusion(tables: &Tables, exclusion: &Exclusion, node: NodeId) -> S
             }
             _ => format!("the {data} is being backed up or restored"),
         },
-        Exclusion::Unconfirmed(data, standby) => {
-            format!(
-                "{} has not reported yet whether its copy of the {data} is newer",
-                tables.hostname_or_id(*standby)
-            )
-        }
         Exclusion::OfSlot(data, slot) => format!(
             "the {data} on {hostname} belongs to {slot}, and replicas only share it with the label {WRITERS_LABEL}=many"
         ),

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::data_stamp::DataStamp;
-use model::object::{LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot};
+use model::object::{
+    LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, TaskSlot, VolumeCopy,
+};
 use model::policy::data::LostDataPolicy;
 
 use super::data::DataUser;
@@ -18,8 +20,6 @@ pub enum Exclusion {
     Outdated(LocalData),
     /// A job has stopped the tasks of this data.
     Copying(LocalData),
-    /// A node with a standby copy has not reported yet whether this copy is newer.
-    Unconfirmed(LocalData, NodeId),
     /// The copy on the node belongs to this other slot.
     OfSlot(LocalData, String),
     /// This service shares data with the task, and cannot run on the node.
@@ -180,20 +180,9 @@ impl<'a> CopySearch<'a> {
 
     /// Returns the current copies that no task may start with for now.
     fn unavailable_copies(&self, data: &LocalData) -> Vec<(NodeId, Exclusion)> {
-        let is_unknown =
-            |node| self.tables.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Unknown);
-        // After a restore of the cluster, the standby copy can be one that a user has recovered in the meantime.
-        let unconfirmed = self.tables.copies_of(data).find(|copy| copy.is_standby && is_unknown(copy.node));
-        let current = self.tables.copies_of(data).filter(|copy| !copy.is_outdated);
-        let unavailable = current.filter_map(|copy| {
-            match self.tables.job_of(copy).is_some_and(|job| job.excludes_tasks()) {
-                true => Some((copy.node, Exclusion::Copying(data.clone()))),
-                false => {
-                    unconfirmed.map(|standby| (copy.node, Exclusion::Unconfirmed(data.clone(), standby.node)))
-                }
-            }
-        });
-        unavailable.collect()
+        let is_copying = |copy: &VolumeCopy| self.tables.job_of(copy).is_some_and(|job| job.excludes_tasks());
+        let unavailable = self.tables.copies_of(data).filter(|copy| !copy.is_outdated && is_copying(copy));
+        unavailable.map(|copy| (copy.node, Exclusion::Copying(data.clone()))).collect()
     }
 }
 

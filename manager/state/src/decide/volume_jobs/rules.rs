@@ -1,6 +1,7 @@
 //! Whether a job is safe. The rules are checked before each step, because services and nodes change during a job.
 
 use model::object::container::MountKind;
+use model::object::data_stamp::DataFault;
 use model::object::service::RuntimeKind;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::volume_job::VolumeJobKind;
@@ -43,6 +44,10 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     }
     if let Some(target) = job.kind.backup_target() {
         return backup::check(tables, stored, target);
+    }
+    // A transfer issues a new generation, which would win against the newer data of a missing node.
+    if let Some(copy) = copies.iter().find(|copy| copy.expected.is_unconfirmed) {
+        return Err(format!("the {} on {} {}", copy.data, copy.hostname, DataFault::Unconfirmed).into());
     }
     copies.iter().try_for_each(|copy| check_vacant(tables, stored, copy))?;
     if matches!(job.kind, VolumeJobKind::Clone { .. }) {

@@ -84,6 +84,7 @@ fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>) -> bool {
     let from_node =
         transfers.filter_map(|job| StoredJob::find(tables, job.id)).filter(|job| job.source == copy.node);
     tables.is_ready(copy.node)
+        && !copy.expected.is_unconfirmed
         && from_node.count() < STANDBY_JOBS_PER_NODE_MAX
         && group(tables, copy).iter().all(|other| tables.active_job(other).is_none())
 }
