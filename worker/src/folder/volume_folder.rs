@@ -120,7 +120,11 @@ mod tests {
         folder.seal(1).unwrap();
         let stamp = DataStamp::new;
         if stamp::update(&folder.data, |_| stamp(7, 10)).unwrap().is_none() {
-            return println!("SKIPPED: only root can store the stamp of a volume");
+            return common::skip::skipped(
+                "stamps of volumes",
+                "trusted attributes",
+                "only root can store them",
+            );
         }
         let incoming = [Some(stamp(7, 11)), Some(stamp(7, 9)), Some(stamp(8, 11)), None];
         assert_eq!(
