@@ -272,12 +272,13 @@ async fn two_tasks_of_a_slot_never_write_to_the_same_data() {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_only_write_to_the_same_data_if_they_may_share_it() {
-    for (is_exclusive, running) in [(true, 1), (false, 2)] {
+    // Task 101 has the same slot as task 1.
+    for (second, is_exclusive, running) in [(2, true, 1), (101, true, 1), (2, false, 2)] {
         let mut world = AgentFixture::new(&["FAKE_START_MS=1000"]);
         world.spec.container.mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
         let (data, requirement) = (LocalData::Volume("data".into()), DataRequirement::Any);
         let data = AssignedData { data, requirement, is_exclusive, anonymous: Default::default() };
-        [1, 2].into_iter().for_each(|id| world.set_desired(id, Running));
+        [1, second].into_iter().for_each(|id| world.set_desired(id, Running));
         world.assigned_tasks.values_mut().for_each(|task| task.data = vec![data.clone()]);
         world.assign_all();
         tokio::time::sleep(Duration::from_secs(60)).await;

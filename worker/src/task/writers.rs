@@ -61,7 +61,7 @@ fn conflict(own: &DesiredTask, entry: &TaskEntry) -> Option<String> {
         return Some(String::new());
     }
     let is_writing = entry.has_claimed_data || entry.state() == TaskState::Running;
-    if !is_same_service || !is_writing || other.assigned.slot == own.assigned.slot {
+    if !is_same_service || !is_writing {
         return None;
     }
     let mut exclusive = own.assigned.data.iter().filter(|data| data.is_exclusive);

@@ -8,6 +8,7 @@ use model::object::Service;
 use model::object::lifecycle::{UpdateConfig, UpdateOrder};
 use model::object::ports::PublishMode;
 use model::object::project::has_writable_files;
+use model::object::replica_data::exclusive_data;
 use model::object::service::{RuntimeKind, UpdateState};
 use model::object::volume::has_single_writer;
 use model::policy::slot_order::SlotOrder;
@@ -57,6 +58,7 @@ impl OrderReason {
             _ if host_ports().any(|port| port.published != 0) => Self::HostPort,
             _ if has_writable_files(&spec.task.container) => Self::WritableFiles,
             _ if has_single_writer(spec) || place::has_anonymous_volumes(tables, service) => Self::Data,
+            _ if !exclusive_data(service, spec, 1).is_empty() => Self::Data,
             _ if SlotOrder::of(spec).is_some() => Self::OrderedSlots,
             Some(order) => Self::Configured(order),
             None if host_ports().next().is_some() => Self::HostPort,
@@ -147,6 +149,7 @@ mod tests {
         let host = task(json!({"ContainerSpec": {}, "Networks": [{"Target": "host"}]}));
         let (route, three) =
             (("Labels", json!({"swarm.http.host": "a"})), ("Mode", json!({"Replicated": {"Replicas": 3}})));
+        let many = ("Labels", json!({"swarm.volume.writers": "many"}));
         #[rustfmt::skip]
         let cases = [
             (vec![],                                                        NoClients),
@@ -159,7 +162,8 @@ mod tests {
             (vec![port("host", 0), order("start-first")],                   Configured(StartFirst)),
             (vec![port("host", 80), order("start-first")],                  HostPort),
             (vec![route, volume.clone(), three.clone()],                    Data),
-            (vec![volume.clone(), three, order("start-first")],             Configured(StartFirst)),
+            (vec![volume.clone(), three.clone(), order("start-first")],     Data),
+            (vec![volume.clone(), three, many, order("start-first")],       Configured(StartFirst)),
             (vec![volume, order("start-first")],                            Data),
         ];
         for (members, expected) in cases {
