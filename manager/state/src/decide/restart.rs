@@ -93,12 +93,13 @@ pub(super) fn restart(
             return;
         };
         let number = if up_to_date { context.service.current.number } else { task.spec };
-        let same = number == task.spec;
-        NewTask {
-            spec: number,
-            start: StartCondition::NotBefore(next.start_at),
-            restarts: next.restarts.filter(|_| same),
+        let mut restarts = next.restarts;
+        // A new spec, for example after scaling, permits new attempts. The program is the same, so its failures still count.
+        if let Some(restarts) = restarts.as_mut().filter(|_| number != task.spec) {
+            restarts.count = 0;
+            restarts.times.clear();
         }
+        NewTask { spec: number, start: StartCondition::NotBefore(next.start_at), restarts }
     };
     pass.create(context, task.slot, beginning);
 }
