@@ -1,72 +1,109 @@
 //! Writes a random scenario for a seed. Pure.
 //!
-//! Each seed enables a random subset of the options, commands and faults, so that rare combinations occur. The generator
-//! does not know the state of the cluster. Many of its commands are therefore careless, and Swarm must refuse them.
+//! Each seed enables a few features and faults, so that rare combinations occur. The generator does not know the state of
+//! the cluster. Many of its commands are therefore careless, and Swarm must refuse them.
 //!
 //! In the tables, `{a|b}` is a random choice, and `;` separates steps. `steps` describes them.
 
 use model::random::{Random, SeededRandom};
 
-const ACTIONS: usize = 14;
-/// With 4, a seed enables about a quarter of the commands and faults.
-const ENABLED_ONE_IN: usize = 4;
-const NODE: &str = "{@db|@db|@db|@web|@web|n1|n2|n3|n4}";
-const PAUSE: &str = "{||wait 1s|wait 3s|wait 10s|wait 20s|wait 40s|check}";
+const ACTIONS: usize = 24;
+const FEATURES_MAX: usize = 5;
+const FAULTS_MAX: usize = 3;
 
-/// The first version of the application. Each of the options is enabled for a third of the seeds.
-const SERVICES: [(&str, &[&str]); 2] = [
-    (
-        "service db data={volume|volume|volume|slots|folder|anonymous}",
-        &[
-            "copy=20s",
-            "copy=20s swarm.volume.writers=one",
-            "order=start-first",
-            "failure_action=rollback",
-            "secret=key",
-        ],
-    ),
-    (
-        "service web expose={route|port} replicas={1|2|3}",
-        &[
-            "swarm.rollout.canary={1|1|100%} swarm.rollout.hold={manual|20s} swarm.rollout.keep={0s|20s}",
-            "swarm.scale={0..3|1..3} swarm.scale.connections=1 swarm.scale.cooldown=30s",
-            "failure_action=rollback",
-            "after=db",
-            "secret=key",
-        ],
-    ),
-];
+/// Small clusters make tasks meet on one node, and leave the scheduler few ways out.
+const CLUSTER: &str = "managers {3|3|1|1 without n2|1 without n2 n3|1 without n2 n3}";
+const DATABASE: &str = "service db data={volume|volume|volume|volume|slots|folder|anonymous}";
+const WEB: &str = "service web expose={route|port} replicas={1|2|3}";
+const NODE: &str = "{@db|@db|@db|@db|@web|@web|n1|n2|n3|n4}";
+const USER: &str = "{|||operator}";
+const PAUSE: &str = "{||wait 1s|wait 3s|wait 6s|wait 10s|wait 10s|wait 25s}";
+/// Before a deployment, users edit any services in addition to the one that an action names.
+const DEPLOY: &str = "{|||service db|service web|service reader}; deploy";
 
-const COMMANDS: [&str; 25] = [
-    "service web quality={good|slow}; deploy",
-    "service web quality={good|errors|deaf|crash|missing}; deploy",
-    "service db quality={good|good|crash|missing}; deploy",
-    "service web quality={good|good|crash}; service {db|reader}; deploy",
-    "service db name={db|store|postgres}; deploy {|--prune}",
-    "service reader share=SHARE; deploy",
-    "service job swarm.schedule.overlap={forbid|allow|replace}; deploy",
-    "{|remove;} PAUSE; deploy",
-    "{|||operator} rollback; check",
-    "{|||operator} rollback",
-    "{|||operator} scale db {0|1|1|2}",
-    "scale db {0|2}; PAUSE; ACTION; scale db 1",
-    "{|||operator} scale web {1|2|3}",
-    "{|||operator} {promote|promote|abort}",
-    "{|||operator} rotate",
-    "drain NODE; PAUSE; ACTION; {activate|activate|}",
-    "{|||operator} move {n1|n2|n3|n4}",
-    "recover {||n1|n2|n3|n4}",
-    "{release|cancel}",
-    "backup; PAUSE; ACTION; restore",
-    "backup-cluster; ACTION; restore-cluster",
-    "restore-cluster",
-    "prune NODE",
-    "vault; operator attack {update|volume|secret|bind|capability|clone|disarm}",
-    "note; {replace-disk|reinstall} NODE",
+/// What users of one feature write into their first Compose file, and what they do later.
+struct SearchFeature {
+    setup: &'static str,
+    actions: &'static [&'static str],
+}
+
+/// Every seed has these actions.
+const BASIC_ACTIONS: [&str; 2] = ["service {db|web}; DEPLOY", "{deploy|note}"];
+
+const FEATURES: [SearchFeature; 13] = [
+    SearchFeature {
+        setup: "service web {|failure_action=rollback}; service db {|failure_action=rollback} {|order=start-first}",
+        actions: &[
+            "service web quality={good|slow|errors|deaf|crash|missing}; DEPLOY",
+            "service db quality={good|good|crash|missing}; DEPLOY",
+            "USER rollback; {|check|check}",
+        ],
+    },
+    SearchFeature {
+        setup: "service web swarm.rollout.canary={1|1|100%} swarm.rollout.hold={manual|manual|20s} \
+                swarm.rollout.keep={0s|20s} {|failure_action=rollback}",
+        actions: &[
+            "service web quality={good|good|good|errors|crash}; DEPLOY; PAUSE; USER {promote|promote|abort|note}",
+            "USER {promote|promote|abort}",
+            "USER rollback; {|check|check}",
+        ],
+    },
+    SearchFeature {
+        setup: "service web {|swarm.scale=1..3 AUTOSCALE|swarm.scale=0..3 AUTOSCALE} {|after=db}",
+        actions: &["USER scale web {1|2|3}"],
+    },
+    SearchFeature { setup: "service {db|web} secret=key", actions: &["USER rotate", "check"] },
+    SearchFeature {
+        setup: "",
+        actions: &["USER scale db {0|1|1|2|3}", "scale db {0|2|3}; PAUSE; ACTION; scale db 1; {||check}"],
+    },
+    SearchFeature {
+        setup: "",
+        actions: &["service db name={db|store|postgres}; deploy {|--prune}", "remove; PAUSE; deploy"],
+    },
+    SearchFeature { setup: "", actions: &["service reader share=SHARE; DEPLOY; {||check}"] },
+    SearchFeature {
+        setup: "",
+        actions: &["service job swarm.schedule.overlap={forbid|allow|replace}; deploy"],
+    },
+    SearchFeature {
+        setup: "service db {|copy=10s|copy=10s|copy=10s swarm.volume.writers=one}",
+        actions: &["USER move {n1|n2|n3|n4}", "RECOVER", "{release|cancel}"],
+    },
+    SearchFeature {
+        setup: "",
+        actions: &[
+            "backup; PAUSE; ACTION; restore",
+            "backup-cluster; ACTION; ACTION; restore-cluster",
+            "{restore|restore-cluster}",
+        ],
+    },
+    SearchFeature { setup: "", actions: &["drain NODE; PAUSE; ACTION; {|ACTION}; {activate|activate|}"] },
+    SearchFeature {
+        setup: "",
+        actions: &["prune NODE", "note; {replace-disk|reinstall} NODE; PAUSE; {|RECOVER}"],
+    },
+    SearchFeature {
+        setup: "",
+        actions: &["vault; operator attack {update|volume|secret|bind|capability|clone|disarm}"],
+    },
 ];
 
 const FAULTS: [&str; 6] =
     ["crash", "kill-daemon", "cut", "kill-engine", "slow", "{clock-ahead|clock-behind}"];
+/// Some faults last long, and admins often react to them.
+const FAULT: &str =
+    "note; fault KIND NODE; {wait 1s|wait 10s|wait 10s|check}; {|ACTION|ACTION; ACTION|RECOVER; PAUSE}; heal";
+
+/// Abbreviations in the tables.
+const WORDS: [(&str, &str); 6] = [
+    ("NODE", NODE),
+    ("USER", USER),
+    ("PAUSE", PAUSE),
+    ("DEPLOY", DEPLOY),
+    ("RECOVER", "recover {||n1|n2|n3|n4}"),
+    ("AUTOSCALE", "swarm.scale.connections=1 swarm.scale.cooldown=30s"),
+];
 
 struct ScenarioWriter {
     random: SeededRandom,
@@ -77,14 +114,12 @@ struct ScenarioWriter {
 
 pub fn scenario(seed: u64) -> Vec<String> {
     let random = SeededRandom::new(seed, "scenario");
-    let mut writer = ScenarioWriter { random, enabled: Vec::new(), actions: 0, steps: Vec::new() };
-    writer.enable_actions();
-    writer.write("managers {1|3}");
-    for (service, options) in SERVICES {
-        let enabled: Vec<&str> = options.iter().copied().filter(|_| writer.below(3) == 0).collect();
-        writer.write(&format!("{service} {}", enabled.join(" ")));
-    }
-    writer.write("deploy; wait {1s|20s|20s|20s}");
+    let enabled = BASIC_ACTIONS.map(String::from).into();
+    let mut writer = ScenarioWriter { random, enabled, actions: 0, steps: Vec::new() };
+    [CLUSTER, DATABASE, WEB].into_iter().for_each(|pattern| writer.write(pattern));
+    writer.enable_features();
+    writer.enable_faults();
+    writer.write("deploy; wait {1s|15s|15s|15s}");
     while writer.actions < ACTIONS {
         writer.write("ACTION");
     }
@@ -93,18 +128,26 @@ pub fn scenario(seed: u64) -> Vec<String> {
 }
 
 impl ScenarioWriter {
-    fn enable_actions(&mut self) {
+    fn enable_features(&mut self) {
         let share = self.choose("{volume|folder|nested}");
-        let commands = COMMANDS.map(|command| command.replace("SHARE", &share));
-        let faults = FAULTS.map(|fault| format!("note; fault {fault} NODE; PAUSE; {{|ACTION|ACTION}}; heal"));
-        while self.enabled.len() < 2 {
-            let all = commands.iter().chain(&faults);
-            self.enabled = all.filter(|_| self.below(ENABLED_ONE_IN) == 0).cloned().collect();
+        let mut unused = Vec::from_iter(&FEATURES);
+        for _ in 0..2 + self.below(FEATURES_MAX - 1) {
+            let feature = unused.remove(self.below(unused.len()));
+            self.write(feature.setup);
+            self.enabled.extend(feature.actions.iter().map(|action| action.replace("SHARE", &share)));
+        }
+    }
+
+    /// Half of the seeds have no faults, because the guarantee about requests does not hold around a fault.
+    fn enable_faults(&mut self) {
+        for _ in 0..self.below(2) * (1 + self.below(FAULTS_MAX)) {
+            let kind = FAULTS[self.below(FAULTS.len())];
+            self.enabled.push(FAULT.replace("KIND", kind));
         }
     }
 
     fn write(&mut self, pattern: &str) {
-        let text = self.choose(&pattern.replace("NODE", NODE).replace("PAUSE", PAUSE));
+        let text = self.choose(pattern);
         for step in text.split(';').map(|step| Vec::from_iter(step.split_whitespace()).join(" ")) {
             match step.as_str() {
                 "ACTION" if self.actions < ACTIONS => {
@@ -118,13 +161,17 @@ impl ScenarioWriter {
         }
     }
 
-    /// Replaces each list of choices by one of them.
+    /// Replaces the abbreviations, and each list of choices by one of them. Lists can contain lists.
     fn choose(&mut self, pattern: &str) -> String {
-        let Some((start, rest)) = pattern.split_once('{') else { return pattern.into() };
-        let (choices, rest) = rest.split_once('}').expect("each list of choices is closed");
-        let choices: Vec<&str> = choices.split('|').collect();
-        let choice = choices[self.below(choices.len())];
-        format!("{start}{choice}{}", self.choose(rest))
+        let mut text =
+            WORDS.iter().fold(pattern.to_owned(), |text, (word, meaning)| text.replace(word, meaning));
+        while let Some(start) = text.rfind('{') {
+            let end = start + text[start..].find('}').expect("each list of choices is closed");
+            let choices: Vec<&str> = text[start + 1..end].split('|').collect();
+            let choice = choices[self.below(choices.len())].to_owned();
+            text.replace_range(start..=end, &choice);
+        }
+        text
     }
 
     fn below(&mut self, limit: usize) -> usize {

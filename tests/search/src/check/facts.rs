@@ -14,12 +14,14 @@ pub struct RunFacts {
     pub now: Duration,
     /// Number of managers. They are the nodes with the lowest indexes.
     pub managers: usize,
+    /// Machines that are not part of the cluster.
+    pub absent: BTreeSet<usize>,
     pub programs: Vec<RunningProgram>,
     pub faults: BTreeMap<usize, MachineFault>,
     pub drained: BTreeSet<usize>,
     pub was_restored: bool,
     pub had_wrong_clock: bool,
-    /// `true` after anything that is a good reason for a task to wait, such as deleted data or a bad version.
+    /// `true` after anything that is a lasting reason for a task to wait, such as deleted data or a bad version.
     pub had_obstacle: bool,
     disturbed_until: Duration,
     /// The last time at which each service had a working program.
@@ -29,7 +31,6 @@ pub struct RunFacts {
 impl RunFacts {
     pub fn begin_fault(&mut self, node: usize, fault: MachineFault) {
         self.faults.insert(node, fault);
-        self.had_obstacle = true;
         self.had_wrong_clock |= matches!(fault, MachineFault::ClockAhead | MachineFault::ClockBehind);
         self.disturb();
     }
@@ -46,7 +47,7 @@ impl RunFacts {
     }
 
     pub fn healthy_nodes(&self) -> impl Iterator<Item = usize> {
-        (0..NODES).filter(|node| !self.faults.contains_key(node))
+        (0..NODES).filter(|node| !self.faults.contains_key(node) && !self.absent.contains(node))
     }
 
     pub fn has_quorum(&self) -> bool {

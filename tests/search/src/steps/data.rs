@@ -1,7 +1,7 @@
 //! Steps about the volume of the database.
 
 use crate::check::DataPermit;
-use crate::machines::MachineFault;
+use crate::machines::{MachineFault, hostname};
 use crate::run::ScenarioRun;
 
 impl ScenarioRun {
@@ -12,8 +12,12 @@ impl ScenarioRun {
         Ok(!output.text.contains("Error response from daemon") || output.text.contains("unknown outcome"))
     }
 
-    pub(super) fn recover(&mut self, user: usize, node: Option<&str>) -> anyhow::Result<()> {
-        let mut options = node.map(|node| format!("--node {node}")).unwrap_or_default();
+    pub(super) fn move_volume(&mut self, user: usize, node: usize) -> anyhow::Result<()> {
+        self.volume_command(user, "move", &format!("-d --to {}", hostname(node))).map(drop)
+    }
+
+    pub(super) fn recover(&mut self, user: usize, node: Option<usize>) -> anyhow::Result<()> {
+        let mut options = node.map(|node| format!("--node {}", hostname(node))).unwrap_or_default();
         // `--node-is-off` is only given if it is true: all faulty machines have crashed.
         if self.checks.facts.faults.values().all(|fault| *fault == MachineFault::Crash) {
             options += " --node-is-off";
@@ -74,10 +78,10 @@ impl ScenarioRun {
         verb: &str,
         options: &str,
     ) -> anyhow::Result<()> {
-        self.checks.facts.had_obstacle = true;
         self.checks.data.permits.push(permit);
-        if !self.volume_command(user, verb, options)? {
-            self.checks.data.permits.pop();
+        match self.volume_command(user, verb, options)? {
+            true => self.checks.facts.had_obstacle = true,
+            false => drop(self.checks.data.permits.pop()),
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Carries out the steps of a scenario, and tells the checks what users have requested.
 //!
 //! - Here: steps about the stack, and `check`. `data`: volumes. `nodes`: the cluster and its faults. `attacks`: operators.
-//! - A node is `n1` to `n4`, or `@db` for the node of the newest task of a service.
+//! - A node is `n1` to `n4`, or `@db` for the node of the newest task of a service. `n4` stands in for absent nodes.
 //! - After the word `operator`, an operator runs the command instead of an admin.
 //! - A step that is impossible at the moment does nothing, so that any part of a scenario is a scenario, too.
 
@@ -32,12 +32,15 @@ impl ScenarioRun {
             _ => (self.checks.facts.manager(), words),
         };
         match *words {
-            ["managers", count] => self.create_cluster(count.parse()?),
+            ["managers", count] => self.create_cluster(count.parse()?, &[]),
+            ["managers", count, "without", ref absent @ ..] => self.create_cluster(count.parse()?, absent),
             ["wait", time] => self.wait(humantime::parse_duration(time)?),
             ["expect", role] => self.expect(role),
             ["check"] => self.check(),
             ["service", role, ref options @ ..] => {
-                self.checks.facts.had_obstacle |= options.iter().any(|option| option.starts_with("quality="));
+                let is_bad = |quality: &str| !matches!(quality, "good" | "slow");
+                self.checks.facts.had_obstacle |=
+                    options.iter().filter_map(|option| option.strip_prefix("quality=")).any(is_bad);
                 self.application.edit(role, options)
             }
             ["deploy", ref options @ ..] => self.deploy(user, &options.join(" ")),
@@ -46,14 +49,16 @@ impl ScenarioRun {
             ["scale", role, replicas] => self.scale(user, role, replicas),
             [verb @ ("promote" | "abort")] => {
                 self.checks.rollbacks.service_changed();
+                self.checks.facts.had_obstacle |= verb == "abort";
                 self.swarm(user, &format!("rollout {verb} -d {}", self.application.full_name("web")))
                     .map(drop)
             }
             ["rotate"] => self.rotate(user),
             ["note"] => self.write_note(user),
-            ["move", node] => self.volume_command(user, "move", &format!("-d --to {node}")).map(drop),
+            ["move", node] => self.move_volume(user, self.node(node)?),
             ["cancel"] => self.volume_command(user, "cancel", "").map(drop),
-            ["recover", ref node @ ..] => self.recover(user, node.first().copied()),
+            ["recover"] => self.recover(user, None),
+            ["recover", node] => self.recover(user, Some(self.node(node)?)),
             ["release"] => self.release(user),
             ["backup"] => self.back_up_volume(user),
             ["restore"] => self.restore_volume(user),
@@ -76,10 +81,11 @@ impl ScenarioRun {
     }
 
     fn node(&self, word: &str) -> anyhow::Result<usize> {
-        match word.strip_prefix('@') {
-            Some(role) => Ok(self.newest.get(role).map_or(0, |program| program.node)),
-            None => (0..NODES).find(|node| hostname(*node) == word).context("unknown node"),
-        }
+        let node = match word.strip_prefix('@') {
+            Some(role) => self.newest.get(role).map_or(0, |program| program.node),
+            None => (0..NODES).find(|node| hostname(*node) == word).context("unknown node")?,
+        };
+        Ok(if self.checks.facts.absent.contains(&node) { OPERATOR_NODE } else { node })
     }
 
     fn write_file(&self, name: &str, content: &str) -> anyhow::Result<()> {

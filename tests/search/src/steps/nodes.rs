@@ -8,7 +8,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::OPERATOR_NODE;
 use crate::check::DataPermit;
-use crate::machines::{MOMENT, MachineFault, NODES, hostname, read_response, send_request};
+use crate::machines::{MOMENT, MachineFault, hostname, read_response, send_request};
 use crate::run::ScenarioRun;
 
 /// How long an admin repeats a command that must succeed, and the pause between the attempts.
@@ -16,16 +16,17 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
 
 impl ScenarioRun {
-    pub(super) fn create_cluster(&mut self, managers: usize) -> anyhow::Result<()> {
+    pub(super) fn create_cluster(&mut self, managers: usize, absent: &[&str]) -> anyhow::Result<()> {
         self.checks.facts.managers = managers;
+        self.checks.facts.absent = absent.iter().map(|name| self.node(name)).collect::<Result<_, _>>()?;
         self.wait(MOMENT)?; // the daemons create their sockets
         self.insist(0, &format!("init {}", self.address_options(0)))?;
-        (1..NODES).try_for_each(|node| self.join(node, 0))
+        let others: Vec<usize> = self.checks.facts.healthy_nodes().skip(1).collect();
+        others.into_iter().try_for_each(|node| self.join(node, 0))
     }
 
     pub(super) fn drain(&mut self, user: usize, node: usize) -> anyhow::Result<()> {
         self.checks.facts.drained.insert(node);
-        self.checks.facts.had_obstacle = true;
         self.checks.data.permits.push(DataPermit::LostNode);
         self.swarm(user, &format!("node update --availability drain {}", hostname(node))).map(drop)
     }
@@ -62,6 +63,7 @@ impl ScenarioRun {
         let facts = &self.checks.facts;
         let other = (0..facts.managers).find(|other| *other != node);
         let Some(manager) = other.filter(|_| facts.faults.is_empty()) else { return Ok(()) };
+        self.checks.facts.had_obstacle = true;
         self.begin_fault(node, MachineFault::Crash)?;
         std::fs::remove_dir_all(self.machines.layout(node).state)?;
         // Keeps later steps from restoring a cluster backup that lacks the new node ID of this machine.
