@@ -103,6 +103,11 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
             world.edit_node(name()?, |node| node.status.state = NodeState::Down);
             world.crash_node(name()?);
         }
+        // The state of a node after the restore of a cluster backup.
+        "unreported" => world.edit_node(name()?, |node| {
+            node.status.state = NodeState::Down;
+            node.status.has_unknown_volumes = true;
+        }),
         "away" => world.edit_node(name()?, |node| node.status.state = NodeState::Disconnected),
         "up" => world.edit_node(name()?, |node| node.status.state = NodeState::Ready),
         "leave" => world.remove_node(name()?),

@@ -11,7 +11,7 @@ use model::object::{
 use model::policy::data::LostDataPolicy;
 
 use super::data::DataUser;
-use super::task_data::policy_of;
+use super::task_data::{awaits_return, policy_of};
 use crate::store::Tables;
 
 /// Why a task must not run on a node.
@@ -113,7 +113,9 @@ impl<'a> CopySearch<'a> {
         }
         sorted.excluded.extend(self.unavailable_copies(data));
         if may_be_lost {
-            sorted.nodes.retain(|node| is_in_use(self.tables, *node));
+            sorted
+                .nodes
+                .retain(|node| is_in_use(self.tables, *node) || awaits_return(self.tables, data, *node));
         }
         sorted
     }

@@ -73,9 +73,15 @@ pub fn bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
     data_of_task(tables, task).into_iter().find(|data| {
         let is_unchanged = data.is_project() && tables.copy_on(data, node).is_none();
         !is_unchanged
-            && policy_of(service, spec, data) == LostDataPolicy::Wait
+            && (policy_of(service, spec, data) == LostDataPolicy::Wait || awaits_return(tables, data, node))
             && !is_elsewhere(tables, service, task, data, node)
     })
+}
+
+/// Returns `true` for anonymous volumes on a node that has not reconnected since the cluster was restored. The restore has
+/// marked the node as down, although it is probably not lost.
+pub(super) fn awaits_return(tables: &Tables, data: &LocalData, node: NodeId) -> bool {
+    data.is_anonymous() && tables.nodes.get(node).is_some_and(|node| node.status.has_unknown_volumes)
 }
 
 /// Returns `true` if the task must not use the data on this node, because another copy or no copy is current.
