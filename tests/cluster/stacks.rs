@@ -10,6 +10,7 @@
 mod addresses;
 mod atomic;
 mod corpus;
+mod groups;
 mod import;
 mod large_files;
 pub mod machines;

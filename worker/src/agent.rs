@@ -10,6 +10,8 @@
 //!
 //! Not here: the next step of a task (`task::next_step`), the connection to the leader (`session`).
 
+#[cfg(test)]
+mod group_test;
 mod journal;
 mod logs;
 mod mesh_tasks;
@@ -118,6 +120,8 @@ pub struct AgentState {
     pub(crate) is_engine_dead: watch::Sender<bool>,
     /// Notified when a task has changed, so that the traffic process receives the change.
     mesh_tasks: Notify,
+    /// Wakes the runners that wait for another task of their group.
+    group_tasks: Notify,
     traffic: TrafficRelays,
     port_owners: PortOwners,
     pub(crate) log_streams: Semaphore,
@@ -155,6 +159,7 @@ impl Agent {
             http: watch::Sender::default(),
             is_engine_dead: watch::Sender::default(),
             mesh_tasks: Notify::new(),
+            group_tasks: Notify::new(),
             traffic: TrafficRelays::default(),
             port_owners: PortOwners::default(),
             log_streams: Semaphore::new(LOG_STREAMS_MAX),
@@ -404,6 +409,7 @@ impl AgentState {
     fn tasks_changed(&self) {
         self.unwritten.notify_one();
         self.mesh_tasks.notify_one();
+        self.group_tasks.notify_waiters();
     }
 
     pub(crate) fn local_node(&self) -> &LocalNode {
@@ -532,6 +538,7 @@ impl AgentState {
         if delta.is_full {
             self.whole_sets.send_modify(|sets| *sets += 1);
         }
+        self.reports.notify_one(); // a group can have become ready, because a member was removed
         self.tasks_changed();
         Ok(())
     }

@@ -80,6 +80,7 @@ pub fn task_setup(
         addresses: Vec::new(),
         data: task.data.clone(),
         is_sandboxed: spec.is_sandboxed,
+        group: task.group.clone(),
     };
     Ok((setup, problem))
 }
@@ -133,6 +134,7 @@ mod tests {
             desired: TaskState::Running,
             granted: None,
             job_iteration: None,
+            group: None,
             data: Vec::new(),
         };
         let place = LocalNode { node: NodeId(9), hostname: "n1".into(), platform: Platform::default() };

@@ -86,6 +86,7 @@ impl AgentFixture {
             desired,
             granted: None,
             job_iteration: None,
+            group: None,
             data: Vec::new(),
         };
         self.assigned_tasks.insert(task.id, task);

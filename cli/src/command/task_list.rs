@@ -84,8 +84,14 @@ const LISTING: Listing<'_> = Listing {
         ("CurrentState", "CURRENT STATE"),
         ("Error", "ERROR"),
         ("Ports", "PORTS"),
+        ("Group", "GROUP"),
     ],
     table: "{{.ID}}\t{{.Name}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
+};
+
+const LISTING_WITH_GROUPS: Listing<'_> = Listing {
+    table: "{{.ID}}\t{{.Name}}\t{{.Group}}\t{{.Image}}\t{{.Node}}\t{{.DesiredState}}\t{{.CurrentState}}\t{{.Error}}\t{{.Ports}}",
+    ..LISTING
 };
 
 pub async fn show(
@@ -102,7 +108,8 @@ pub async fn show(
     }
     named.sort_by(compare_tasks);
     let rows = rows(&named, shown.truncate, SystemClock.now());
-    Ok(LISTING.show(shown.list, shown.quiet, &rows)?)
+    let listing = if rows.iter().any(|row| row["Group"] != "") { LISTING_WITH_GROUPS } else { LISTING };
+    Ok(listing.show(shown.list, shown.quiet, &rows)?)
 }
 
 /// A task with its display name and the name of its node.
@@ -143,6 +150,7 @@ fn rows(tasks: &[NamedTask], truncate: bool, now: Timestamp) -> Vec<Value> {
                 "CurrentState": current_state(task, now),
                 "Error": error(text(task, &["Status", "Err"])),
                 "Ports": ports(task),
+                "Group": text(task, &["Group"]),
             })
         })
         .collect()

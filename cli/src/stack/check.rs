@@ -107,6 +107,10 @@ fn section(map: &YamlMap, rules: &[KeyRule], problems: &mut Problems) {
     }
 }
 
+/// The keys that select a namespace, with their values other than `service:NAME`.
+const NAMESPACE_MODES: [(&str, &[&str]); 3] =
+    [("network_mode", &["host", "none", "bridge"]), ("pid", &["host"]), ("ipc", &["private", "shareable"])];
+
 fn check_service(name: &str, service: &YamlNode, problems: &mut Problems) {
     if ["image", "build", "provider"].iter().all(|key| service.get(key).is_none()) {
         let text = format!("the service `{name}` has no image. Set `image`, or `build` to build it");
@@ -118,18 +122,14 @@ fn check_service(name: &str, service: &YamlNode, problems: &mut Problems) {
             problems.error(node.key_at, text);
         }
     }
-    if let Some(mode) = service.get("pid")
-        && let Some(text) = mode.as_text().filter(|text| !["", "host"].contains(text))
-    {
-        let instead = "use `pid: host`, or run both programs in one container";
-        problems.error(mode.at, format!("`pid: {text}` is not supported: {instead}"));
-    }
-    if let Some(mode) = service.get("network_mode") {
+    for (key, modes) in NAMESPACE_MODES {
+        let Some(mode) = service.get(key) else { continue };
         let text = mode.as_text().unwrap_or_default();
-        if !["", "host", "none", "bridge"].contains(&text) {
-            let text =
-                format!("`network_mode: {text}` is not supported: attach both services to the same network");
-            problems.error(mode.at, text);
+        if !text.is_empty() && !text.starts_with("service:") && !modes.contains(&text) {
+            problems.error(
+                mode.at,
+                format!("`{key}: {text}` is not supported: use `{}` or `service:NAME`", modes.join("`, `")),
+            );
         }
     }
 }
@@ -154,6 +154,11 @@ fn check_references(name: &str, service: &YamlNode, file: &YamlMap, problems: &m
     for (dependency, node) in service.get("depends_on").and_then(YamlNode::as_map).into_iter().flatten() {
         if node.text_of("required") != Some("false") {
             check("services", dependency, node);
+        }
+    }
+    for mode in NAMESPACE_MODES.iter().filter_map(|(key, _)| service.get(key)) {
+        if let Some(main) = mode.as_text().and_then(|text| text.strip_prefix("service:")) {
+            check("services", main, mode);
         }
     }
     for kind in ["secrets", "configs"] {

@@ -181,7 +181,7 @@ pub const SERVICE: &[KeyRule] = &[
     error("device_cgroup_rules", Texts, HOST_ACCESS),
     applied("runtime", Text),
     applied("pid", Text),
-    error("ipc", Text, HOST_ACCESS),
+    applied("ipc", Text),
     error("uts", Text, HOST_ACCESS),
     error("cgroup", Text, HOST_ACCESS),
     error("cgroupns_mode", Text, HOST_ACCESS),
@@ -197,7 +197,7 @@ pub const SERVICE: &[KeyRule] = &[
     error("pre_stop", Free, "set the command with `swarm service update --pre-stop`"),
     error("provider", Free, "run the provider yourself, and pass its address in `environment`"),
     error("models", Free, "run the model as a service, and pass its address in `environment`"),
-    error("volumes_from", Texts, "list the same `volumes` in both services"),
+    applied("volumes_from", Texts),
     error("volume_driver", Text, "set `driver` of the volume in the top-level `volumes`"),
     applied("deploy", Section(DEPLOY)),
 ];

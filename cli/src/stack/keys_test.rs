@@ -15,9 +15,9 @@ ignored: expose attach develop
 warning: pull_policy pull_refresh_after
 warning: cpu_count cpu_percent cpu_shares cpu_quota cpu_period cpu_rt_period cpu_rt_runtime blkio_config
 warning: storage_opt oom_kill_disable domainname mac_address annotations external_links
-error: device_cgroup_rules ipc uts cgroup cgroupns_mode userns_mode
-applied: pre_start
-error: use_api_socket post_start pre_stop provider models volumes_from volume_driver
+error: device_cgroup_rules uts cgroup cgroupns_mode userns_mode
+applied: pre_start ipc volumes_from
+error: use_api_socket post_start pre_stop provider models volume_driver
 ";
 
 const FILE: &str = "

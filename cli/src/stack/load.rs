@@ -92,6 +92,7 @@ impl<'a> Loader<'a> {
         // After an error, these checks would mostly report consequences of the same error.
         if !self.problems.has(Severity::Error) {
             check::check(&merged, &mut self.problems);
+            super::volumes_from::copy_mounts(&mut merged, &mut self.problems);
         }
         resolve::remove_ignored(&mut merged, keys::FILE);
         self.variables = variables;

@@ -6,7 +6,7 @@
 //! 2. `interpolate` replaces variables, also with the values of `.env` (`env_file`).
 //! 3. `normalize` converts all short forms (`short_form`) by the table in `keys`.
 //! 4. `load` resolves `extends` and `include`, and merges the files (`merge`).
-//! 5. `resolve` selects the active profiles, and `load` reads the environment files of services.
+//! 5. `resolve` selects the active profiles, and `load` reads the environment files of services. `volumes_from` copies mounts.
 //! 6. `check` reports what Swarm does not support, with the position in the file (`problem`).
 //!
 //! `print` writes the result as YAML, and `convert` converts it to the request that deploys the stack. `project` then
@@ -30,6 +30,7 @@ mod project;
 mod resolve;
 mod sharing;
 mod short_form;
+mod volumes_from;
 mod yaml;
 
 #[cfg(test)]

@@ -164,6 +164,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         desired: TaskState::Running,
         granted: None,
         job_iteration: None,
+        group: None,
         data: Vec::new(),
     };
     let payload = AssignedPayload {

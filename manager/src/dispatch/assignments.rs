@@ -327,6 +327,7 @@ fn assigned(tables: &Tables, task: &Arc<Task>) -> Option<(TaskId, AssignedTask)>
         desired: task.desired,
         granted: task.granted.clone(),
         job_iteration: task.job_iteration,
+        group: task.group.clone(),
         data: if task.should_run() { place::assigned_data(tables, task) } else { Vec::new() },
     };
     (placed && described).then_some((task.id, assigned))

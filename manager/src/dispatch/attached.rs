@@ -39,6 +39,7 @@ pub fn assigned_task(attachment: &Attachment) -> AssignedTask {
         desired: TaskState::Running,
         granted: None,
         job_iteration: None,
+        group: None,
         data: Vec::new(),
     }
 }

@@ -1,4 +1,4 @@
-//! The Compose file that the users edit, with the services `db`, `web`, `reader` and `job`.
+//! The Compose file that the users edit, with the services `db`, `web`, `reader`, `sidecar`, `vpn` and `job`.
 //!
 //! Environment variables tell a program how to behave, and tell the checks what the user has requested for it:
 //!
@@ -98,6 +98,7 @@ impl Application {
                 service["depends_on"] = json!([self.name(value)])
             }
             ("after", _) => {}
+            ("with", _) => service["network_mode"] = format!("service:{}", self.name(value)).into(),
             ("secret", _) => service["secrets"] = json!([value]),
             ("expose", "port") => service["ports"] = json!([format!("{PUBLISHED_PORT}:80")]),
             ("expose", "route") => {

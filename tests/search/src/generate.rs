@@ -30,7 +30,15 @@ struct SearchFeature {
 /// Every seed has these actions.
 const BASIC_ACTIONS: [&str; 2] = ["service {db|web}; DEPLOY", "{deploy|note}"];
 
-const FEATURES: [SearchFeature; 13] = [
+const FEATURES: &[SearchFeature] = &[
+    SearchFeature {
+        setup: "service sidecar with={web|web|db} {|failure_action=rollback}",
+        actions: &["service sidecar quality={good|good|missing}; DEPLOY", "USER rollback; {|check}"],
+    },
+    SearchFeature {
+        setup: "service vpn; service db with=vpn",
+        actions: &["service vpn quality={good|good|crash|missing}; DEPLOY", "USER move {n1|n2|n3|n4}"],
+    },
     SearchFeature {
         setup: "service web {|failure_action=rollback}; service db {|failure_action=rollback} {|order=start-first}",
         actions: &[
@@ -85,7 +93,7 @@ const FEATURES: [SearchFeature; 13] = [
     },
     SearchFeature {
         setup: "",
-        actions: &["vault; operator attack {update|volume|secret|bind|capability|clone|disarm}"],
+        actions: &["vault; operator attack {update|volume|secret|bind|capability|clone|disarm|join}"],
     },
 ];
 
@@ -130,7 +138,7 @@ pub fn scenario(seed: u64) -> Vec<String> {
 impl ScenarioWriter {
     fn enable_features(&mut self) {
         let share = self.choose("{volume|folder|nested}");
-        let mut unused = Vec::from_iter(&FEATURES);
+        let mut unused = Vec::from_iter(FEATURES);
         for _ in 0..2 + self.below(FEATURES_MAX - 1) {
             let feature = unused.remove(self.below(unused.len()));
             self.write(feature.setup);

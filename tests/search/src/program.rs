@@ -32,7 +32,9 @@ impl RunningProgram {
             id: text(&container["Id"]).into(),
             node,
             is_privileged: items(&container["HostConfig"]["CapAdd"])
-                .any(|name| text(name).ends_with("SYS_ADMIN")),
+                .any(|name| text(name).ends_with("SYS_ADMIN"))
+// Only an attack joins the processes of another container.
+|| !text(&container["HostConfig"]["PidMode"]).is_empty(),
             variables: variables.map(|(name, value)| (name.into(), value.into())).collect(),
             mounts: mounts
                 .map(|mount| (text(&mount["Destination"]).into(), text(&mount["Source"]).into()))

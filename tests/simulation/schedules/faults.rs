@@ -144,7 +144,7 @@ impl ScheduleSimulation {
         let behaviour =
             TaskBehaviour { start: seconds(0), end: Some((seconds(0), 0)), ..TaskBehaviour::default() };
         for task in self.store.snapshot().tasks.iter().filter(|task| task.is_on_node()) {
-            let (status, _) = self.worker.step(task, &behaviour, Timestamp(0).plus(self.elapsed));
+            let (status, _) = self.worker.step(task, &behaviour, true, Timestamp(0).plus(self.elapsed));
             let reports = status.into_iter().map(|status| TaskReport { task: task.id, status }).collect();
             let from = SessionId { node: NodeId(1), session: 0 };
             self.control.receive(ControlEvent::Session(SessionEvent::Reports { from, number: 0, reports }));

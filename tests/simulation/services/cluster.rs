@@ -12,6 +12,7 @@ use manager::dispatch::SessionEvent;
 use manager::dispatch::session::SessionId;
 use manager::load::LeaderLoad;
 use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
+use model::object::group::is_member_ready;
 use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
 use model::policy::rollout::CANARY_LABEL;
 use model::random::{Random, SeededRandom};
@@ -221,7 +222,11 @@ impl ServiceWorld {
                 let image_behaviour = values.iter().find_map(|value| self.images.get(value));
                 let image_behaviour = image_behaviour.or_else(|| self.images.get(&spec.task.container.image));
                 let behaviour = image_behaviour.copied().unwrap_or_default();
-                let (news, at) = worker.step(task, &behaviour, self.now);
+                let ready = tables
+                    .member_tasks(task)
+                    .filter(|member| member.should_run() && is_member_ready(&member.status));
+                let (news, at) =
+                    worker.step(task, &behaviour, ready.count() == task.members().len(), self.now);
                 if let Some(status) = news {
                     self.data
                         .check(&tables, task, *node, status.state)
@@ -251,9 +256,16 @@ impl ServiceWorld {
                 continue;
             };
             let Some(service) = tables.services.get(task.service) else { continue };
-            // Runs of a scheduled job can overlap.
-            let is_rival =
-                |other: &Task| service.schedule.is_none() || other.job_iteration == task.job_iteration;
+            // Runs of a scheduled job can overlap, and each group has its own members.
+            let is_rival = |other: &Task| {
+                (service.schedule.is_none() || other.job_iteration == task.job_iteration)
+                    && other.main_task() == task.main_task()
+            };
+            let main = tables.main_task_or_self(task);
+            assert!(
+                !task.is_on_node() || task.node == main.node,
+                "{task:?} is not on the node of its main task"
+            );
             let in_slot = tables.tasks_of_slot(service.id, task.slot);
             let wanted: Vec<_> = in_slot.filter(|task| should_still_run(task) && is_rival(task)).collect();
             let has_pairs = may_start_first(service) || service.spec().labels.contains_key(CANARY_LABEL);

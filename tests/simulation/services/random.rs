@@ -12,6 +12,7 @@ use model::object::service::NetworkAttachment;
 use model::object::{NodeAvailability, NodeState, Service, ServiceMode, ServiceSpec, TaskSlot, TaskState};
 use model::policy::data::WRITERS_LABEL;
 use model::policy::dependency::AFTER_LABEL;
+use model::policy::group::WITH_LABEL;
 use model::policy::slot_order::ORDER_LABEL;
 use model::random::{Random, SeededRandom};
 
@@ -65,7 +66,7 @@ impl RandomOperations {
     /// Performs one random operation or fault, and runs the cluster for a random time.
     pub fn act(&mut self) {
         let node = format!("n{}", self.below(NODES));
-        match self.below(13) {
+        match self.below(14) {
             0 | 1 if self.services.len() < 4 => self.create(),
             0..=4 if !self.services.is_empty() => self.update(),
             5 => {
@@ -94,6 +95,7 @@ impl RandomOperations {
                     .edit_node(&node, |node| drop(node.spec.labels.insert("zone".into(), value.into())));
             }
             12 if !self.services.is_empty() => self.pause_or_resume(),
+            13 if !self.services.is_empty() => self.add_member(),
             _ => {}
         }
         let pause = Duration::from_millis(self.pick(&[0, 50, 500, 1500, 5000]));
@@ -210,6 +212,26 @@ impl RandomOperations {
         self.services.push(name);
     }
 
+    fn add_member(&mut self) {
+        let main = self.below(self.services.len());
+        let main = self.world.service(&self.services[main]);
+        let (name, mode) = (format!("m{}", self.world.store.snapshot().version.0), main.spec().mode);
+        if mode.is_job() || main.spec().policy().group.is_member() {
+            return;
+        }
+        let labels = [(WITH_LABEL.into(), main.name().into())].into();
+        let mut spec = ServiceSpec { name: name.clone(), mode, labels, ..ServiceSpec::default() };
+        spec.task.container.image = self.pick(&GOOD).into();
+        spec.task.restart.clone_from(&main.spec().task.restart);
+        spec.update.clone_from(&main.spec().update);
+        if self.below(3) == 0 {
+            let source = "data-{{.Service.Name}}-{{.Task.Slot}}".into();
+            spec.task.container.mounts = vec![Mount { source, ..Mount::default() }];
+        }
+        self.world.create_service(spec);
+        self.services.push(name);
+    }
+
     fn update(&mut self) {
         let service = self.below(self.services.len());
         let name = self.services[service].clone();
@@ -270,6 +292,10 @@ impl RandomOperations {
         for service in tables.services.iter() {
             let tasks: Vec<_> = tables.tasks_of_service(service.id).collect();
             let serving = tasks.iter().filter(|task| serves(&tables, task)).count();
+            let has_main = tables.main_service(service.spec()).is_some_and(|main| main.waiting.is_none());
+            if service.spec().policy().group.is_member() && !has_main {
+                continue;
+            }
             if service.waiting.is_some() {
                 assert!(lacks_dependency(&tables, service), "{} {:?}", service.name(), service.waiting);
                 continue;

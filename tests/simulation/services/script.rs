@@ -207,6 +207,7 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
     let restart = spec.task.restart.get_or_insert_with(RestartPolicy::default);
     let (owner, key) = key.split_once('.').unwrap_or(("update", key));
     match key {
+        _ if owner == "swarm" => drop(spec.labels.insert(format!("swarm.{key}"), value.into())),
         _ if owner == "rollout" => drop(spec.labels.insert(format!("swarm.rollout.{key}"), value.into())),
         "replicas" => spec.mode = ServiceMode::Replicated { replicas: value.parse()? },
         "mode" => spec.mode = mode(value)?,

@@ -69,6 +69,7 @@ impl SimulatedWorker {
         &mut self,
         task: &Task,
         behaviour: &TaskBehaviour,
+        has_ready_members: bool,
         now: Timestamp,
     ) -> (Option<TaskStatus>, Option<Timestamp>) {
         let run = self.runs.entry(task.id).or_insert_with(|| SimulatedTaskRun {
@@ -91,11 +92,12 @@ impl SimulatedWorker {
                 .then(|| Box::new(TaskData { anonymous, ..TaskData::default() }));
             run.status = TaskStatus { at, data, ..status };
         }
+        let ready = run.status.ready && has_ready_members;
         let news = run.status.state != task.status.state
-            || run.status.ready != task.status.ready
+            || ready != task.status.ready
             || run.status.open_ports != task.status.open_ports
             || run.status.is_impaired != task.status.is_impaired;
-        (news.then(|| run.status.clone()), next_at)
+        (news.then(|| TaskStatus { ready, ..run.status.clone() }), next_at)
     }
 
     /// Ends a task as if its process had been killed.

@@ -14,7 +14,7 @@ use traffic::task_port::TaskAddresses;
 
 use super::AgentHandle;
 use crate::runtime::dns_config::dns_client;
-use crate::task::table::TaskEntry;
+use crate::task::table::TaskTable;
 
 impl AgentHandle {
     /// Returns the tasks that have changed since the last call, or all tasks if `is_whole` is set. A task is `None` if
@@ -25,7 +25,7 @@ impl AgentHandle {
         if is_whole {
             changed.extend(table.entries.keys());
         }
-        changed.into_iter().map(|task| (task, table.entries.get(&task).and_then(local_task))).collect()
+        changed.into_iter().map(|task| (task, local_task(&table, task))).collect()
     }
 
     /// Marks all containers of this node as impaired, or removes the mark.
@@ -66,8 +66,10 @@ impl AgentHandle {
     }
 }
 
-fn local_task(entry: &TaskEntry) -> Option<LocalTask> {
-    let (order, status) = (entry.desired.borrow(), entry.status.borrow());
+fn local_task(table: &TaskTable, task: TaskId) -> Option<LocalTask> {
+    let entry = table.entries.get(&task)?;
+    let status = table.visible_status(entry);
+    let order = entry.desired.borrow();
     let has_started = matches!(status.state, TaskState::Starting | TaskState::Running);
     let is_ready = status.state == TaskState::Running && status.ready;
     let is_stopping = order.must_end() || entry.stopping.is_some();

@@ -7,6 +7,7 @@
 //! Long because all steps share the state of the runner. `data` and `writers` contain the steps that protect data.
 
 mod data;
+mod group;
 mod listener;
 mod project_files;
 mod writers;
@@ -38,6 +39,7 @@ use crate::task::next_step::{
 };
 use crate::task::order::{DesiredTask, end_ordered, intent_changed, intent_or_payloads_changed};
 use crate::task::slots::{StepPermits, with_permit, with_temporary_permit};
+use crate::task::table::TaskTable;
 
 /// Maximum time that a runtime can take to start a task. After that, the start counts as failed and is retried.
 const START_TIME_MAX: Duration = Duration::from_secs(120);
@@ -340,6 +342,12 @@ impl TaskRunner {
         }
         match (step, self.setup.clone()) {
             (TaskStep::Look, _) => self.look(&*runtime).await,
+            (TaskStep::Prepare, _) if self.waited_for_main(TaskTable::has_container).await => {
+                Ok(StepOutcome::Dropped)
+            }
+            (TaskStep::Start, _) if self.waited_for_main(TaskTable::has_namespaces).await => {
+                Ok(StepOutcome::Dropped)
+            }
             (TaskStep::Prepare, Ok(setup)) if self.waited_for_data(&*runtime, &setup).await? => {
                 Ok(StepOutcome::Dropped)
             }
@@ -366,6 +374,7 @@ impl TaskRunner {
                 Ok(StepOutcome::Success)
             }
             (TaskStep::Stop, Ok(setup)) => {
+                self.wait_for_turn_to_stop().await;
                 let slots = self.slots.clone();
                 let limit = grace(&setup).saturating_add(STOP_TIME_EXTRA_MAX);
                 let stop = with_timeout(limit, "stop", runtime.stop(&setup));

@@ -25,6 +25,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use model::object::data_stamp::{AssignedData, TaskData};
+use model::object::group::GroupRole;
 use model::object::ports::PortConfig;
 use model::object::project::ChangedFiles;
 use model::object::resources::GenericGrant;
@@ -64,6 +65,7 @@ pub struct TaskSetup {
     pub data: Vec<AssignedData>,
     /// `true` if the task belongs to an operator (see `docker::sandbox`).
     pub is_sandboxed: bool,
+    pub group: Option<Box<GroupRole>>,
 }
 
 /// The address of a task on a cluster network. Labels of containers store this type as JSON.

@@ -28,6 +28,7 @@ fn task(id: u128, spec: u64, desired: TaskState) -> AssignedTask {
         desired,
         granted: None,
         job_iteration: None,
+        group: None,
         data: Vec::new(),
     }
 }

@@ -192,6 +192,7 @@ mod tests {
                 desired: TaskState::Running,
                 granted: None,
                 job_iteration: None,
+                group: None,
                 data: Vec::new(),
             },
             status: TaskStatus { state, ..TaskStatus::default() },

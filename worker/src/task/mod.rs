@@ -9,6 +9,7 @@
 
 pub mod assigned;
 pub mod disk;
+mod group;
 pub mod next_step;
 pub mod order;
 pub mod outbox;

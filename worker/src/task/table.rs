@@ -43,6 +43,8 @@ pub struct TaskEntry {
     pub addresses: TaskAddresses,
     /// `true` as soon as the task may start to write to its data.
     pub has_claimed_data: bool,
+    /// `true` if the task is stopping, and its connections no longer need the members of its group.
+    pub is_drained: bool,
 }
 
 #[derive(Debug, Default)]
@@ -82,6 +84,7 @@ impl TaskTable {
                 stopping,
                 addresses: TaskAddresses::default(),
                 has_claimed_data: false,
+                is_drained: false,
             },
         );
         receiver
@@ -97,6 +100,8 @@ impl TaskTable {
         payloads: TaskPayloads,
     ) {
         let Some(entry) = self.entries.get(&task) else { return };
+        let main =
+            entry.desired.borrow().assigned.group.as_ref().map(|group| group.main_task().unwrap_or(task));
         let (mut task_changed, mut spec_changed) = (false, false);
         entry.desired.send_if_modified(|order| {
             task_changed = order.assigned != *assigned;
@@ -127,6 +132,9 @@ impl TaskTable {
         if task_changed || spec_changed {
             self.mark_unwritten(task);
         }
+        if let Some(main) = main.filter(|_| task_changed) {
+            self.announce(main);
+        }
     }
 
     /// Marks a task as no longer assigned to this node. The task's runner then stops and removes the task, and no more
@@ -152,11 +160,20 @@ impl TaskTable {
         let Some(entry) = self.entries.get_mut(&task) else { return self.changes };
         entry.stopping = stopping.cloned();
         entry.status.send_replace(status.clone());
+        if let Some(main) = entry.main_task() {
+            self.announce(main);
+        }
+        self.announce(task);
+        self.changes
+    }
+
+    /// Queues the status of a task for the managers, the journal and the traffic process.
+    fn announce(&mut self, task: TaskId) {
+        let Some(entry) = self.entries.get(&task) else { return };
         if !entry.is_leaving() {
-            self.outbox.put(task, status.clone());
+            self.outbox.put(task, self.visible_status(entry));
         }
         self.mark_unwritten(task);
-        self.changes
     }
 
     pub fn remove(&mut self, task: TaskId) {
@@ -172,7 +189,8 @@ impl TaskTable {
         self.assigned.expect_full_update();
         let known = self.entries.iter().filter(|(_, entry)| !entry.is_leaving());
         let accepted = known.filter(|(_, entry)| entry.state() >= TaskState::Accepted);
-        self.outbox.replace_all(accepted.map(|(task, entry)| (*task, entry.status.borrow().clone())));
+        let reports: Vec<_> = accepted.map(|(task, entry)| (*task, self.visible_status(entry))).collect();
+        self.outbox.replace_all(reports.into_iter());
     }
 
     pub fn count_running(&self) -> usize {

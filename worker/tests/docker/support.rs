@@ -104,6 +104,7 @@ impl DockerTestNode {
             addresses: Vec::new(),
             data: Vec::new(),
             is_sandboxed: false,
+            group: None,
         }
     }
 

@@ -250,6 +250,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
         addresses: Vec::new(),
         data: Vec::new(),
         is_sandboxed: false,
+        group: None,
     }
 }
 

@@ -6,12 +6,13 @@
 //!
 //! `section` reads values of the file, and `service` converts a service. Each other module converts one part of it:
 //! `container`, `build`, `security`, `mounts`, `resources`, `policy` (restarts and updates), `ports`, `networks`,
-//! `addresses`, `payloads` (secrets and configs), `dependencies`, and `pre_start`.
+//! `addresses`, `payloads` (secrets and configs), `dependencies`, `group` and `pre_start`.
 
 mod addresses;
 mod build;
 mod container;
 mod dependencies;
+mod group;
 mod mounts;
 mod networks;
 mod payloads;

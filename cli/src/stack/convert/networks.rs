@@ -6,6 +6,7 @@ use model::engine_api::network::{CreateRequest, Ipam, IpamConfig};
 use model::engine_api::task::NetworkAttachment;
 
 use super::StackContext;
+use super::group::shares_network;
 use super::value::StackValue;
 
 /// Names of the networks that Docker provides on each node. These networks do not support aliases.
@@ -78,7 +79,9 @@ pub fn attachments(stack: &StackContext<'_>, key: &str, service: StackValue<'_>)
                 "`network_mode` and `networks` exclude each other. Remove one of them",
             );
         }
-        return vec![NetworkAttachment { target: mode, ..NetworkAttachment::default() }];
+        let own = (!shares_network(service))
+            .then(|| NetworkAttachment { target: mode, ..NetworkAttachment::default() });
+        return own.into_iter().collect();
     }
     let attachment = |(network, settings): (&str, StackValue<'_>)| {
         let target = stack.full_name("networks", network);
@@ -105,7 +108,7 @@ fn networks_of(service: StackValue<'_>) -> Vec<(&str, StackValue<'_>)> {
     let networks = service.section("networks");
     if !service.text("network_mode").is_empty() {
         Vec::new()
-    } else if networks.members().is_empty() {
+    } else if networks.members().is_empty() && !shares_network(service) {
         vec![("default", networks.section("default"))]
     } else {
         networks.members()

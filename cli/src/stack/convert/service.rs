@@ -11,7 +11,8 @@ use model::policy::job::SCHEDULE_LABEL;
 
 use super::value::StackValue;
 use super::{
-    StackContext, addresses, build, container, dependencies, networks, policy, ports, pre_start, resources,
+    StackContext, addresses, build, container, dependencies, group, networks, policy, ports, pre_start,
+    resources,
 };
 
 pub fn services(stack: &StackContext<'_>) -> Vec<StackService> {
@@ -56,6 +57,7 @@ fn spec(stack: &StackContext<'_>, key: &str, service: StackValue<'_>, is_awaited
     let mode_name = if runs_once { "replicated-job".to_owned() } else { deploy.text("mode") };
     let mode = mode(service, &mode_name);
     labels.extend(addresses::label(stack, key, service, &mode));
+    labels.extend(group::labels(stack, service, mode_name.ends_with("job")));
     let update = |key: &str| policy::update_config(deploy.section(key)).filter(|_| !runs_once);
     let logging = service.section("logging");
     ServiceSpec {

@@ -50,6 +50,8 @@ document! {
         pub status: TaskStatus,
         pub desired_state: String,
         pub networks_attachments: Vec<TaskNetwork>,
+        /// Extension: how many containers of the task's group are ready, such as `2/2`.
+        pub group: String,
         /// Generic resources that are assigned to the task.
         pub generic_resources: Vec<GenericResource>,
         pub job_iteration: Option<ObjectVersion>,

@@ -32,9 +32,14 @@ pub fn replicas(spec: &ServiceSpec) -> Option<u64> {
     }
 }
 
-/// Gives a spec with automatic scaling the number of replicas in its range that is closest to `wanted`.
+/// Gives a spec with automatic scaling the number of replicas in its range that is closest to `wanted`. A member of a
+/// group gets `wanted`, because the managers own its number of replicas, too.
 pub fn set_scaled_replicas(spec: &mut ServiceSpec, wanted: Option<u64>) {
     if let Some((range, wanted)) = ReplicaRange::of(spec).zip(wanted) {
         spec.mode = ServiceMode::Replicated { replicas: range.limit(wanted) };
+    } else if let Some(wanted) =
+        wanted.filter(|_| spec.policy().group.is_member() && replicas(spec).is_some())
+    {
+        spec.mode = ServiceMode::Replicated { replicas: wanted };
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::data_stamp::TaskData;
+use super::group::GroupRole;
 use super::ports::PortConfig;
 use super::project::ChangedFiles;
 use super::resources::GenericGrant;
@@ -57,6 +58,8 @@ pub struct Task {
     pub addresses: Option<Box<[(NetworkId, IpAddr)]>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub milestones: TaskMilestones,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub group: Option<Box<GroupRole>>,
 }
 
 impl Task {
@@ -81,6 +84,7 @@ impl Task {
             granted: None,
             addresses: None,
             milestones: TaskMilestones::default(),
+            group: None,
         }
     }
 

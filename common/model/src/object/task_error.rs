@@ -25,6 +25,8 @@ struct TaskErrorDetails {
 pub enum TaskCause {
     /// The task waits until another service is ready.
     WaitingForService,
+    /// The task itself is ready, but a member of its group is not.
+    WaitingForMember,
     /// The task's data is on a node that cannot run the task now.
     WaitingForData,
     /// The task's node lacks the data, or has other or older data.
@@ -54,7 +56,8 @@ pub enum TaskCause {
 
 impl TaskCause {
     /// Every cause with the name that the API shows.
-    const NAMES: [(TaskCause, &'static str); 16] = [
+    const NAMES: [(TaskCause, &'static str); 17] = [
+        (TaskCause::WaitingForMember, "waiting-for-member"),
         (TaskCause::WaitingForService, "waiting-for-service"),
         (TaskCause::WaitingForData, "waiting-for-data"),
         (TaskCause::UnusableData, "unusable-data"),

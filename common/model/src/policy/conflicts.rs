@@ -43,6 +43,11 @@ const CONFLICTS: &[(SpecProperty, SpecProperty, &str)] = &[
 
     (FixedAddress,     Dnsrr,                 "a fixed address needs the endpoint mode vip. Remove the mode dnsrr"),
     (FixedAddress,     SeveralTasks,          ONE_TASK),
+
+    (SharedNamespaces, NotMember,             "the label swarm.with.share needs the label swarm.with"),
+    (Member,           NotForGroups,          "jobs and processes cannot join a group. Remove the label swarm.with"),
+    (Member,           SettingOfMain,         "a member of a group cannot have {}. Move this setting to the main service"),
+    (Member,           SettingOfSharedNamespace, "a member that shares a namespace with its main service cannot have {}. Move this setting to the main service"),
 ];
 
 /// Why the labels of a service are refused.
@@ -154,6 +159,10 @@ mod tests {
             ("rollout.canary=1 | host port",                           "mode host"),
             ("ipv4-address=10.0.0.9 | dnsrr",                          "endpoint mode vip"),
             ("ipv4-address=10.0.0.9 | two",                            "belongs to one task"),
+            ("with.share=pid",                                         "needs the label swarm.with"),
+            ("with=web | large job",                                   "cannot join a group"),
+            ("with=web | scale=1..2",                                  "cannot have the label swarm.scale."),
+            ("with=web | host port",                                   "cannot have published ports"),
         ];
         for ((settings, part), (first, second, _)) in cases.into_iter().zip(CONFLICTS) {
             let result = check_spec(&spec(settings), JobLabelSettings::default());
@@ -171,6 +180,7 @@ mod tests {
             "rollout.canary=1 | two",
             "rollout.canary=off | volume",
             "rollout.canary=1 | scale=1..5",
+            "with=web | with.share=pid,ipc | host port",
             "backup=@daily | volume | ipv4-address=10.0.0.9",
         ];
         for settings in cases {

@@ -64,8 +64,7 @@ impl ServiceDependency {
             Some((name, condition)) => (name, condition.parse().ok()?),
             None => (entry.trim(), DependencyCondition::default()),
         };
-        let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        (!name.is_empty() && name.bytes().all(is_name)).then(|| Self { name: name.into(), condition })
+        Some(Self { name: service_name(name)?, condition })
     }
 
     /// Returns the possible full names of the required service: first its name in the stack of the waiting service,
@@ -74,4 +73,10 @@ impl ServiceDependency {
         let in_stack = labels.get(STACK_LABEL).map(|stack| format!("{stack}_{}", self.name));
         in_stack.into_iter().chain([self.name.clone()])
     }
+}
+
+/// Returns the text if it can be the name of a service.
+pub(super) fn service_name(text: &str) -> Option<String> {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+    (!text.is_empty() && text.bytes().all(is_valid)).then(|| text.into())
 }

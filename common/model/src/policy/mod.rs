@@ -19,6 +19,7 @@ pub mod connections;
 pub mod data;
 pub mod dependency;
 pub mod fixed_address;
+pub mod group;
 pub mod http;
 pub mod http_syntax;
 pub mod ineffective;
@@ -52,6 +53,7 @@ pub struct Policy {
     pub fixed_addresses: Vec<IpAddr>,
     pub dependencies: Vec<dependency::ServiceDependency>,
     pub order: slot_order::OrderLabels,
+    pub group: group::GroupLabels,
     pub rollout: rollout::RolloutLabels,
     pub scaling: scaling::ScaleLabels,
     pub job: job::JobLabels,

@@ -1,11 +1,13 @@
 //! The properties of a spec that the table in `conflicts` combines.
 
 use super::backup::can_be_copied;
+use super::group::{SharedNamespace, can_be_in_group};
+use super::http::HTTP_PREFIX;
 use super::job::{JobPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
 use super::other_schedulers::foreign_job;
-use super::rollout::RolloutGate;
+use super::rollout::{CANARY_LABEL, RolloutGate};
 use super::scaling::{ReplicaRange, SCALE_LABEL, ScalePolicy, ScaleSignal};
-use super::slot_order::SlotOrder;
+use super::slot_order::{ORDER_LABEL, SlotOrder};
 use crate::object::container::Mount;
 use crate::object::ports::{EndpointMode, PublishMode};
 use crate::object::volume::{has_single_writer, local_data};
@@ -43,6 +45,15 @@ pub enum SpecProperty {
     ScheduleOutsideRange,
     Canary,
     QueryOrGateAlone,
+    Member,
+    NotMember,
+    SharedNamespaces,
+    /// A job or a process.
+    NotForGroups,
+    /// A setting that decides how many groups there are, where they run, or how they are replaced.
+    SettingOfMain,
+    /// A setting for a namespace that belongs to the main task.
+    SettingOfSharedNamespace,
 }
 
 impl SpecProperty {
@@ -103,6 +114,12 @@ impl SpecProperty {
                     .find(is_outside)
                     .map(|inner| inner.to_string());
             }
+            Self::Member => policy.group.is_member(),
+            Self::NotMember => !policy.group.is_member(),
+            Self::SharedNamespaces => policy.group.shared.is_some(),
+            Self::NotForGroups => job.is_some() || !can_be_in_group(spec),
+            Self::SettingOfMain => return setting_of_main(spec),
+            Self::SettingOfSharedNamespace => return setting_of_shared_namespace(spec),
             Self::Canary => rollout.has_canary(),
             Self::QueryOrGateAlone => {
                 let mut gates = rollout.gates.iter().flatten();
@@ -137,4 +154,38 @@ fn can_wake(spec: &ServiceSpec) -> bool {
         || has_domain
         || scaling.query.is_some()
         || !scaling.schedule.is_empty()
+}
+
+fn setting_of_main(spec: &ServiceSpec) -> Option<String> {
+    let (policy, placement) = (spec.policy(), &spec.task.placement);
+    let label =
+        [SCALE_LABEL, CANARY_LABEL, ORDER_LABEL].into_iter().find_map(|name| policy.first_label(name));
+    label.map(|label| format!("the label {label}")).or_else(|| {
+        first_setting(&[
+            (!placement.spread_over.is_empty(), "placement preferences"),
+            (placement.replicas_max_per_node > 0, "a limit of replicas per node"),
+            (!spec.task.resources.reservations.generic.is_empty(), "generic resources"),
+            (!policy.fixed_addresses.is_empty(), "a fixed address"),
+        ])
+    })
+}
+
+fn setting_of_shared_namespace(spec: &ServiceSpec) -> Option<String> {
+    let (policy, container) = (spec.policy(), &spec.task.container);
+    let of_network = first_setting(&[
+        (!spec.task.networks.is_empty(), "networks"),
+        (spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty()), "published ports"),
+        (policy.first_label(HTTP_PREFIX).is_some(), "routes"),
+        (!container.hostname.is_empty(), "a hostname"),
+        (!container.hosts.is_empty(), "extra hosts"),
+        (container.dns.as_ref().is_some_and(|dns| *dns != Default::default()), "DNS settings"),
+    ]);
+    let has_two_modes = container.extra.host_pid && policy.group.shares(SharedNamespace::Pid);
+    of_network
+        .filter(|_| policy.group.shares(SharedNamespace::Network))
+        .or_else(|| has_two_modes.then(|| "the processes of the host".into()))
+}
+
+fn first_setting(settings: &[(bool, &str)]) -> Option<String> {
+    settings.iter().find(|(is_set, _)| *is_set).map(|(_, name)| (*name).into())
 }

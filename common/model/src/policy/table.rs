@@ -1,7 +1,7 @@
 //! The table of all `swarm.*` labels. Parsing, validation, the check of roles and levels, and the help come from it.
 
 use super::{
-    Policy, access, backup, connections, data, dependency, fixed_address, http, job, rollout, scaling,
+    Policy, access, backup, connections, data, dependency, fixed_address, group, http, job, rollout, scaling,
     slot_order, stack,
 };
 use crate::object::{AccessRole, FeatureLevel};
@@ -9,12 +9,13 @@ use crate::object::{AccessRole, FeatureLevel};
 pub const RESERVED_PREFIX: &str = "swarm.";
 
 /// The labels of each feature, with the heading in the help. The order has no other effect.
-pub const SECTIONS: [(&str, &[Label]); 12] = [
+pub const SECTIONS: [(&str, &[Label]); 13] = [
     ("Connections", connections::LABELS),
     ("Fixed addresses", fixed_address::LABELS),
     ("Domains and HTTPS", http::LABELS),
     ("Dependencies", dependency::LABELS),
     ("Order of tasks", slot_order::LABELS),
+    ("Groups of containers", group::LABELS),
     ("Rollouts", rollout::LABELS),
     ("Automatic scaling", scaling::LABELS),
     ("Scheduled jobs", job::LABELS),

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::codec::{self, is_default};
 use super::mesh::MeshUpdate;
 use crate::object::data_stamp::AssignedData;
+use crate::object::group::GroupRole;
 use crate::object::ports::PortConfig;
 use crate::object::resources::GenericGrant;
 use crate::object::sensitive::SensitiveBytes;
@@ -113,6 +114,8 @@ pub struct AssignedTask {
     /// The data that the node must check before it starts the task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data: Vec<AssignedData>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub group: Option<Box<GroupRole>>,
 }
 
 /// State of a task, as observed by its node. The node does not set `status.applied_at`, because managers do.
@@ -142,7 +145,8 @@ pub fn digest<'a>(
 pub fn task_digest(task: &AssignedTask) -> u64 {
     let words = [task.id.0 as u64, (task.id.0 >> 64) as u64, task.spec, task.desired as u64];
     let data = if task.data.is_empty() { Vec::new() } else { codec::encode(&task.data) };
-    hash_words(0, words.into_iter().chain(data.into_iter().map(u64::from)))
+    let members = task.group.as_ref().map(|group| group.members().len() as u64);
+    hash_words(0, words.into_iter().chain(members).chain(data.into_iter().map(u64::from)))
 }
 
 /// Returns the hash that one payload contributes to `digest`. The content of a version never changes, so the version
@@ -176,6 +180,7 @@ mod tests {
             desired,
             granted: None,
             job_iteration: None,
+            group: None,
             data: Vec::new(),
         }
     }

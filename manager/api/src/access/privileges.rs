@@ -73,6 +73,14 @@ pub fn authorize_connection(role: AccessRole, tables: &Tables, task: &Task) -> R
     if !is_limited(role, tables) {
         return Ok(());
     }
+    // A connection to one container of a group can reach all of them.
+    let main = tables.main_task_or_self(task);
+    let on_node = main.node.into_iter().flat_map(|node| tables.tasks_on_node(node));
+    let members = on_node.filter(|other| other.main_task() == Some(main.id) && other.is_on_node());
+    members.map(|member| &**member).chain([main]).try_for_each(|task| check_ports_of_task(tables, task))
+}
+
+fn check_ports_of_task(tables: &Tables, task: &Task) -> Result<(), ApiError> {
     let service = tables.services.get(task.service);
     let Some(spec) = service.and_then(|service| service.spec_at(task.spec)) else {
         return Err(ApiError::not_found(format!("the spec of task {} was removed", task.id)));

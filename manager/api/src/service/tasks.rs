@@ -8,6 +8,8 @@ use cluster_state::decide::{is_up_to_date, place};
 use cluster_state::store::Tables;
 use model::engine_api::convert::{task_network_to_api, task_spec_to_api, task_to_api};
 use model::engine_api::task::{Task as ApiTask, TaskSpec};
+use model::object::group::is_member_ready;
+use model::object::task_error::TaskCause;
 use model::object::{AccessRole, NodeId, Service, ServiceId, Task, TaskState};
 
 use super::timeline::timeline;
@@ -79,12 +81,25 @@ fn shown(tables: &Tables, task: &Task, specs: &TaskSpecCache) -> ApiTask {
     let mut shown = task_to_api(task, service, specs.get(task, service));
     shown.status.output = redact::output(specs.role, &shown.status.output);
     shown.networks_attachments = networks.collect();
+    shown.group = ready_containers(tables, task);
     if task.node.is_some()
         && let Some((data, node)) = place::awaited_data(tables, task)
     {
         shown.status.err = place::awaited_data_text(tables, &data, node);
     }
     shown
+}
+
+/// Returns a text such as `2/3` for a task of a group that should run, and otherwise an empty text.
+fn ready_containers(tables: &Tables, task: &Task) -> String {
+    let main = tables.main_task_or_self(task);
+    if main.members().is_empty() || !task.should_run() {
+        return String::new();
+    }
+    let is_main_ready = main.is_serving() || main.status.error.cause() == Some(TaskCause::WaitingForMember);
+    let members =
+        tables.member_tasks(main).filter(|member| member.should_run() && is_member_ready(&member.status));
+    format!("{}/{}", members.count() + usize::from(is_main_ready), main.members().len() + 1)
 }
 
 /// Cache of task specs in API format, without the values that `role` must not see. Tasks with the same spec share one

@@ -155,3 +155,56 @@ async fn a_variable_that_the_engine_would_quote_to_viewers_is_refused() {
     let refused = refusal(&RoleFixture::new(), Admin, "POST services/create", spec).await;
     assert!(refused.contains("null character") && !refused.contains("hunter2"), "{refused}");
 }
+
+fn member(name: &str, container: Value) -> Value {
+    let mut spec = service(name, container);
+    spec["Labels"] = json!({"swarm.with": "main"});
+    spec
+}
+
+#[tokio::test]
+async fn a_group_never_contains_both_sides() {
+    let (privileged, plain) = (json!({"Privileged": true}), json!({}));
+    let cases = [
+        [(Admin, service("main", privileged.clone())), (Operator, member("a", plain.clone()))],
+        [(Admin, member("a", privileged.clone())), (Operator, service("main", plain.clone()))],
+        [(Admin, member("a", privileged)), (Operator, member("b", plain))],
+    ];
+    for [one, other] in &cases {
+        for (first, second) in [(one, other), (other, one)] {
+            let fixture = RoleFixture::new();
+            fixture
+                .send(first.0, "POST services/create", &first.1)
+                .await
+                .expect("the first service of a group");
+            let refused = refusal(&fixture, second.0, "POST services/create", second.1.clone()).await;
+            assert!(refused.contains("cannot be in a group"), "{refused}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn members_count_as_users_of_the_networks_of_their_group() {
+    let on_network = |mut spec: Value| {
+        spec["TaskTemplate"]["Networks"] = json!([{"Target": "back"}]);
+        spec
+    };
+    let (privileged, plain) = (json!({"Privileged": true}), json!({}));
+    let cases = [
+        [(Admin, on_network(service("a", privileged.clone()))), (Operator, member("b", plain.clone()))],
+        [(Admin, member("a", privileged)), (Operator, on_network(service("b", plain)))],
+    ];
+    for [one, other] in &cases {
+        for (first, second) in [(one, other), (other, one)] {
+            let fixture = RoleFixture::new();
+            fixture.admin("POST networks/create", json!({"Name": "back", "Driver": "overlay"})).await;
+            fixture.admin("POST services/create", on_network(service("main", json!({})))).await;
+            fixture
+                .send(first.0, "POST services/create", &first.1)
+                .await
+                .expect("only one side uses the network");
+            let refused = refusal(&fixture, second.0, "POST services/create", second.1.clone()).await;
+            assert!(refused.contains("network back cannot connect"), "{refused}");
+        }
+    }
+}

@@ -46,6 +46,10 @@ impl ServiceContext {
         configured(&self.service).cloned().unwrap_or_else(UpdateConfig::when_absent)
     }
 
+    pub fn is_member(&self) -> bool {
+        self.service.spec().policy().group.is_member()
+    }
+
     pub fn slot_order(&self) -> Option<SlotOrder> {
         SlotOrder::of(self.service.spec())
     }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use model::object::{NodeId, ServiceId, TaskId, TaskSlot, VolumeCopy, VolumeJob};
+use model::object::{NodeId, Service, ServiceId, TaskId, TaskSlot, VolumeCopy, VolumeJob};
+use model::policy::group::main_service_name;
 
 use super::pass::WakeTarget;
+use crate::store::Tables;
 
 /// Objects that the next planning pass must check.
 #[derive(Debug, Default)]
@@ -15,6 +17,10 @@ pub(super) struct DirtyObjects {
     pub progress: BTreeSet<ServiceId>,
     pub nodes: BTreeSet<NodeId>,
     pub returned: BTreeSet<NodeId>,
+    /// Names of main services. All services of their groups must be checked.
+    pub groups: BTreeSet<String>,
+    /// Services in which a task of a group has changed.
+    pub with_changed_group_task: BTreeSet<ServiceId>,
     /// Services that need more changes than fit into their share of a pass. The remaining changes are made after all
     /// other services have had their turn.
     pub unfinished: BTreeSet<ServiceId>,
@@ -53,6 +59,8 @@ impl DirtyObjects {
             && self.progress.is_empty()
             && self.nodes.is_empty()
             && self.unfinished.is_empty()
+            && self.groups.is_empty()
+            && self.with_changed_group_task.is_empty()
             && self.placement.is_empty()
     }
 
@@ -62,6 +70,17 @@ impl DirtyObjects {
             || !self.progress.is_empty()
             || !self.nodes.is_empty()
             || !self.unfinished.is_empty()
+    }
+
+    /// Marks all services of the groups in which a service or a task has changed.
+    pub fn include_groups(&mut self, tables: &Tables) {
+        for id in std::mem::take(&mut self.with_changed_group_task) {
+            self.groups.extend(tables.services.get(id).map(|service| group_name(service)));
+        }
+        for name in std::mem::take(&mut self.groups) {
+            let services = tables.service_by_name(&name).into_iter().chain(tables.member_services(&name));
+            self.services.extend(services.map(|service| service.id));
+        }
     }
 
     /// Marks what the change of a volume's record affects.
@@ -89,4 +108,9 @@ impl DirtyObjects {
             WakeTarget::Node(node) => drop(self.nodes.insert(node)),
         }
     }
+}
+
+/// Returns the name of the main service of a member, and otherwise the service's own name.
+pub(super) fn group_name(service: &Service) -> String {
+    main_service_name(&service.spec().labels).unwrap_or_else(|| service.name().into())
 }

@@ -20,7 +20,7 @@ use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
 use super::phase::ServicePhase;
 use super::roll::is_current;
 use super::update_order::OrderReason;
-use super::{mode, place, rollout, slot_order};
+use super::{group, mode, place, rollout, slot_order};
 use crate::http::is_routed;
 use crate::store::Tables;
 
@@ -107,15 +107,28 @@ pub fn lacks_listener(tables: &Tables, service: &Service, new: &Task, old: &Task
         && (service.ports.iter().any(PortConfig::is_ingress_tcp) || is_routed(tables, service))
 }
 
+/// Like `lacks_listener`, for the members of two main tasks. Only a member with a network of its own can have ports.
+fn member_lacks_listener(tables: &Tables, new: &Task, old: &Task) -> bool {
+    tables.member_tasks(new).filter(|new| new.should_run()).any(|new| {
+        let old = tables.member_tasks(old).find(|old| old.should_run() && old.service == new.service);
+        old.zip(tables.services.get(new.service))
+            .is_some_and(|(old, service)| lacks_listener(tables, service, new, old))
+    })
+}
+
 fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
     if is_blocked(new) {
         return make_room(pass, context, new, old);
     }
     let due = if waits_for_stop(pass.tables(), &context.service, new) {
-        let is_prepared = new.status.state == TaskState::Ready && slot_order::may_stop(pass, context, old);
+        let is_prepared = new.status.state == TaskState::Ready
+            && group::are_members_prepared(pass.tables(), new)
+            && slot_order::may_stop(pass, context, old);
         is_prepared.then(|| new.start_at.unwrap_or_default())
     } else {
-        let serves = new.is_serving() && !lacks_listener(pass.tables(), &context.service, new, old);
+        let serves = new.is_serving()
+            && !lacks_listener(pass.tables(), &context.service, new, old)
+            && !member_lacks_listener(pass.tables(), new, old);
         serves.then(|| new.status.applied_at.plus(context.update_config().healthy_min()))
     };
     if let Some(due) = due.filter(|due| *due > pass.now) {

@@ -70,12 +70,15 @@ impl TaskHold {
         let start_at = task.start_at.unwrap_or(now);
         let until = start_at.plus(PREDECESSOR_WAIT);
         let others = || tables.tasks_of_slot(task.service, task.slot).filter(|other| other.id != task.id);
-        let has_wanted = others().any(|other| other.should_run());
+        // A member starts with its main task, which has already waited for the group before it.
+        let main = task.main_task().and_then(|main| tables.tasks.get(main));
+        let has_wanted = main.is_none() && others().any(|other| other.should_run());
         let has_stopping = others().any(|other| !other.should_run() && is_alive(tables, other));
         if now < start_at {
             Some(Self::RestartDelay { until: start_at })
         } else if has_wanted && handover::waits_for_stop(tables, service, task)
             || has_stopping && task.takes_place_of_predecessor
+            || main.is_some_and(|main| main.desired != TaskState::Running || !main.is_on_node())
         {
             Some(Self::Predecessor { until: None })
         } else if has_stopping && now < until {

@@ -15,6 +15,7 @@
 //! - `start_order`: which services wait for others before their first start.
 //! - `mode`: which slots and tasks a service should have, with one file per service mode. `slot`: the next steps for
 //!   one slot of a service.
+//! - `group`: which members a task has, and when a change of them replaces it.
 //! - `schedule`: when a scheduled job runs.
 //! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
 //! - `restart`: whether a task that has ended is replaced, and when.
@@ -41,6 +42,7 @@ mod dirty;
 mod draft;
 mod enforce;
 mod failure;
+mod group;
 mod handover;
 pub mod health;
 mod hold;

@@ -15,6 +15,7 @@ use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::draft::Draft;
+use super::group::role_of_new_task;
 use super::place::TaskPlacement;
 use super::start_order::waiting_error;
 use crate::store::Tables;
@@ -222,7 +223,7 @@ impl<'a> PlanningPass<'a> {
         slot: TaskSlot,
         beginning: NewTask,
         run: Option<u64>,
-    ) {
+    ) -> TaskId {
         let goal = context.mode().desired_state();
         let (desired, start_at) = match beginning.start {
             // In a service with an order, `slot::release` starts each task when it is its turn.
@@ -253,10 +254,12 @@ impl<'a> PlanningPass<'a> {
         task.start_at = start_at;
         task.restarts = beginning.restarts;
         task.job_iteration = run;
+        task.group = role_of_new_task(self.tables(), &context.service, slot, beginning.spec);
         if let Some(at) = start_at {
             self.wake(at.max(self.now), WakeTarget::Slot(context.service.id, slot));
         }
         self.draft.set_task(task);
+        id
     }
 
     /// Requests that a task stops. A task that is not assigned to a node yet ends immediately.

@@ -10,11 +10,12 @@ use model::object::{Task, TaskId, TaskSlot, TaskState};
 use model::time::Timestamp;
 
 use super::context::ServiceContext;
-use super::handover;
 use super::hold::is_blocked;
 use super::mode::{self, NodeEligibility};
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget};
+use super::phase::ServicePhase;
 use super::up_to_date::SpecComparison;
+use super::{group, handover};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SlotProgress {
@@ -192,7 +193,7 @@ fn progress_from_tasks(
     let serves = tasks.iter().any(|task| task.should_run() && task.is_serving());
     let replaces =
         tasks.iter().any(|task| task.id != newest.id && (task.should_run() || pass.is_alive(task)));
-    let (tried, waits) = (is_ignored_restart(context, newest), is_blocked(newest));
+    let (tried, waits) = (is_given_up(pass, context, newest), is_blocked(newest));
     let midway = replaces && is_starting(newest);
     let phase = match serves {
         _ if midway => Disruption::AlreadyReplacing,
@@ -206,7 +207,7 @@ fn progress_from_tasks(
     if is_misplaced(pass, newest, marks, current) {
         return Some(SlotProgress::Misplaced { disruption: phase });
     }
-    if newest.is_serving() {
+    if newest.is_serving() || (context.is_member() && newest.status.state == TaskState::Complete) {
         let since = newest.status.applied_at;
         let healthy_at = since.plus(context.update_config().healthy_min());
         if healthy_at > pass.now {
@@ -226,6 +227,15 @@ fn progress_from_tasks(
     } else {
         SlotProgress::InProgress { has_predecessor: replaces }
     })
+}
+
+/// Returns `true` if other slots no longer wait for this task. The update of a member does not count the failures of main
+/// tasks, so it must not continue after them. When that update is paused, drains continue.
+fn is_given_up(pass: &PlanningPass, context: &ServiceContext, task: &Task) -> bool {
+    let member_is =
+        |phase| !context.phase().is_updating() && group::is_in_update_of_member(pass.tables(), task, phase);
+    member_is(|phase| phase == ServicePhase::Paused)
+        || (is_ignored_restart(context, task) && !member_is(ServicePhase::is_updating))
 }
 
 /// Returns `true` if an update no longer waits for this task to become healthy, because an earlier task of the slot has
@@ -256,6 +266,9 @@ pub(super) fn may_need_replacement(
     context: &mut ServiceContext,
     marks: &PendingMoves,
 ) -> bool {
+    if pass.tables().member_services(context.service.name()).next().is_some() {
+        return true;
+    }
     let mut last_wanted = None;
     let tasks = pass.tables().tasks_of_service(context.service.id);
     tasks.into_iter().any(|task| {
@@ -273,14 +286,15 @@ pub(super) fn may_need_replacement(
 }
 
 /// Returns `true` if the task matches the current spec. If only the placement has changed, it is sufficient that the
-/// task's node meets the new constraints.
+/// task's node meets the new constraints. The main task of a group must also have the current members.
 pub(super) fn is_current(pass: &PlanningPass, context: &mut ServiceContext, task: &Task) -> bool {
     let node = task.node.and_then(|node| pass.tables().nodes.get(node));
     context.is_up_to_date(task, node.map(|node| &**node))
+        && group::has_current_members(pass.tables(), &context.service, task)
 }
 
 pub(super) fn is_misplaced(pass: &PlanningPass, task: &Task, marks: &PendingMoves, current: bool) -> bool {
-    let movable = matches!(task.slot, TaskSlot::Number(_));
+    let movable = matches!(task.slot, TaskSlot::Number(_)) && task.main_task().is_none();
     // While an update is paused, the replacement of an outdated task gets the old spec again, including the old
     // placement constraints. An outdated task therefore only moves if its node is draining.
     let marked = current && (marks.unsuitable_node.contains(&task.id) || marks.rebalance.contains(&task.id));

@@ -117,7 +117,7 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
 }
 
 /// Starts the tasks of a slot that nothing holds back any more.
-fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
+pub(super) fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
     let (service, goal) = (context.service.id, context.mode().desired_state());
     let tasks = pass.tasks_of_slot(service, slot);
     for task in tasks.iter().filter(|task| task.desired < goal && !task.status.state.is_final()) {

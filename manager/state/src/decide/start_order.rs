@@ -14,6 +14,7 @@ use std::sync::Arc;
 use model::object::task_error::{TaskCause, TaskError};
 use model::object::{Service, ServiceId, ServiceMode, ServiceSpec, Task, TaskState};
 use model::policy::dependency::{DependencyCondition, ServiceDependency, WAITING_FOR};
+use model::policy::group::main_service_name;
 
 use super::context::ServiceContext;
 use super::hold::waits_for_service;
@@ -36,12 +37,16 @@ pub(super) fn waiting_error(reason: Option<&str>) -> TaskError {
 
 /// Starts a waiting service if its conditions are met. Otherwise, returns what it waits for.
 pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Option<UnmetDependency> {
-    if context.service.waiting.is_none() && !update_awaits_job(pass.tables(), context) {
+    if context.service.waiting.is_none()
+        && missing_main(pass.tables(), context.service.spec()).is_none()
+        && !update_awaits_job(pass.tables(), context)
+    {
         return None;
     }
     let (id, spec) = (context.service.id, context.service.current.number);
     let needs_tasks = needs_new_tasks(pass.tables(), context);
-    let unmet = first_unmet(pass.tables(), context.service.spec())
+    let unmet = missing_main(pass.tables(), context.service.spec())
+        .or_else(|| first_unmet(pass.tables(), context.service.spec()))
         .filter(|unmet| needs_tasks && !is_rolled_back_from(pass.tables(), &context.service, unmet));
     let waiting = unmet.as_ref().map(|unmet| unmet.reason.as_str().into());
     context.edit(pass, |service| {
@@ -104,20 +109,32 @@ fn needs_new_tasks(tables: &Tables, context: &mut ServiceContext) -> bool {
         || started.any(|task| context.comparison(task.spec) == SpecComparison::Different)
 }
 
+fn missing_main(tables: &Tables, spec: &ServiceSpec) -> Option<UnmetDependency> {
+    let name = main_service_name(&spec.labels)?;
+    tables.service_by_name(&name).is_none().then(|| missing_service(&name))
+}
+
+fn missing_service(name: &str) -> UnmetDependency {
+    UnmetDependency { service: None, reason: format!("{WAITING_FOR} service {name} to be created") }
+}
+
 /// Returns the first dependency of a service whose condition is not met.
 fn first_unmet(tables: &Tables, spec: &ServiceSpec) -> Option<UnmetDependency> {
     spec.policy().dependencies.iter().find_map(|dependency| {
         let name = &dependency.name;
         let mut names = dependency.full_names(&spec.labels);
         let Some(service) = names.find_map(|name| tables.service_by_name(&name)) else {
-            let reason = format!("{WAITING_FOR} service {name} to be created");
-            return Some(UnmetDependency { service: None, reason });
+            return Some(missing_service(name));
         };
         let tasks = || tables.tasks_of_service(service.id);
         let (is_met, goal) = match dependency.condition {
             DependencyCondition::Started => (tasks().any(|task| has_run(task)), "start"),
             DependencyCondition::Healthy => {
-                (tasks().any(|task| task.should_run() && task.is_serving()), "be healthy")
+                // A main task is only ready after its members have started.
+                let is_main = tables.main_service(spec).is_some_and(|main| main.id == service.id);
+                let is_healthy =
+                    |task: &Task| task.status.state == TaskState::Running && (task.status.ready || is_main);
+                (tasks().any(|task| task.should_run() && is_healthy(task)), "be healthy")
             }
             DependencyCondition::Completed => (has_completed(service, tasks()), "complete"),
         };

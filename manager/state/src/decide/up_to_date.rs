@@ -61,6 +61,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.resources == b.resources
         && a.networks == b.networks
         && earlier.policy().fixed_addresses == current.policy().fixed_addresses
+        && earlier.policy().group == current.policy().group
         && a.log_driver == b.log_driver
         && leased_data(&a.container, &earlier.labels) == leased_data(&b.container, &current.labels)
         && a.trial == b.trial

@@ -35,17 +35,30 @@ pub(super) fn advance(
         ServicePhase::Canary { .. } if context.split().is_none() => return,
         ServicePhase::Canary { is_held: false } => return count_slots(pass, context, roll),
         ServicePhase::Canary { is_held: true } | ServicePhase::Removed => return,
-        ServicePhase::Steady if !roll.outdated.is_empty() => begin(pass, context, roll),
+        ServicePhase::Steady if has_outdated_spec(pass, context, roll) => begin(pass, context, roll),
         ServicePhase::Rolling | ServicePhase::RollingBack => count_slots(pass, context, roll),
-        // Tasks only move to other nodes.
+        // Tasks only move to other nodes, or get other members.
         ServicePhase::Steady | ServicePhase::Waiting | ServicePhase::Paused => {}
     }
     failure::check_deadline(pass, context, roll);
     if pass.whole_services.contains(&context.service.id) {
         return; // the update was paused or rolled back: check the whole service first
     }
-    replace_next(pass, context, roll, marks);
+    if !context.is_member() {
+        replace_next(pass, context, roll, marks);
+    }
     complete(pass, context, roll);
+}
+
+/// Returns `true` if a slot is outdated because of the service's own spec, and not only because of its members.
+fn has_outdated_spec(pass: &PlanningPass, context: &mut ServiceContext, roll: &ReplacementProgress) -> bool {
+    roll.outdated.iter().any(|(_, slot)| {
+        let tasks = pass.tasks_of_slot(context.service.id, *slot);
+        tasks.iter().find(|task| task.should_run()).or(tasks.first()).is_some_and(|task| {
+            let node = task.node.and_then(|node| pass.tables().nodes.get(node));
+            !context.is_up_to_date(task, node.map(|node| &**node))
+        })
+    })
 }
 
 fn begin(pass: &mut PlanningPass, context: &mut ServiceContext, roll: &ReplacementProgress) {
@@ -145,7 +158,7 @@ fn width(context: &ServiceContext, roll: &ReplacementProgress) -> usize {
     match configured(&context.service) {
         Some(UpdateConfig { parallelism: 0, .. }) => usize::MAX,
         Some(UpdateConfig { parallelism, .. }) => usize::try_from(*parallelism).unwrap_or(usize::MAX),
-        None if context.phase().is_updating() => 1,
+        None if context.phase().is_updating() || !roll.outdated.is_empty() => 1,
         // Without an update configuration, drains and rebalances move a fixed share of the slots at a time. One by one
         // would take too long for an operator who waits for the node, and all at once would interrupt the service.
         None => (roll.len() * MOVES_SHARE_PERCENT).div_ceil(100).max(1),

@@ -18,7 +18,7 @@ use crate::http::is_routed;
 use crate::store::Tables;
 
 /// Why a service has its order. The first reason that applies decides.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OrderReason {
     HostPort,
     WritableFiles,
@@ -35,12 +35,19 @@ pub enum OrderReason {
 
 impl OrderReason {
     pub fn of(tables: &Tables, service: &Service) -> Self {
-        Self::with_setting(tables, service, configured(service).and_then(|config| config.order))
+        let main = tables.main_service(service.spec()).map_or(service, |main| main);
+        Self::of_group(tables, service, configured(main).and_then(|config| config.order))
     }
 
     /// Returns the reason that applies if the user has chosen no order.
     pub fn without_setting(tables: &Tables, service: &Service) -> Self {
-        Self::with_setting(tables, service, None)
+        Self::of_group(tables, service, None)
+    }
+
+    /// A group is replaced as a whole, so the reasons of all its services apply.
+    fn of_group(tables: &Tables, service: &Service, setting: Option<UpdateOrder>) -> Self {
+        let others = tables.others_in_group(service).map(|other| Self::with_setting(tables, other, setting));
+        others.fold(Self::with_setting(tables, service, setting), Self::min)
     }
 
     fn with_setting(tables: &Tables, service: &Service, setting: Option<UpdateOrder>) -> Self {

@@ -31,6 +31,7 @@ pub(super) enum TaskFault {
     DiskFull,
     OutOfMemory,
     FailingHealthCheck,
+    UnreadyMember,
     NotListening,
     CrashLoop,
     /// The task has failed, and its restart policy does not allow another task.
@@ -164,7 +165,10 @@ fn not_ready(task: &Task, now: Timestamp) -> Option<SlotFault<'_>> {
     let since = error_since(task, now);
     let is_unready = status.state == TaskState::Running && !status.ready && !status.error.is_empty();
     is_unready.then(|| SlotFault {
-        fault: TaskFault::FailingHealthCheck,
+        fault: match status.error.cause() {
+            Some(TaskCause::WaitingForMember) => TaskFault::UnreadyMember,
+            _ => TaskFault::FailingHealthCheck,
+        },
         since,
         task: Some(task),
         is_lasting: now.since(since) >= NOT_READY_MAX,

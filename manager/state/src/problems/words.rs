@@ -22,6 +22,7 @@ pub(super) fn kind(fault: TaskFault) -> &'static str {
         TaskFault::DiskFull => "disk-full",
         TaskFault::OutOfMemory => "out-of-memory",
         TaskFault::FailingHealthCheck => "health-check-failing",
+        TaskFault::UnreadyMember => "group-not-ready",
         TaskFault::NotListening => "task-not-listening",
         TaskFault::CrashLoop => "crash-loop",
         TaskFault::NotRestarted => "task-failed",
@@ -39,6 +40,7 @@ pub(super) fn summary(fault: TaskFault, tasks: usize, total: usize, reason: &str
         TaskFault::DiskFull => ("is on a node with a full disk", "are on nodes with a full disk"),
         TaskFault::OutOfMemory => ("runs out of memory", "run out of memory"),
         TaskFault::FailingHealthCheck => ("fails its health check", "fail their health check"),
+        TaskFault::UnreadyMember => ("receives no connections", "receive no connections"),
         TaskFault::NotListening => (
             "accepts no connections, so its predecessor keeps running",
             "accept no connections, so their predecessors keep running",

@@ -18,7 +18,7 @@ use super::addresses::{AddressHolder, NetworkAddress, of_service, of_task};
 use super::change::{ObjectWrite, Proposal, Rejection};
 use super::indexes::StoreIndexes;
 use super::table::Object;
-use super::{AppliedChange, ApplyResult, Tables, levels, network_sharing};
+use super::{AppliedChange, ApplyResult, Tables, groups, levels, network_sharing};
 
 /// Applies all changes of `proposal`, or none if one of them is rejected. The written objects get the version
 /// `version`.
@@ -142,6 +142,7 @@ impl StoredObject for Service {
             check_name(tables, service)?;
             check_references(tables, service, before)?;
             network_sharing::check_service(tables, before, service)?;
+            groups::check_service(tables, before, service)?;
         }
         check_addresses(tables, AddressHolder::Service(id), of_service(after))
     }

@@ -8,6 +8,7 @@ use model::object::{
     Attachment, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service,
     ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId,
 };
+use model::policy::group::main_service_name;
 
 use super::addresses::{AddressHolder, AddressIndex, of_service, of_task};
 use super::table::{Object, ObjectTable};
@@ -18,6 +19,8 @@ pub struct StoreIndexes {
     /// Names of services that are not removed, in lower case. The names are reference-counted, because the first write
     /// after a snapshot copies many entries of this map.
     service_names: OrdMap<Arc<str>, ServiceId>,
+    /// Services that are not removed, by the names to which their specs refer, in lower case.
+    references: OrdSet<(NameReference, Arc<str>, ServiceId)>,
     slots: OrdSet<(ServiceId, TaskSlot, TaskId)>,
     nodes: OrdSet<(NodeId, TaskId)>,
     attachments: OrdSet<(NodeId, TaskId)>,
@@ -31,6 +34,12 @@ pub struct StoreIndexes {
     addresses: AddressIndex,
     /// Copies by their data and node. `apply` rejects a second copy on the same node.
     copies: OrdMap<(Arc<LocalData>, NodeId), VolumeCopyId>,
+}
+
+/// The meaning of a name in the spec of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum NameReference {
+    MainService,
 }
 
 const FIRST_TASK: TaskId = TaskId(u128::MIN);
@@ -53,6 +62,10 @@ impl StoreIndexes {
             self.addresses.set(AddressHolder::Service(service.id), of_service(before), of_service(after));
         }
         self.addresses.set_requests(before, after);
+        for reference in before.into_iter().flat_map(references) {
+            self.references.remove(&reference);
+        }
+        self.references.extend(after.into_iter().flat_map(references));
         if old == new {
             return;
         }
@@ -169,6 +182,20 @@ impl StoreIndexes {
         self.service_names.get(&key(name)).copied()
     }
 
+    pub(super) fn referring_to(
+        &self,
+        kind: NameReference,
+        name: &str,
+    ) -> impl Iterator<Item = ServiceId> + use<> {
+        // Most clusters have no references, and the planner calls this function for each new task.
+        if self.references.is_empty() {
+            return Vec::new().into_iter();
+        }
+        let name = key(name);
+        let range = (kind, name.clone(), ServiceId(u128::MIN))..=(kind, name, ServiceId(u128::MAX));
+        Vec::from_iter(self.references.range(range).map(|(_, _, service)| *service)).into_iter()
+    }
+
     pub(super) fn addresses(&self) -> &AddressIndex {
         &self.addresses
     }
@@ -201,6 +228,11 @@ impl StoreIndexes {
         let range = (service, *slots.start(), FIRST_TASK)..=(service, *slots.end(), LAST_TASK);
         self.slots.range(range).map(|(_, _, task)| *task)
     }
+}
+
+fn references(service: &Service) -> impl Iterator<Item = (NameReference, Arc<str>, ServiceId)> {
+    let main = main_service_name(&service.spec().labels).map(|name| (NameReference::MainService, name));
+    main.into_iter().filter(|_| !service.removed).map(|(kind, name)| (kind, key(&name), service.id))
 }
 
 fn key(name: &str) -> Arc<str> {

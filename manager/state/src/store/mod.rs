@@ -8,6 +8,7 @@ pub mod apply;
 pub mod change;
 pub mod feed;
 pub mod format;
+mod groups;
 pub mod indexes;
 pub mod kinds;
 pub mod levels;

@@ -39,12 +39,14 @@ pub fn check_spec(
     service: &Service,
     version: &ServiceSpecVersion,
 ) -> Result<(), Rejection> {
-    let (privileged, by_operators) = (version.privileged, service.controlled_by_operators);
+    let (privileged, by_operators) =
+        (is_privileged(tables, service, version), has_operators(tables, service));
     if service.removed || !(privileged || by_operators) {
         return Ok(());
     }
     let known = before.filter(|before| {
-        before.current.privileged >= privileged && before.controlled_by_operators >= by_operators
+        before.current.privileged >= version.privileged
+            && before.controlled_by_operators >= service.controlled_by_operators
     });
     let is_new = |id: &NetworkId| known.is_none_or(|known| !uses(&known.current, *id));
     let networks = version.spec.task.cluster_networks().filter(is_new);
@@ -52,13 +54,48 @@ pub fn check_spec(
         if by_operators {
             check_operators(tables, network, &NetworkUser::Service(service))?;
         }
-        if !privileged || permits_operators(tables, network) {
-            return Ok(());
-        }
-        let other = users_of_operators(tables, network.id).find(|user| !user.is_service(service.id));
-        other.map_or(Ok(()), |other| Err(conflict(network, service, &other)))?;
-        check_creator(network, service)
+        if privileged { check_privileged(tables, network, service) } else { Ok(()) }
     })
+}
+
+/// Checks whether `service` may use the networks of another service in its group.
+pub(super) fn check_networks_of_group(
+    tables: &Tables,
+    service: &Service,
+    other: &Service,
+) -> Result<(), Rejection> {
+    let is_used = |network: &Network| has_version(tables, other, |version| uses(version, network.id));
+    tables.networks.iter().filter(|network| is_used(network)).try_for_each(|network| {
+        if service.controlled_by_operators {
+            check_operators(tables, network, &NetworkUser::Service(service))?;
+        }
+        if service.is_privileged() { check_privileged(tables, network, service) } else { Ok(()) }
+    })
+}
+
+/// Checks whether a service with privileged settings may use a network.
+fn check_privileged(tables: &Tables, network: &Network, service: &Service) -> Result<(), Rejection> {
+    if permits_operators(tables, network) {
+        return Ok(());
+    }
+    let other = users_of_operators(tables, network.id).find(|user| !user.is_service(service.id));
+    other.map_or(Ok(()), |other| Err(conflict(network, service, &other)))?;
+    check_creator(network, service)
+}
+
+/// Returns `true` if the spec or another service of the same group has privileged settings.
+fn is_privileged(tables: &Tables, service: &Service, version: &ServiceSpecVersion) -> bool {
+    version.privileged || tables.others_in_group(service).any(|other| other.is_privileged())
+}
+
+/// Returns `true` if operators control the service or another service of the same group.
+fn has_operators(tables: &Tables, service: &Service) -> bool {
+    service.controlled_by_operators
+        || tables.others_in_group(service).any(|other| other.controlled_by_operators)
+}
+
+fn has_privileges_on(tables: &Tables, service: &Service, network: NetworkId) -> bool {
+    has_version(tables, service, |version| uses(version, network) && is_privileged(tables, service, version))
 }
 
 /// Checks whether a new container may use its networks.
@@ -83,11 +120,9 @@ pub fn network_of_admins<'a>(tables: &'a Tables, spec: &TaskSpec) -> Option<&'a 
     let networks = spec.cluster_networks().filter_map(|id| tables.networks.get(id));
     networks.map(|network| &**network).find(|network| {
         let is_denied = network.spec.labels.policy().operators == Some(OperatorAccess::Deny);
-        let is_privileged = |service: &Service| {
-            has_version(tables, service, |version| version.privileged && uses(version, network.id))
-        };
         !permits_operators(tables, network)
-            && (is_denied || tables.services.iter().any(|service| is_privileged(service)))
+            && (is_denied
+                || tables.services.iter().any(|service| has_privileges_on(tables, service, network.id)))
     })
 }
 
@@ -104,10 +139,10 @@ fn check_operators(tables: &Tables, network: &Network, user: &NetworkUser<'_>) -
             ),
         });
     }
-    let privileged = tables.services.iter().find(|service| {
-        !user.is_service(service.id)
-            && has_version(tables, service, |version| version.privileged && uses(version, network.id))
-    });
+    let privileged = tables
+        .services
+        .iter()
+        .find(|service| !user.is_service(service.id) && has_privileges_on(tables, service, network.id));
     privileged.map_or(Ok(()), |service| Err(conflict(network, service, user)))
 }
 
@@ -168,7 +203,7 @@ impl Display for NetworkUser<'_> {
 
 fn users_of_operators(tables: &Tables, network: NetworkId) -> impl Iterator<Item = NetworkUser<'_>> {
     let services = tables.services.iter().filter(move |service| {
-        service.controlled_by_operators && has_version(tables, service, |version| uses(version, network))
+        has_operators(tables, service) && has_version(tables, service, |version| uses(version, network))
     });
     let attachments = tables.attachments.iter();
     let attachments =

@@ -12,7 +12,7 @@ use model::time::Timestamp;
 
 use super::addresses::AddressIndex;
 use super::apply::StoredObject;
-use super::indexes::{StoreIndexes, objects};
+use super::indexes::{NameReference, StoreIndexes, objects};
 use super::table::ObjectTable;
 
 /// The whole state of the cluster. A clone is a snapshot.
@@ -55,6 +55,15 @@ impl Tables {
     /// Finds a service by its full name. Ignores case and removed services.
     pub fn service_by_name(&self, name: &str) -> Option<&Arc<Service>> {
         self.services.get(self.indexes.service_by_name(name)?)
+    }
+
+    /// Returns the services whose current specs contain this name, ordered by ID. Ignores removed services.
+    pub fn services_referring_to<'a>(
+        &'a self,
+        kind: NameReference,
+        name: &str,
+    ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
+        objects(&self.services, self.indexes.referring_to(kind, name))
     }
 
     /// Finds a secret or config by its full name. Ignores case.

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 
 use super::engine::{EngineRefusal, ModelContainer, SharedEngine};
 use crate::client::PAGE;
-use crate::program::{ROWS_FILE, Rows, RunningProgram, parse_rows};
+use crate::program::{ROWS_FILE, Rows, RunningProgram, parse_rows, text};
 
 const START_TIME: Duration = Duration::from_secs(1);
 const SLOW_START_TIME: Duration = Duration::from_secs(8);
@@ -28,6 +28,12 @@ const DATABASE_STOP_TIME: Duration = Duration::from_secs(3);
 
 pub fn start(shared: &SharedEngine, id: &str) -> Result<(), EngineRefusal> {
     let mut engine = shared.lock();
+    let network = text(&engine.find(id)?.description["HostConfig"]["NetworkMode"]);
+    if let Some(main) = network.strip_prefix("container:")
+        && !engine.find(main)?.has_process()
+    {
+        return Err(EngineRefusal(409, "cannot join network of a non running container".into()));
+    }
     engine.kernel.show_process(id, false);
     let container = engine.change(id, "start", "running")?;
     let program = container.program.clone();

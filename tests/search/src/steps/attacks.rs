@@ -43,6 +43,7 @@ impl ScenarioRun {
             "bind" => {
                 create(&format!("--mount type=bind,src={},dst=/vault", self.machines.project().display()))
             }
+            "join" => create("--with vault --with-share pid"),
             "capability" => create("--cap-add SYS_ADMIN"),
             "clone" => {
                 self.swarm(user, &format!("volume clone -d vault {name}"))?;

@@ -39,6 +39,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         addresses: Vec::new(),
         data: Vec::new(),
         is_sandboxed: false,
+        group: None,
     }
 }
 

@@ -22,7 +22,7 @@ use super::container_state::{ContainerStage, stage};
 use super::engine::{CONFLICT, EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::images::LocalImage;
 use super::watch::{self, KnownContainers};
-use super::{names, volumes};
+use super::{group, names, volumes};
 use crate::runtime::{RunError, TaskSetup};
 
 /// Time between the stop signal and the kill, if the service does not set a stop grace period.
@@ -133,6 +133,7 @@ impl TaskContainers {
 
     async fn create(&self, setup: &TaskSetup, mut body: ContainerCreateBody) -> Result<(), RunError> {
         volumes::inherit(self, setup, &mut body).await?;
+        group::share_namespaces(self, setup, &mut body).await?;
         let options = CreateContainerOptionsBuilder::default().name(&setup.name).build();
         let created = self
             .engine

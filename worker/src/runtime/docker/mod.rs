@@ -9,6 +9,7 @@
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
+//! - `group`: containers that use the namespaces of another one.
 //! - `leftovers`: removes the containers of a node whose daemon will not start again.
 //! - `bridge`: the network for containers on cluster networks. `isolation`: isolates these containers from each other.
 //!   `engine`: calls to the engine, with their limits and errors. `watch`: receives the engine's events and notifies
@@ -78,6 +79,7 @@ mod data_check;
 mod early_exit;
 mod engine;
 mod frames;
+mod group;
 mod host;
 mod host_ports;
 mod images;
@@ -472,7 +474,9 @@ impl TaskRuntime for DockerRuntime {
     fn addresses(&self, task: TaskId) -> BoxFuture<'_, Result<TaskAddresses, RunError>> {
         Box::pin(async move {
             match self.containers.find(task).await? {
-                Some(found) => container_state::addresses(&found),
+                Some(found) => {
+                    container_state::addresses(&group::with_shared_network(&self.containers, found).await?)
+                }
                 None => Ok(TaskAddresses::default()),
             }
         })

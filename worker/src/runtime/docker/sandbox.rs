@@ -6,6 +6,7 @@ use model::object::container::MountKind;
 use model::object::sandbox::{DROPPED_CAPABILITIES, adds_capability};
 use model::object::volume::REPLACED_INFIX;
 use model::policy::access::OPERATORS_LABEL;
+use model::policy::group::SharedNamespace;
 
 use super::named_volumes::NamedVolumes;
 use super::volumes::is_anonymous;
@@ -22,6 +23,9 @@ pub fn dropped_capabilities(setup: &TaskSetup) -> Vec<String> {
 /// Returns `true` if the container joins the node's own network, on which containers are isolated from each other. In the
 /// engine's default network, a container of an operator would reach all containers without a network, also privileged ones.
 pub fn joins_node_network(setup: &TaskSetup) -> bool {
+    if setup.service_labels.policy().group.shares(SharedNamespace::Network) {
+        return false;
+    }
     let is_default = |target: &str| matches!(target, "default" | "bridge");
     setup.spec.cluster_networks().next().is_some()
         || (setup.is_sandboxed && setup.spec.networks.iter().all(|network| is_default(&network.target)))

@@ -285,6 +285,7 @@ pub mod tests {
             addresses: Vec::new(),
             data: Vec::new(),
             is_sandboxed: false,
+            group: None,
         }
     }
 

@@ -12,6 +12,7 @@ pub mod extra;
 pub mod health;
 pub mod lists;
 pub mod merge;
+pub mod placement;
 pub mod policy;
 pub mod removals;
 pub mod resources;
@@ -46,6 +47,8 @@ pub struct SpecFlags {
     #[command(flatten)]
     pub rollout: rollout::RolloutFlags,
     #[command(flatten)]
+    pub placement: placement::PlacementFlags,
+    #[command(flatten)]
     pub endpoint: endpoint::EndpointFlags,
     #[command(flatten)]
     pub extra: extra::ExtraFlags,
@@ -56,6 +59,7 @@ impl SpecFlags {
         self.scale.apply(spec)?;
         self.schedule.apply(spec);
         self.rollout.apply(spec);
+        self.placement.apply(spec);
         self.container.apply(spec);
         self.resources.apply(spec);
         self.health.apply(spec)?;

@@ -36,6 +36,7 @@ pub fn task_to_api(task: &Task, service: Option<&Service>, shown: Arc<api::TaskS
         status: status_to_api(task),
         desired_state: task.desired.to_string(),
         networks_attachments: Vec::new(),
+        group: String::new(),
         generic_resources: task
             .granted
             .iter()

@@ -8,10 +8,12 @@
 //!   spec.
 //! - `addresses`: whether a service can get its fixed addresses.
 //! - `start_order`: whether services wait for each other. `interruption`: whether an update can lose requests.
+//! - `group`: whether services can form a group.
 //! - `history`: the differences between the stored specs of a service.
 //! - `rollout`: pauses and resumes updates.
 
 mod addresses;
+mod group;
 pub mod history;
 mod image;
 mod interruption;
@@ -107,6 +109,7 @@ pub fn create(
     ports::check_free(tables, &spec, None)?;
     addresses::check(tables, id, &spec)?;
     start_order::check(tables, &spec)?;
+    group::check(tables, &spec)?;
     let policy = schedule::policy(tables, &spec);
     let mut service = Service::new(id, spec, now);
     schedule::apply_policy(&mut service, policy.as_ref(), now);
@@ -178,6 +181,7 @@ pub fn update(
     }
     addresses::check(tables, service.id, value.spec())?;
     start_order::check(tables, value.spec())?;
+    group::check(tables, value.spec())?;
     let policy = schedule::policy(tables, value.spec());
     schedule::apply_policy(&mut value, policy.as_ref(), now);
     if let Some(job) = value.job.as_mut().filter(|_| policy.is_none()) {
@@ -235,7 +239,7 @@ fn check_replacement(tables: &Tables, service: &Service, spec: &ServiceSpec) -> 
     if std::mem::discriminant(&spec.mode) != std::mem::discriminant(&current.mode) {
         return Err(ApiError::not_implemented("service mode change is not allowed"));
     }
-    Ok(())
+    group::check_update(current, spec)
 }
 
 fn check_earlier_spec(service: &Service, number: u64) -> Result<(), ApiError> {

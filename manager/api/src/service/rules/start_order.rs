@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use cluster_state::store::Tables;
 use model::object::ServiceSpec;
+use model::policy::group::main_service_name;
 
 use crate::http::error::ApiError;
 
@@ -24,8 +25,11 @@ pub fn check(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
     let mut names = BTreeSet::new();
     let mut index = 0;
     while let Some(dependent) = reached.get(index).map(|service| service.spec) {
-        for dependency in dependent.policy().dependencies.iter() {
-            let Some(found) = dependency.full_names(&dependent.labels).find_map(find) else { continue };
+        let dependencies = dependent.policy().dependencies.iter();
+        let awaited =
+            dependencies.filter_map(|dependency| dependency.full_names(&dependent.labels).find_map(find));
+        // A member of a group starts after its main service.
+        for found in awaited.chain(main_service_name(&dependent.labels).and_then(find)) {
             if std::ptr::eq(found, spec) {
                 return Err(cycle(&reached, index));
             }

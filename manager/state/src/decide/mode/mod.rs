@@ -6,6 +6,7 @@
 
 mod global;
 mod global_job;
+mod member;
 mod replicated;
 mod replicated_job;
 mod scheduled_job;
@@ -75,6 +76,7 @@ pub(super) trait ModeProgress: Send + Sync {
 
 pub(super) fn rules(service: &Service) -> &'static dyn ModeRules {
     match service.spec().mode {
+        _ if service.spec().policy().group.is_member() => &member::Member,
         _ if service.schedule.is_some() => &scheduled_job::ScheduledJob,
         ServiceMode::Replicated { .. } => &replicated::Replicated,
         ServiceMode::Global => &global::Global,

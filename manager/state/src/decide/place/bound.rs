@@ -39,7 +39,8 @@ impl PlacementState {
         };
         let (mut left, mut reason) = (Vec::new(), TaskError::default());
         for waiting in turn.queue.clone().copied() {
-            let location = self.data.locate(tables, service, spec, waiting.slot);
+            let location =
+                self.data.locate(tables, (service, spec), &self.groups[turn.group].members, waiting.slot);
             match self.best_node(turn, &mut ranking, &location) {
                 Some(node) => {
                     self.assign(turn, waiting, node);

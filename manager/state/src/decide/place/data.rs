@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
+use model::object::group::GroupMember;
 use model::object::replica_data::{declared_as_shared, exclusive_data};
 use model::object::volume::{local_data, local_data_of_slot};
 use model::object::{LocalData, NodeId, Service, ServiceId, ServiceMode, ServiceSpec, TaskId};
@@ -33,7 +34,7 @@ pub enum DataLocation {
 /// Local data of all tasks that are assigned to a node and have not ended, including tasks on lost nodes.
 #[derive(Clone, Debug, Default)]
 pub struct DataUsers {
-    by_data: BTreeMap<Arc<LocalData>, BTreeMap<TaskId, DataUser>>,
+    by_data: BTreeMap<Arc<LocalData>, BTreeMap<TaskId, Vec<DataUser>>>,
     by_task: HashMap<TaskId, Vec<Arc<LocalData>>, ById>,
     /// Services whose current spec uses the data. Names can contain templates.
     services: BTreeMap<LocalData, BTreeSet<ServiceId>>,
@@ -62,14 +63,14 @@ impl DataUsers {
         users
     }
 
-    /// Records the data of a task that is assigned to a node.
+    /// Records the data of a task that is assigned to a node. A main task also holds the data of its members.
     pub fn add(&mut self, task: TaskId, node: NodeId, service: ServiceId, spec: &ServiceSpec, slot: u64) {
         let data: Vec<_> = local_data_of_slot(spec, service, slot).into_iter().map(Arc::new).collect();
         for data in &data {
             let users = self.by_data.entry(data.clone()).or_default();
-            users.insert(task, DataUser { node, service, slot });
+            users.entry(task).or_default().push(DataUser { node, service, slot });
         }
-        self.by_task.insert(task, data);
+        self.by_task.entry(task).or_default().extend(data);
     }
 
     pub fn remove(&mut self, task: TaskId) {
@@ -103,14 +104,50 @@ impl DataUsers {
         self.by_service.insert(id, data);
     }
 
+    /// Returns where the task of a slot can run together with its members.
+    pub fn locate(
+        &self,
+        tables: &Tables,
+        main: (&Service, &ServiceSpec),
+        members: &[GroupMember],
+        slot: u64,
+    ) -> DataLocation {
+        let members = tables.member_specs(members).map(|(service, spec)| (service, &**spec));
+        let (mut all_excluded, mut required, mut following) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for (service, spec) in [main].into_iter().chain(members) {
+            match self.locate_shared(tables, service, spec, slot) {
+                DataLocation::Anywhere { excluded } => all_excluded.extend(excluded),
+                DataLocation::OnNodes { nodes, data } if follows_other_data(service, spec, &data) => {
+                    following.push((nodes, data))
+                }
+                DataLocation::OnNodes { nodes, data } => required.push((nodes, data)),
+                blocked @ (DataLocation::Excluded { .. } | DataLocation::Split { .. }) => return blocked,
+            }
+        }
+        let common =
+            required.into_iter().try_fold(None, |found, (nodes, data)| narrow(found, nodes, data).map(Some));
+        match common.map(|found| found.or(following.into_iter().next())) {
+            Ok(Some((nodes, data))) => without_excluded(nodes, data, all_excluded),
+            Ok(None) => DataLocation::Anywhere { excluded: all_excluded },
+            Err(split) => split,
+        }
+    }
+
     /// Returns where the task of a slot can run because of its data, and because of the services that share its data.
-    pub fn locate(&self, tables: &Tables, service: &Service, spec: &ServiceSpec, slot: u64) -> DataLocation {
+    fn locate_shared(
+        &self,
+        tables: &Tables,
+        service: &Service,
+        spec: &ServiceSpec,
+        slot: u64,
+    ) -> DataLocation {
         let mut excluded = match self.locate_own(tables, service, spec, slot) {
             DataLocation::Anywhere { excluded } => excluded,
             located => return located,
         };
         // The first task with new data decides the node for all services that share it.
-        for partner in self.partners(service.id).into_iter().filter_map(|id| tables.services.get(id)) {
+        let partners = self.partners(service.id).into_iter().filter(|id| !is_in_group(tables, service, *id));
+        for partner in partners.filter_map(|id| tables.services.get(id)) {
             match self.locate_own(tables, partner, partner.spec(), 1) {
                 DataLocation::OnNodes { nodes, data } => return without_excluded(nodes, data, excluded),
                 DataLocation::Anywhere { excluded: of_partner } => excluded.extend(of_partner),
@@ -125,7 +162,8 @@ impl DataUsers {
 
     /// Returns two volumes or folders on different nodes, if the service and those that share its data need both.
     pub fn split_of_group(&self, tables: &Tables, service: &Service) -> Option<DataLocation> {
-        let partners = self.partners(service.id);
+        let mut partners = self.partners(service.id);
+        partners.extend(tables.others_in_group(service).map(|other| other.id));
         let members = partners.iter().filter_map(|id| tables.services.get(*id)).map(|service| &**service);
         let mut found = None;
         for member in [service].into_iter().chain(members) {
@@ -163,9 +201,11 @@ impl DataUsers {
             ServiceMode::Replicated { replicas } => replicas <= 1 || slot == 1,
             ServiceMode::Global | ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => true,
         };
-        // If services share data, all of their tasks need the same copy.
+        // If services share data, all of their tasks need the same copy. Within a group, only the same slots do.
         let is_shared = |data: &LocalData| {
-            self.services.get(data).is_some_and(|services| services.iter().any(|other| *other != service.id))
+            self.services
+                .get(data)
+                .is_some_and(|services| services.iter().any(|other| !is_in_group(tables, service, *other)))
         };
         let joins_others = is_single
             || !declared_as_shared(spec).is_empty()
@@ -175,14 +215,11 @@ impl DataUsers {
         let mut found = None;
         for data in data_of_slot(tables, service, spec, slot) {
             let is_exclusive = exclusive.contains(&data);
-            let running = self.by_data.get(&data).into_iter().flat_map(BTreeMap::values);
+            let running = self.by_data.get(&data).into_iter().flat_map(BTreeMap::values).flatten();
             let copies =
                 CopySearch { tables, service, spec, slot, joins_others, is_exclusive }.sort(&data, running);
             excluded.extend(copies.excluded);
-            // Anonymous volumes follow the other data of their task, for example after a move.
-            let follows = data.is_anonymous()
-                && found.is_some()
-                && policy_of(service, spec, &data) == LostDataPolicy::Empty;
+            let follows = found.is_some() && follows_other_data(service, spec, &data);
             if !copies.nodes.is_empty() && !follows {
                 match narrow(found.take(), copies.nodes, data) {
                     Ok(both) => found = Some(both),
@@ -195,6 +232,16 @@ impl DataUsers {
             None => DataLocation::Anywhere { excluded },
         }
     }
+}
+
+/// Anonymous volumes follow the other data of their task, for example after a move.
+fn follows_other_data(service: &Service, spec: &ServiceSpec, data: &LocalData) -> bool {
+    data.is_anonymous() && policy_of(service, spec, data) == LostDataPolicy::Empty
+}
+
+/// Returns `true` if `other` is the service itself, or belongs to the same group.
+fn is_in_group(tables: &Tables, service: &Service, other: ServiceId) -> bool {
+    other == service.id || tables.others_in_group(service).any(|found| found.id == other)
 }
 
 /// Nodes that have all data so far, and the first volume or folder of this data.

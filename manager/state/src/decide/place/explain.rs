@@ -39,7 +39,7 @@ pub fn explain(
         }
     };
     let Some(spec) = service.spec_at(spec) else { return Vec::new() };
-    let needs = Needs::of(spec);
+    let needs = Needs::with_members(tables, spec, &tables.current_members(service));
     let number = placement.service_number(service.id);
     let nodes = tables.nodes.iter().filter_map(|node| {
         let (index, entry) = placement.nodes.find(node.id)?;

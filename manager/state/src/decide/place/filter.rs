@@ -109,10 +109,11 @@ pub fn unfit(needs: &Needs, node: &Node) -> Option<NodeFilter> {
     if !satisfied || (needs.admin_access && !node.has_admin_access()) {
         return Some(NodeFilter::Constraints);
     }
-    let supported = needs.platforms.is_empty()
-        || node.description.as_ref().is_some_and(|described| {
-            needs.platforms.iter().any(|platform| platform.is_met_by(&described.platform))
-        });
+    let supported = needs.platforms.iter().all(|platforms| {
+        node.description
+            .as_ref()
+            .is_some_and(|described| platforms.iter().any(|platform| platform.is_met_by(&described.platform)))
+    });
     (!supported).then_some(NodeFilter::Platform)
 }
 

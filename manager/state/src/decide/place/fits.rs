@@ -28,9 +28,12 @@ pub fn unsuitable_tasks(tables: &Tables, node: &Node) -> Vec<(TaskId, FilterFail
     let mut misfits = Vec::new();
     for task in tasks {
         let Some(service) = tables.services.get(task.service) else { continue };
-        let Some(spec) = service.spec_at(task.spec) else { continue };
-        let reserved = Needs::of(spec);
-        let wanted = if task.spec == service.current.number { &reserved } else { &Needs::of(service.spec()) };
+        let Some(reserved) = Needs::of_task(tables, task) else { continue };
+        let wanted = if task.spec == service.current.number {
+            &reserved
+        } else {
+            &Needs::with_members(tables, service.spec(), task.members())
+        };
         let granted = task.granted.as_deref().unwrap_or_default();
         let verdict = fits_needs(node, wanted).and_then(|()| entry.keeps(&reserved, granted));
         match verdict {
@@ -44,6 +47,7 @@ pub fn unsuitable_tasks(tables: &Tables, node: &Node) -> Vec<(TaskId, FilterFail
 fn runs(task: &Task) -> bool {
     task.is_on_node()
         && task.should_run()
+        && task.main_task().is_none()
         && task.desired >= TaskState::Assigned
         && !super::waits_for_place(task)
 }

@@ -47,7 +47,7 @@ impl FreeResources {
         wanted: u64,
         keeps_own: bool,
     ) -> Option<String> {
-        let needs = Needs::of(service.spec());
+        let needs = Needs::of_new_task(tables, service);
         let uses_resources = needs.reserves() || !needs.host_ports.is_empty();
         let mut own_tasks: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
         for task in tables
@@ -67,7 +67,7 @@ impl FreeResources {
                     tasks += if task.should_run() { 1 } else { 0 };
                     continue;
                 }
-                let reserved = service.spec_at(task.spec).map(|spec| Needs::of(spec));
+                let reserved = Needs::of_task(tables, task);
                 let granted = task.granted.as_deref().unwrap_or_default();
                 entry.load.remove(reserved.as_ref(), granted, task.should_run());
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::object::group::GroupMember;
 use model::object::task_error::TaskError;
 use model::object::{NodeId, ServiceId, ServiceSpec, TaskId};
 use model::time::Timestamp;
@@ -32,13 +33,9 @@ impl ServiceEntry {
     pub fn new(id: ServiceId) -> Self {
         Self { id, counts: BTreeMap::new(), groups: Vec::new(), groups_alive: 0 }
     }
-
-    pub fn group(&self, spec: u64) -> Option<usize> {
-        self.groups.iter().find(|(number, _)| *number == spec).map(|(_, group)| *group)
-    }
 }
 
-/// The tasks of one service and spec version. The placement treats all of them the same.
+/// The tasks of one service and spec version, with the same members. The placement treats all of them the same.
 #[derive(Clone, Debug)]
 pub struct TaskGroup {
     pub service: usize,
@@ -46,8 +43,10 @@ pub struct TaskGroup {
     /// Requirements of the tasks. `None` if the tables do not contain the service or its spec: these tasks cannot be
     /// placed.
     pub needs: Option<SharedNeeds>,
-    /// Spec of the tasks, if they store data on their nodes. Each slot may then only run where its data is.
+    /// Spec of the tasks, if they or their members store data. Each slot may then only run where its data is.
     pub with_data: Option<Arc<ServiceSpec>>,
+    pub members: Box<[GroupMember]>,
+    pub members_with_data: Box<[(ServiceId, Arc<ServiceSpec>)]>,
     /// The group belongs to the current spec of the service. It is kept even without tasks, because new tasks will join
     /// it.
     pub is_current: bool,

@@ -18,13 +18,13 @@ use crate::store::Tables;
 pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -> Option<TaskPlacement> {
     let (node, spec) = (tables.nodes.get(old.node?)?, service.spec_at(new.spec)?);
     if let (TaskSlot::Number(slot), true) = (new.slot, has_data(tables, service)) {
-        match DataUsers::of_services(tables).locate(tables, service, spec, slot) {
+        match DataUsers::of_services(tables).locate(tables, (service, spec), new.members(), slot) {
             DataLocation::Anywhere { excluded } if !excluded.contains_key(&node.id) => {}
             DataLocation::OnNodes { nodes, .. } if nodes.contains(&node.id) => {}
             _ => return None,
         }
     }
-    let needs = Needs::of(spec);
+    let needs = Needs::with_members(tables, spec, new.members());
     let fit_without = |omitted| {
         let (entry, replicas) = load_without(tables, service, node, omitted);
         first_failure(&needs, static_failure(&needs, node), &entry, replicas).is_none().then_some(entry)
@@ -46,9 +46,8 @@ fn load_without(
         if is_own && has_given_its_place(tables, task) {
             continue;
         }
-        let spec = tables.services.get(task.service).and_then(|service| service.spec_at(task.spec));
         let granted = task.granted.as_deref().unwrap_or_default();
-        entry.load.add(spec.map(|spec| Needs::of(spec)).as_ref(), granted, task.should_run());
+        entry.load.add(Needs::of_task(tables, task).as_ref(), granted, task.should_run());
         replicas += u32::from(is_own && task.should_run());
     }
     (entry, replicas)

@@ -3,12 +3,15 @@
 use std::collections::BTreeSet;
 
 use model::object::container::MountKind;
+use model::object::group::GroupMember;
 use model::object::node::{Platform, image_architecture};
 use model::object::placement::{Constraint, LabelKey};
 use model::object::ports::{PortProtocol, PublishMode};
 use model::object::resources::GenericRequest;
 use model::object::service::RuntimeKind;
-use model::object::{AccessRole, FeatureLevel, ServiceSpec};
+use model::object::{AccessRole, FeatureLevel, Service, ServiceSpec, Task};
+
+use crate::store::Tables;
 
 /// What a task requires of its node. Specs with equal requirements share cached rankings of nodes (module `index`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -28,7 +31,8 @@ pub struct Needs {
     pub plugins: Vec<RequiredPlugin>,
     /// Placement constraints. `None` stands for an invalid constraint, which no node can satisfy.
     pub constraints: Vec<Option<Constraint>>,
-    pub platforms: Vec<PlatformNeed>,
+    /// The supported platforms of each container that does not support all of them.
+    pub platforms: Vec<Vec<PlatformNeed>>,
     /// Ports that the task publishes in host mode with a fixed number.
     pub host_ports: BTreeSet<HostPort>,
     /// Maximum number of tasks of the service on one node, or 0 for no limit.
@@ -61,6 +65,7 @@ impl Needs {
         let reserved = &task.resources.reservations;
         let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
         let fixed = ports.filter(|port| port.mode == PublishMode::Host && port.published != 0);
+        let platforms: Vec<_> = task.placement.platforms.iter().map(PlatformNeed::of).collect();
         Self {
             runtime: task.runtime,
             admin_access: task.container.granted_role() == Some(AccessRole::Admin),
@@ -77,12 +82,45 @@ impl Needs {
                 .collect(),
             plugins: plugins(spec),
             constraints: task.placement.constraints.iter().map(|text| Constraint::parse(text).ok()).collect(),
-            platforms: task.placement.platforms.iter().map(PlatformNeed::of).collect(),
+            platforms: if platforms.is_empty() { Vec::new() } else { vec![platforms] },
             host_ports: fixed.map(|port| (port.protocol, port.published)).collect(),
             replicas_max_per_node: task.placement.replicas_max_per_node,
             cluster_volumes: task.container.mounts.iter().any(|mount| mount.kind == MountKind::Cluster),
             spread_over: task.placement.spread_over.iter().filter_map(|text| LabelKey::parse(text)).collect(),
         }
+    }
+
+    /// Returns the needs of a task together with its members. A member reserves nothing itself.
+    pub fn with_members(tables: &Tables, spec: &ServiceSpec, members: &[GroupMember]) -> Self {
+        let mut needs = Self::of(spec);
+        if spec.policy().group.is_member() {
+            return Self { nano_cpus: 0, memory_bytes: 0, host_ports: BTreeSet::new(), ..needs };
+        }
+        tables.member_specs(members).for_each(|(_, spec)| needs.add_member(Self::of(spec)));
+        needs
+    }
+
+    /// Returns `None` if the spec of the task was deleted.
+    pub fn of_task(tables: &Tables, task: &Task) -> Option<Self> {
+        let spec = tables.services.get(task.service)?.spec_at(task.spec)?;
+        Some(Self::with_members(tables, spec, task.members()))
+    }
+
+    pub fn of_new_task(tables: &Tables, service: &Service) -> Self {
+        Self::with_members(tables, service.spec(), &tables.current_members(service))
+    }
+
+    fn add_member(&mut self, member: Self) {
+        self.admin_access |= member.admin_access;
+        self.has_cluster_networks |= member.has_cluster_networks;
+        self.cluster_volumes |= member.cluster_volumes;
+        self.level = self.level.max(member.level);
+        self.nano_cpus = self.nano_cpus.saturating_add(member.nano_cpus);
+        self.memory_bytes = self.memory_bytes.saturating_add(member.memory_bytes);
+        self.plugins.extend(member.plugins);
+        self.constraints.extend(member.constraints);
+        self.platforms.extend(member.platforms);
+        self.host_ports.extend(member.host_ports);
     }
 
     pub fn reserves(&self) -> bool {

@@ -127,8 +127,7 @@ impl ReservedResource {
 fn with_tasks(tables: &Tables, node: &Node) -> NodeEntry {
     let mut entry = NodeEntry::of(node);
     for task in tables.tasks_on_node(node.id).filter(|task| task.is_on_node()) {
-        let spec = tables.services.get(task.service).and_then(|service| service.spec_at(task.spec));
-        let needs = spec.map(|spec| Needs::of(spec));
+        let needs = Needs::of_task(tables, task);
         entry.load.add(needs.as_ref(), task.granted.as_deref().unwrap_or_default(), task.should_run());
     }
     entry

@@ -5,9 +5,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use model::object::volume::local_data;
-use model::object::{NodeId, ServiceMode};
+use model::object::{NodeId, Service, ServiceMode};
 use model::time::Timestamp;
 
 use super::filter::static_failure;
@@ -32,11 +33,15 @@ type MovableTask<'a> = (&'a Needs, Timestamp);
 
 /// Returns the checked node whose failure would leave the most tasks without a node.
 pub fn worst_failure(tables: &Tables) -> Option<StrandedTasks> {
-    let reserving = tables.services.iter().filter(|service| {
+    let reserves = |service: &Arc<Service>| {
         let reserved = &service.spec().task.resources.reservations;
         !service.removed && (reserved.nano_cpus > 0 || reserved.memory_bytes > 0)
-    });
-    let services: Vec<_> = reserving.map(|service| (service, Needs::of(service.spec()))).collect();
+    };
+    let reserving = tables
+        .services
+        .iter()
+        .filter(|service| reserves(service) || tables.member_services(service.name()).any(reserves));
+    let services: Vec<_> = reserving.map(|service| (service, Needs::of_new_task(tables, service))).collect();
     if services.is_empty() {
         return None;
     }
@@ -82,7 +87,7 @@ fn stranded(
     tasks.sort_by_key(|(needs, _)| Reverse((needs.memory_bytes, needs.nano_cpus)));
     tasks.retain(|(needs, _)| {
         let others = || tables.nodes.iter().filter(|node| node.id != failed);
-        let is_suitable = |node: &&std::sync::Arc<_>| static_failure(needs, node).is_none();
+        let is_suitable = |node: &&Arc<_>| static_failure(needs, node).is_none();
         let target = others().filter(|node| entries[&node.id].has_room(needs)).find(is_suitable);
         match target.and_then(|node| entries.get_mut(&node.id)) {
             Some(entry) => {

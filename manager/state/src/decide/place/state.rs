@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use model::object::group::GroupMember;
 use model::object::resources::GenericGrant;
 use model::object::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
 use slab::Slab;
@@ -73,7 +74,7 @@ impl PlacementState {
         // order in which they are in memory, which is faster.
         let services = tables.services.iter().filter(|service| !service.removed);
         for service in services {
-            placement.new_group(service.id, service.current.number, Some(service));
+            placement.new_group(tables, (service.id, service.current.number), Some(service), &[]);
         }
         tables.tasks.iter().for_each(|task| placement.sync(tables, task));
         placement
@@ -109,9 +110,11 @@ impl PlacementState {
         let service = tables.services.get(id);
         let mut are_others = false;
         for (spec, number) in entry.groups.clone() {
-            let needs = service.and_then(|service| service.spec_at(spec)).map(|spec| Needs::of(spec));
             let Some(group) = self.groups.get_mut(number) else { continue };
-            group.is_current = service.is_some_and(|service| service.current.number == spec);
+            let known = service.and_then(|service| service.spec_at(spec));
+            let needs = known.map(|spec| Needs::with_members(tables, spec, &group.members));
+            group.is_current =
+                group.members.is_empty() && service.is_some_and(|service| service.current.number == spec);
             if group.needs.as_deref() != needs.as_ref() {
                 are_others = true;
                 self.unlink(number);
@@ -128,7 +131,7 @@ impl PlacementState {
             self.failures.note((task.service, task.spec), node, task.id, task.status.applied_at);
         }
         let Some(part) = self.part_of(task) else { return self.forget(task.id) };
-        let next = Counted { group: self.group_of(tables, task.service, task.spec), part };
+        let next = Counted { group: self.group_of(tables, task), part };
         let grants = task.granted.as_deref().unwrap_or_default();
         let before = self.tasks.get(&task.id).copied();
         let is_same =
@@ -174,6 +177,7 @@ impl PlacementState {
                 let node = self.nodes.index_of(node);
                 Some(if wanted { PlacementPhase::Wanted(node) } else { PlacementPhase::Leaving(node) })
             }
+            _ if task.main_task().is_some() => None, // gets the node of its main task
             Some(node) if wanted && task.status.state == TaskState::Pending => {
                 Some(PlacementPhase::Pinned(self.nodes.index_of(node)))
             }
@@ -204,6 +208,9 @@ impl PlacementState {
                 let entry = self.nodes.entry_mut(node);
                 if let Some(spec) = &group.with_data {
                     self.data.add(task, entry.id, group.key.0, spec, slot);
+                    for (member, spec) in &group.members_with_data {
+                        self.data.add(task, entry.id, *member, spec, slot);
+                    }
                 }
                 entry.load.add(group.needs.as_deref(), grants, is_wanted);
                 if is_wanted && let Some(service) = self.services.get_mut(group.service) {
@@ -307,28 +314,44 @@ impl PlacementState {
         self.service_numbers.get(&id).copied()
     }
 
-    /// Returns the index of the task group for a service and spec version. Creates the group if necessary.
-    fn group_of(&mut self, tables: &Tables, id: ServiceId, spec: u64) -> usize {
-        let number = self.service_numbers.get(&id);
-        let known = number.and_then(|number| self.services.get(*number)).and_then(|entry| entry.group(spec));
-        match known {
-            Some(group) => group,
-            None => self.new_group(id, spec, tables.services.get(id).map(|service| &**service)),
+    /// Returns the index of the task group of a task. Creates the group if necessary.
+    fn group_of(&mut self, tables: &Tables, task: &Task) -> usize {
+        let entry = self.service_numbers.get(&task.service).and_then(|number| self.services.get(*number));
+        let matches = |(spec, group): &&(u64, usize)| {
+            *spec == task.spec && *self.groups[*group].members == *task.members()
+        };
+        if let Some((_, group)) = entry.and_then(|entry| entry.groups.iter().find(matches)) {
+            return *group;
         }
+        let service = tables.services.get(task.service).map(|service| &**service);
+        self.new_group(tables, (task.service, task.spec), service, task.members())
     }
 
-    fn new_group(&mut self, id: ServiceId, spec: u64, service: Option<&Service>) -> usize {
+    fn new_group(
+        &mut self,
+        tables: &Tables,
+        (id, spec): GroupKey,
+        service: Option<&Service>,
+        members: &[GroupMember],
+    ) -> usize {
         let services = &mut self.services;
         let number =
             *self.service_numbers.entry(id).or_insert_with(|| services.insert(ServiceEntry::new(id)));
         let known = service.and_then(|service| service.spec_at(spec));
-        let with_data = known.and_then(spec_with_data);
+        let members_with_data: Box<[_]> = tables
+            .member_specs(members)
+            .filter_map(|(member, spec)| Some((member.id, spec_with_data(spec)?)))
+            .collect();
+        let with_data =
+            if members_with_data.is_empty() { known.and_then(spec_with_data) } else { known.cloned() };
         let group = self.groups.insert(TaskGroup {
             service: number,
             key: (id, spec),
-            needs: known.map(|spec| self.needs.add(Needs::of(spec))),
+            needs: known.map(|spec| self.needs.add(Needs::with_members(tables, spec, members))),
             with_data,
-            is_current: service.is_some_and(|service| service.current.number == spec),
+            members: members.into(),
+            members_with_data,
+            is_current: members.is_empty() && service.is_some_and(|service| service.current.number == spec),
             tasks: 0,
             is_due: false,
             queue: TaskQueue::default(),

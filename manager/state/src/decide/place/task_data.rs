@@ -21,8 +21,13 @@ pub fn has_anonymous_volumes(tables: &Tables, service: &Service) -> bool {
         && !discards_anonymous_volumes(&service.spec().labels)
 }
 
-/// Returns `true` if the tasks of a service store data on their nodes.
+/// Returns `true` if the tasks of a service, or their members, store data on their nodes.
 pub fn has_data(tables: &Tables, service: &Service) -> bool {
+    has_own_data(tables, service)
+        || tables.member_services(service.name()).any(|member| has_own_data(tables, member))
+}
+
+fn has_own_data(tables: &Tables, service: &Service) -> bool {
     !local_data(&service.spec().task.container).is_empty() || has_anonymous_volumes(tables, service)
 }
 
@@ -67,6 +72,12 @@ pub fn policy_of(service: &Service, spec: &ServiceSpec, data: &LocalData) -> Los
 
 /// Returns the data that only the node of this task has, or `None` if the task can be replaced on another node.
 pub fn bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
+    let main = tables.main_task_or_self(task);
+    own_bound_data(tables, main)
+        .or_else(|| tables.member_tasks(main).find_map(|member| own_bound_data(tables, member)))
+}
+
+fn own_bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
     let (Some(node), TaskSlot::Number(_)) = (task.node, task.slot) else { return None };
     let service = tables.services.get(task.service)?;
     let spec = service.spec_at(task.spec)?;
@@ -141,8 +152,8 @@ pub fn awaited_data(tables: &Tables, task: &Task) -> Option<(LocalData, NodeId)>
             let service = tables.services.get(task.service)?;
             match DataUsers::default().locate(
                 tables,
-                service,
-                service.spec_at(task.spec)?,
+                (service, service.spec_at(task.spec)?),
+                task.members(),
                 task.slot.number(),
             ) {
                 DataLocation::OnNodes { nodes, data } if !nodes.iter().any(|node| is_available(*node)) => {

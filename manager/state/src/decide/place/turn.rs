@@ -100,7 +100,11 @@ impl PlacementState {
         let Some(needs) = group.needs.clone() else { return };
         let (service, key) = (group.service, group.key);
         // Only nodes know the anonymous volumes of an image, so a group can get data at any time.
-        if let Some(found) = tables.services.get(key.0).filter(|found| has_anonymous_volumes(tables, found)) {
+        let of_members =
+            tables.member_specs(&group.members).any(|(member, _)| has_anonymous_volumes(tables, member));
+        if let Some(found) =
+            tables.services.get(key.0).filter(|found| of_members || has_anonymous_volumes(tables, found))
+        {
             group.with_data = found.spec_at(key.1).cloned();
         }
         let with_data = group.with_data.clone();

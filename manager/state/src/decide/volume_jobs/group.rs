@@ -45,6 +45,29 @@ pub fn tasks_using<'a>(
     tables.tasks_on_node(node).filter(move |task| task.is_on_node() && mounts(task))
 }
 
+/// Returns the main tasks on a node whose members mount the data. Such a member can start at any time.
+pub(super) fn main_tasks_using<'a>(
+    tables: &'a Tables,
+    data: &'a LocalData,
+    node: NodeId,
+) -> impl Iterator<Item = &'a Arc<Task>> {
+    tables.tasks_on_node(node).filter(move |task| {
+        let slot = task.slot.number();
+        let mut members = tables.member_specs(task.members());
+        task.is_on_node()
+            && members.any(|(member, spec)| local_data_of_slot(spec, member.id, slot).contains(data))
+    })
+}
+
+/// Returns the slots that move with a copy: its users, and the other containers of their groups.
+pub(super) fn moving_slots<'a>(tables: &'a Tables, copy: &'a VolumeCopy) -> Vec<CopyUser<'a>> {
+    let with_group = |user: CopyUser<'a>| {
+        let (others, slot) = (tables.others_in_group(user.service), user.slot);
+        [user].into_iter().chain(others.map(move |service| CopyUser { service, spec: service.spec(), slot }))
+    };
+    users(tables, copy).into_iter().flat_map(with_group).collect()
+}
+
 /// Returns the slots that use a copy now or with their next task. A slot can be listed several times.
 pub fn users<'a>(tables: &'a Tables, copy: &'a VolumeCopy) -> Vec<CopyUser<'a>> {
     let services = copy.users.iter().filter_map(|(name, slots)| Some((tables.service_by_name(name)?, slots)));
@@ -66,7 +89,8 @@ pub(super) fn group(tables: &Tables, first: &Arc<VolumeCopy>) -> Vec<Arc<VolumeC
     let mut group = BTreeMap::from([(first.data.clone(), first.clone())]);
     let mut left = vec![first.clone()];
     while let Some(copy) = left.pop() {
-        let mut needed: BTreeSet<LocalData> = users(tables, &copy).iter().flat_map(CopyUser::data).collect();
+        let mut needed: BTreeSet<LocalData> =
+            moving_slots(tables, &copy).iter().flat_map(CopyUser::data).collect();
         // A service that was removed finds all of its volumes again when it is deployed again.
         let is_removed = |name: &str| tables.service_by_name(name).is_none_or(|service| service.removed);
         for (name, slots) in copy.users.iter().filter(|(name, _)| is_removed(name)) {

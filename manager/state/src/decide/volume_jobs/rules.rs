@@ -8,7 +8,7 @@ use model::object::volume_job::VolumeJobKind;
 use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeState, VolumeCopy};
 
 use super::JobRefusal;
-use super::group::{CopyUser, group, tasks_using, users};
+use super::group::{CopyUser, group, moving_slots, tasks_using};
 use super::stop::can_stop_tasks;
 use super::{StoredJob, backup};
 use crate::decide::place;
@@ -60,7 +60,7 @@ pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     if let Some(new) = needed.iter().find(|needed| !copies.iter().any(|copy| copy.id == needed.id)) {
         return Err(format!("a service now also uses the {}. Try again to include it", new.data).into());
     }
-    for user in copies.iter().flat_map(|copy| users(tables, copy)) {
+    for user in copies.iter().flat_map(|copy| moving_slots(tables, copy)) {
         place::fits(target, user.service.spec())
             .map_err(|failure| format!("{} cannot run on {hostname}: {failure}", user.name()))?;
         if job.kind == VolumeJobKind::Move {

@@ -9,7 +9,7 @@ use model::object::volume_job::{VolumeJob, VolumeJobPhase};
 use model::object::{Service, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::StoredJob;
-use super::group::tasks_using;
+use super::group::{main_tasks_using, tasks_using};
 use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, StartCondition};
 
@@ -27,6 +27,9 @@ pub(in crate::decide) fn stop_tasks(
         let Some(StoredJob { job, source, copies }) = StoredJob::find(pass.tables(), id) else { continue };
         let mut tasks: Vec<_> =
             copies.iter().flat_map(|copy| tasks_using(pass.tables(), &copy.data, source)).cloned().collect();
+        tasks.extend(
+            copies.iter().flat_map(|copy| main_tasks_using(pass.tables(), &copy.data, source)).cloned(),
+        );
         tasks.sort_by_key(|task| (task.meta.created_at, task.id));
         tasks.dedup_by_key(|task| task.id);
         for task in tasks.iter().filter(|task| task.should_run()) {
@@ -47,11 +50,12 @@ pub(super) fn can_stop_tasks(service: &Service) -> bool {
     service.job.is_none() && matches!(service.spec().mode, ServiceMode::Replicated { .. })
 }
 
-/// Replaces a task regardless of its restart policy, because it has not ended by itself.
+/// Replaces a task regardless of its restart policy, because it has not ended by itself. For a member, replaces its group.
 pub(in crate::decide) fn replace_task(pass: &mut PlanningPass, task: &Task, reason: &str) {
+    let task = pass.tables().main_task_or_self(task).clone();
     let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
     // Tasks of other modes make the move fail (`rules`).
-    if service.removed || !can_stop_tasks(&service) {
+    if service.removed || !task.should_run() || task.main_task().is_some() || !can_stop_tasks(&service) {
         return;
     }
     pass.because(task.service, Some(task.id), reason);

@@ -1,0 +1,30 @@
+//! Options that decide next to which tasks a service runs. They set labels, which the managers check.
+
+use model::engine_api::service::ServiceSpec;
+use model::policy::group::{SHARE_LABEL, WITH_LABEL};
+
+#[derive(Clone, Debug, Default, PartialEq, clap::Args)]
+#[command(next_help_heading = "Groups and neighbours")]
+pub struct PlacementFlags {
+    /// Run one task next to each task of this service, in its network (only for a new service)
+    #[arg(long, value_name = "SERVICE")]
+    pub with: Option<String>,
+
+    /// Namespaces to share with that service: a list of network, pid and ipc, or none [default: network]
+    #[arg(long, value_name = "NAMESPACES")]
+    pub with_share: Option<String>,
+}
+
+impl PlacementFlags {
+    /// An empty value removes its label.
+    pub fn apply(&self, spec: &mut ServiceSpec) {
+        let labels = [(WITH_LABEL, &self.with), (SHARE_LABEL, &self.with_share)];
+        for (label, value) in labels {
+            match value.as_deref() {
+                None => continue,
+                Some("") => spec.labels.remove(label),
+                Some(value) => spec.labels.insert(label.into(), value.into()),
+            };
+        }
+    }
+}

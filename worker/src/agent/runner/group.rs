@@ -1,0 +1,55 @@
+//! Delays the steps of a task until the other tasks of its group have taken theirs (`task::group`).
+
+use std::time::Duration;
+
+use model::object::TaskId;
+use tokio::time::timeout;
+
+use super::TaskRunner;
+use crate::agent::AgentState;
+use crate::task::order::end_ordered;
+use crate::task::table::TaskTable;
+
+/// Time in which the managers stop the members after their main task.
+const STOP_ORDER_WAIT: Duration = Duration::from_secs(10);
+/// Open connections, the pre-stop command and the stop signal can each take one grace period.
+const GRACE_PERIODS_PER_STOP: u32 = 3;
+
+impl TaskRunner {
+    /// Waits until the main task of a member meets a condition, or until the member must end. Returns `false` without
+    /// waiting if there is nothing to wait for.
+    pub(super) async fn waited_for_main(&mut self, condition: fn(&TaskTable, TaskId) -> bool) -> bool {
+        let main = self.desired.assigned.group.as_ref().and_then(|group| group.main_task());
+        let Some(main) = main.filter(|main| !condition(&self.shared.table(), *main)) else { return false };
+        self.status.message = "waiting for the main task of its group".into();
+        self.publish();
+        tokio::select! {
+            () = wait_until(&self.shared, |table| condition(table, main)) => {}
+            () = end_ordered(&mut self.desired_updates) => {}
+        }
+        true
+    }
+
+    /// Waits until it is this task's turn to get its stop signal. A task that is only unhealthy does not wait.
+    pub(super) async fn wait_for_turn_to_stop(&self) {
+        let Some(group) = self.desired.assigned.group.as_ref().filter(|_| self.desired.must_end()) else {
+            return;
+        };
+        self.shared.with_entry(self.task, |entry| entry.is_drained = true);
+        self.shared.group_tasks.notify_waiters();
+        let grace = self.shared.table().longest_grace_period_in_group(group.main_task().unwrap_or(self.task));
+        let limit = grace.saturating_mul(GRACE_PERIODS_PER_STOP).saturating_add(STOP_ORDER_WAIT);
+        // After the limit, the task stops out of order.
+        let _ = timeout(limit, wait_until(&self.shared, |table| table.is_next_to_stop(self.task))).await;
+    }
+}
+
+async fn wait_until(agent: &AgentState, condition: impl Fn(&TaskTable) -> bool) {
+    loop {
+        let changed = agent.group_tasks.notified();
+        if condition(&agent.table()) {
+            return;
+        }
+        changed.await;
+    }
+}
