@@ -1,6 +1,7 @@
 //! Cluster settings as command-line options, shared by `swarm init` and `swarm update`.
 
 use model::policy::access::PROMETHEUS_LABEL;
+use model::policy::placement::{PlacementStrategy, STRATEGY_LABEL};
 use serde_json::{Value, json};
 
 use crate::parse::duration::Nanoseconds;
@@ -42,6 +43,10 @@ pub struct ClusterFlags {
     #[arg(long, value_name = "N")]
     pub snapshot_interval: Option<u64>,
 
+    /// Place tasks with reservations on the emptiest or the fullest node [default: spread]
+    #[arg(long, value_name = "spread|binpack")]
+    pub strategy: Option<PlacementStrategy>,
+
     /// Task history retention limit [default: 5]
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub task_history_limit: Option<i64>,
@@ -64,6 +69,7 @@ impl ClusterFlags {
             || self.prometheus.is_some()
             || self.max_snapshots.is_some()
             || self.snapshot_interval.is_some()
+            || self.strategy.is_some()
             || self.task_history_limit.is_some()
     }
 
@@ -93,6 +99,9 @@ impl ClusterFlags {
         }
         if let Some(entries) = self.snapshot_interval {
             *member(spec, &["Raft", "SnapshotInterval"]) = entries.into();
+        }
+        if let Some(strategy) = self.strategy {
+            *member(spec, &["Labels", STRATEGY_LABEL]) = strategy.to_string().into();
         }
         if let Some(limit) = self.task_history_limit {
             *member(spec, &["Orchestration", "TaskHistoryRetentionLimit"]) = limit.into();

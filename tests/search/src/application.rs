@@ -98,6 +98,11 @@ impl Application {
                 service["depends_on"] = json!([self.name(value)])
             }
             ("after", _) => {}
+            // A percentage of a machine.
+            ("cpus", _) => {
+                let cpus = std::thread::available_parallelism()?.get() as f64 * value.parse::<f64>()? / 100.0;
+                service["deploy"]["resources"]["reservations"]["cpus"] = format!("{cpus:.2}").into();
+            }
             ("with", _) => service["network_mode"] = format!("service:{}", self.name(value)).into(),
             ("secret", _) => service["secrets"] = json!([value]),
             ("expose", "port") => service["ports"] = json!([format!("{PUBLISHED_PORT}:80")]),

@@ -32,6 +32,10 @@ const BASIC_ACTIONS: [&str; 2] = ["service {db|web}; DEPLOY", "{deploy|note}"];
 
 const FEATURES: &[SearchFeature] = &[
     SearchFeature {
+        setup: "service web cpus=3 swarm.strategy=binpack",
+        actions: &["service web swarm.strategy={spread|binpack}; DEPLOY", "USER scale web {1|2|4}"],
+    },
+    SearchFeature {
         setup: "service sidecar with={web|web|db} {|failure_action=rollback}",
         actions: &["service sidecar quality={good|good|missing}; DEPLOY", "USER rollback; {|check}"],
     },

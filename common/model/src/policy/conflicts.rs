@@ -48,6 +48,9 @@ const CONFLICTS: &[(SpecProperty, SpecProperty, &str)] = &[
     (Member,           NotForGroups,          "jobs and processes cannot join a group. Remove the label swarm.with"),
     (Member,           SettingOfMain,         "a member of a group cannot have {}. Move this setting to the main service"),
     (Member,           SettingOfSharedNamespace, "a member that shares a namespace with its main service cannot have {}. Move this setting to the main service"),
+
+    (PlacementLabel,   Member,                "a member of a group cannot have the label {}. Move it to the main service"),
+    (PlacementLabel,   Global,                "a global service runs on every node, so it cannot have the label {}"),
 ];
 
 /// Why the labels of a service are refused.
@@ -163,6 +166,8 @@ mod tests {
             ("with=web | large job",                                   "cannot join a group"),
             ("with=web | scale=1..2",                                  "cannot have the label swarm.scale."),
             ("with=web | host port",                                   "cannot have published ports"),
+            ("strategy=binpack | with=web",                            "label swarm.strategy. Move it"),
+            ("strategy=binpack | global",                              "runs on every node"),
         ];
         for ((settings, part), (first, second, _)) in cases.into_iter().zip(CONFLICTS) {
             let result = check_spec(&spec(settings), JobLabelSettings::default());

@@ -27,6 +27,7 @@ pub mod job;
 mod labels;
 pub mod other_schedulers;
 mod per_port;
+pub mod placement;
 pub mod rollout;
 pub mod scaling;
 pub mod slot_order;
@@ -54,6 +55,7 @@ pub struct Policy {
     pub dependencies: Vec<dependency::ServiceDependency>,
     pub order: slot_order::OrderLabels,
     pub group: group::GroupLabels,
+    pub placement: placement::PlacementLabels,
     pub rollout: rollout::RolloutLabels,
     pub scaling: scaling::ScaleLabels,
     pub job: job::JobLabels,

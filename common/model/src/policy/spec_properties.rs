@@ -5,6 +5,7 @@ use super::group::{SharedNamespace, can_be_in_group};
 use super::http::HTTP_PREFIX;
 use super::job::{JobPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
 use super::other_schedulers::foreign_job;
+use super::placement;
 use super::rollout::{CANARY_LABEL, RolloutGate};
 use super::scaling::{ReplicaRange, SCALE_LABEL, ScalePolicy, ScaleSignal};
 use super::slot_order::{ORDER_LABEL, SlotOrder};
@@ -54,6 +55,9 @@ pub enum SpecProperty {
     SettingOfMain,
     /// A setting for a namespace that belongs to the main task.
     SettingOfSharedNamespace,
+    /// Any label of the module `placement`.
+    PlacementLabel,
+    Global,
 }
 
 impl SpecProperty {
@@ -114,6 +118,13 @@ impl SpecProperty {
                     .find(is_outside)
                     .map(|inner| inner.to_string());
             }
+            Self::PlacementLabel => {
+                return placement::LABELS
+                    .iter()
+                    .find_map(|label| policy.first_label(label.name))
+                    .map(Into::into);
+            }
+            Self::Global => spec.mode.is_global(),
             Self::Member => policy.group.is_member(),
             Self::NotMember => !policy.group.is_member(),
             Self::SharedNamespaces => policy.group.shared.is_some(),

@@ -1,21 +1,22 @@
 //! The table of all `swarm.*` labels. Parsing, validation, the check of roles and levels, and the help come from it.
 
 use super::{
-    Policy, access, backup, connections, data, dependency, fixed_address, group, http, job, rollout, scaling,
-    slot_order, stack,
+    Policy, access, backup, connections, data, dependency, fixed_address, group, http, job, placement,
+    rollout, scaling, slot_order, stack,
 };
 use crate::object::{AccessRole, FeatureLevel};
 
 pub const RESERVED_PREFIX: &str = "swarm.";
 
 /// The labels of each feature, with the heading in the help. The order has no other effect.
-pub const SECTIONS: [(&str, &[Label]); 13] = [
+pub const SECTIONS: [(&str, &[Label]); 14] = [
     ("Connections", connections::LABELS),
     ("Fixed addresses", fixed_address::LABELS),
     ("Domains and HTTPS", http::LABELS),
     ("Dependencies", dependency::LABELS),
     ("Order of tasks", slot_order::LABELS),
     ("Groups of containers", group::LABELS),
+    ("Placement", placement::LABELS),
     ("Rollouts", rollout::LABELS),
     ("Automatic scaling", scaling::LABELS),
     ("Scheduled jobs", job::LABELS),

@@ -33,6 +33,10 @@ pub(super) fn crowded(
         .into_iter()
         .filter_map(|found| found.failure.is_none().then_some(found.node))
         .collect();
+    if let Some(kept) = placement.packed_tasks(tables, service) {
+        let crowded = on_node.into_iter().filter(|(node, _)| open.iter().any(|other| other != node));
+        return crowded.flat_map(|(_, tasks)| tasks.into_iter().skip(kept as usize)).collect();
+    }
     let spread_over = &service.spec().task.placement.spread_over;
     let keys: Vec<LabelKey> = spread_over.iter().filter_map(|text| LabelKey::parse(text)).collect();
     let hosts = tables.nodes.iter().map(|node| RebalanceNode {

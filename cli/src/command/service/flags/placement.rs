@@ -2,6 +2,7 @@
 
 use model::engine_api::service::ServiceSpec;
 use model::policy::group::{SHARE_LABEL, WITH_LABEL};
+use model::policy::placement::STRATEGY_LABEL;
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Groups and neighbours")]
@@ -13,12 +14,17 @@ pub struct PlacementFlags {
     /// Namespaces to share with that service: a list of network, pid and ipc, or none [default: network]
     #[arg(long, value_name = "NAMESPACES")]
     pub with_share: Option<String>,
+
+    /// Place tasks with reservations on the emptiest or the fullest node [default: the strategy of the cluster]
+    #[arg(long, value_name = "spread|binpack")]
+    pub strategy: Option<String>,
 }
 
 impl PlacementFlags {
     /// An empty value removes its label.
     pub fn apply(&self, spec: &mut ServiceSpec) {
-        let labels = [(WITH_LABEL, &self.with), (SHARE_LABEL, &self.with_share)];
+        let labels =
+            [(WITH_LABEL, &self.with), (SHARE_LABEL, &self.with_share), (STRATEGY_LABEL, &self.strategy)];
         for (label, value) in labels {
             match value.as_deref() {
                 None => continue,

@@ -163,7 +163,12 @@ fn evaluate(
     let verdict = filter::first_failure(view.needs, facts, entry, tasks_of_service);
     let rank = verdict.is_none().then(|| {
         let failures = view.failures.and_then(|failures| failures.get(&node)).copied().unwrap_or_default();
-        NodeRank::new(failures, tasks_of_service, entry.load.tasks)
+        match view.needs.packed_tasks {
+            None => NodeRank::new(failures, tasks_of_service, entry.load.tasks),
+            Some(packed) => {
+                NodeRank::new(failures, tasks_of_service / packed, entry.free_share_with(view.needs))
+            }
+        }
     });
     (verdict, rank)
 }

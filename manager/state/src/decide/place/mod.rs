@@ -6,7 +6,7 @@
 //!
 //! - `needs`: what a task requires. `nodes`: free resources of each node. `groups`: waiting tasks.
 //! - `filter`: whether a node can run a task. `rank`: how good a node is. `index`: cached results of both, for all
-//!   nodes. `spread`: spreads tasks over labels.
+//!   nodes. `spread`: spreads tasks over labels. `packing`: fills nodes instead.
 //! - `data`: which nodes have the volumes and folders of a task. `copies`: the copies of one of them. `bound`: assigns
 //!   the tasks that need them. `task_data`: the data of a task that has a node.
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
@@ -29,6 +29,7 @@ mod in_place;
 mod index;
 mod needs;
 mod nodes;
+mod packing;
 mod rank;
 mod reserved;
 mod shortage;
@@ -50,6 +51,7 @@ pub use filter::{FilterFailure, NodeFilter};
 pub use fits::{fits, unsuitable_tasks};
 pub use forecast::could_run;
 pub use in_place::{in_place_of, waits_for_place};
+pub use packing::default_strategy;
 pub use reserved::ReservationSums;
 pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
 pub use spare::{StrandedTasks, worst_failure};

@@ -40,6 +40,8 @@ pub struct Needs {
     /// The task mounts a cluster volume (CSI). These volumes are not supported yet, so no node can run the task.
     pub cluster_volumes: bool,
     pub spread_over: Vec<LabelKey>,
+    /// See `packing::packed_tasks`. Only set for the needs by which nodes are ranked.
+    pub packed_tasks: Option<u32>,
 }
 
 pub type HostPort = (PortProtocol, u16);
@@ -87,6 +89,7 @@ impl Needs {
             replicas_max_per_node: task.placement.replicas_max_per_node,
             cluster_volumes: task.container.mounts.iter().any(|mount| mount.kind == MountKind::Cluster),
             spread_over: task.placement.spread_over.iter().filter_map(|text| LabelKey::parse(text)).collect(),
+            packed_tasks: None,
         }
     }
 

@@ -151,6 +151,16 @@ impl NodeEntry {
         Some(format!("{}: granted resources are no longer available", lost.kind))
     }
 
+    /// Returns the sum of the shares of CPUs and memory that would stay free next to a task, in millionths.
+    pub fn free_share_with(&self, needs: &Needs) -> u32 {
+        let share = |free: i128, reserved: i64, total: i64| {
+            (free - i128::from(reserved)).max(0) * 1_000_000 / i128::from(total.max(1))
+        };
+        let cpus = share(self.free_nano_cpus(), needs.nano_cpus, self.nano_cpus);
+        let memory = share(self.free_memory_bytes(), needs.memory_bytes, self.memory_bytes);
+        u32::try_from(cpus + memory).unwrap_or(u32::MAX)
+    }
+
     pub fn free_nano_cpus(&self) -> i128 {
         i128::from(self.nano_cpus) - self.load.reserved.nano_cpus
     }

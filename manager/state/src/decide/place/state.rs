@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use model::object::group::GroupMember;
 use model::object::resources::GenericGrant;
 use model::object::{NodeId, Service, ServiceId, Task, TaskId, TaskState};
+use model::policy::placement::PlacementStrategy;
 use slab::Slab;
 
 use super::data::{DataUsers, spec_with_data};
@@ -16,6 +17,7 @@ use super::ids::ById;
 use super::index::NodeRankings;
 use super::needs::Needs;
 use super::nodes::{NodeIndex, NodeTable, NodeTableVersion, NodeTouch, decrement};
+use super::packing::{default_strategy, packed_tasks};
 use crate::store::Tables;
 
 /// Node of each task, free resources of each node, and the tasks that wait for a node.
@@ -33,6 +35,8 @@ pub struct PlacementState {
     pub(super) failures: Failures,
     pub(super) data: DataUsers,
     pub(super) rankings: NodeRankings,
+    /// The strategy of services without their own.
+    pub(super) strategy: PlacementStrategy,
     /// Keys and indexes of the task groups to check in the next pass. Each group is listed at most once
     /// (`TaskGroup::is_due`). The index of a deleted group can be reused, so the key shows whether an entry still
     /// refers to the same group.
@@ -67,7 +71,8 @@ pub(super) enum PlacementPhase {
 impl PlacementState {
     /// Builds the placement state from the tables.
     pub fn new(tables: &Tables) -> Self {
-        let mut placement = Self { data: DataUsers::of_services(tables), ..Self::default() };
+        let strategy = default_strategy(tables.cluster().map(|cluster| &**cluster));
+        let mut placement = Self { data: DataUsers::of_services(tables), strategy, ..Self::default() };
         placement.tasks.reserve(tables.tasks.len());
         tables.nodes.iter().for_each(|node| placement.sync_node(tables, node.id));
         // Create the task groups in the order in which their tasks are assigned. A pass then reads the groups in the
@@ -111,8 +116,8 @@ impl PlacementState {
         let mut are_others = false;
         for (spec, number) in entry.groups.clone() {
             let Some(group) = self.groups.get_mut(number) else { continue };
-            let known = service.and_then(|service| service.spec_at(spec));
-            let needs = known.map(|spec| Needs::with_members(tables, spec, &group.members));
+            let needs = service
+                .and_then(|service| ranked_needs(tables, self.strategy, service, spec, &group.members));
             group.is_current =
                 group.members.is_empty() && service.is_some_and(|service| service.current.number == spec);
             if group.needs.as_deref() != needs.as_ref() {
@@ -344,10 +349,11 @@ impl PlacementState {
             .collect();
         let with_data =
             if members_with_data.is_empty() { known.and_then(spec_with_data) } else { known.cloned() };
+        let needs = service.and_then(|service| ranked_needs(tables, self.strategy, service, spec, members));
         let group = self.groups.insert(TaskGroup {
             service: number,
             key: (id, spec),
-            needs: known.map(|spec| self.needs.add(Needs::with_members(tables, spec, members))),
+            needs: needs.map(|needs| self.needs.add(needs)),
             with_data,
             members: members.into(),
             members_with_data,
@@ -415,4 +421,17 @@ impl PlacementState {
             }
         }
     }
+}
+
+/// Returns the needs by which nodes are ranked for tasks with the spec `number`, or `None` if this spec was deleted.
+fn ranked_needs(
+    tables: &Tables,
+    default: PlacementStrategy,
+    service: &Service,
+    number: u64,
+    members: &[GroupMember],
+) -> Option<Needs> {
+    let mut needs = Needs::with_members(tables, service.spec_at(number)?, members);
+    needs.packed_tasks = packed_tasks(default, service, &needs);
+    Some(needs)
 }

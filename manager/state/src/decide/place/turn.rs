@@ -159,7 +159,8 @@ impl PlacementState {
     fn place_turn(&mut self, turn: &mut GroupPlacement<'_>) -> TaskError {
         let key = (turn.needs.number, None);
         let (mut ranking, _) = self.rankings.take(key, &turn.view_of_all(&self.nodes));
-        if turn.failures.is_empty() && turn.needs.spread_over.is_empty() {
+        let prefers_unused_nodes = turn.needs.packed_tasks.is_none_or(|tasks| tasks == 1);
+        if turn.failures.is_empty() && turn.needs.spread_over.is_empty() && prefers_unused_nodes {
             self.place_on_unused_nodes(turn, &mut ranking);
         }
         // If no node can run the tasks, return the reason without building a separate ranking for this service.

@@ -6,6 +6,7 @@ use model::object::{Cluster, Node, NodeState, Service, Task, TaskState};
 
 use super::Planner;
 use crate::decide::dirty::group_name;
+use crate::decide::place::default_strategy;
 use crate::store::{AppliedChange, ObjectWrite, ProposedChange};
 
 impl Planner {
@@ -16,6 +17,8 @@ impl Planner {
                 let labels =
                     |cluster: &Option<Arc<Cluster>>| cluster.as_ref().map(|cluster| cluster.job_labels);
                 self.dirty.all |= labels(before).unwrap_or_default() != labels(after).unwrap_or_default();
+                self.dirty.placement.anew |=
+                    default_strategy(before.as_deref()) != default_strategy(after.as_deref());
             }
             AppliedChange::Payload { .. }
             | AppliedChange::StackRevision { .. }

@@ -2,6 +2,7 @@
 
 mod filters;
 mod keeping_up;
+mod packing;
 mod promises;
 mod ranking;
 mod staying;
