@@ -19,6 +19,7 @@ use model::object::{
     Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId,
     TaskSlot, TaskState,
 };
+use model::policy::placement::ANTI_AFFINITY_LABEL;
 use model::random::{Random, SeededRandom};
 use model::time::Clock;
 
@@ -56,6 +57,8 @@ enum PlacementRequirements {
     Constraint,
     ReservationsAndConstraint,
     Spread,
+    /// No two tasks of a service run on the same node.
+    AntiAffinity,
 }
 
 const fn shape(
@@ -76,7 +79,7 @@ const fn target(
     PlacementWorkload { is_target: true, ..shape(nodes, services, tasks_each, asks) }
 }
 
-const SHAPES: [PlacementWorkload; 14] = [
+const SHAPES: [PlacementWorkload; 16] = [
     PlacementWorkload { is_large: true, ..shape(10_000, 10_000, 100, PlacementRequirements::Reservations) },
     shape(100, 1, 10_000, PlacementRequirements::Nothing),
     shape(100, 10_000, 1, PlacementRequirements::Nothing),
@@ -86,6 +89,8 @@ const SHAPES: [PlacementWorkload; 14] = [
     target(1_000, 100, 1_000, PlacementRequirements::Reservations),
     target(1_000, 10_000, 10, PlacementRequirements::ReservationsAndConstraint),
     shape(1_000, 100, 1_000, PlacementRequirements::Spread),
+    shape(1_000, 100, 1_000, PlacementRequirements::AntiAffinity),
+    shape(1_000, 10_000, 10, PlacementRequirements::AntiAffinity),
     shape(5_000, 100_000, 1, PlacementRequirements::Nothing),
     shape(5_000, 100_000, 1, PlacementRequirements::Constraint),
     shape(5_000, 1, 100_000, PlacementRequirements::Reservations),
@@ -142,6 +147,7 @@ impl PlacementWorkload {
             PlacementRequirements::Constraint => ", with constraints",
             PlacementRequirements::ReservationsAndConstraint => ", with reservations and constraints",
             PlacementRequirements::Spread => ", spread over a label",
+            PlacementRequirements::AntiAffinity => ", with anti-affinity",
         };
         format!("{} × {} tasks on {} nodes{asks}", self.services, self.tasks_each, self.nodes)
     }
@@ -205,6 +211,9 @@ impl PlacementWorkload {
             PlacementRequirements::Constraint | PlacementRequirements::ReservationsAndConstraint
         ) {
             spec.task.placement.constraints = vec!["node.labels.third == yes".into()];
+        }
+        if self.requirements == PlacementRequirements::AntiAffinity {
+            spec.labels.insert(ANTI_AFFINITY_LABEL.into(), spec.name.clone());
         }
         if self.requirements == PlacementRequirements::Spread {
             spec.task.placement.spread_over = vec!["node.labels.zone".into()];

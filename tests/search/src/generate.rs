@@ -31,6 +31,13 @@ struct SearchFeature {
 const BASIC_ACTIONS: [&str; 2] = ["service {db|web}; DEPLOY", "{deploy|note}"];
 
 const FEATURES: &[SearchFeature] = &[
+    // Required rules for `web` could leave no room for its new tasks, which is a condition of G6.
+    SearchFeature {
+        setup: "service web swarm.{affinity|anti-affinity}={db|web}{|:node.labels.zone}:prefer",
+        actions: &[
+            "service cache swarm.placement.affinity={|db|web} swarm.placement.anti-affinity={|cache|batch} replicas={1|2}; DEPLOY",
+        ],
+    },
     SearchFeature {
         setup: "service web cpus=3 swarm.strategy=binpack",
         actions: &["service web swarm.strategy={spread|binpack}; DEPLOY", "USER scale web {1|2|4}"],

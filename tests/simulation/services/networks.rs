@@ -39,7 +39,12 @@ pub fn create(world: &mut ServiceWorld, name: &str, subnet: Option<&str>) -> Res
 /// Replaces the network names in a service spec with network IDs, like the API.
 pub fn resolve(world: &ServiceWorld, spec: &mut ServiceSpec) -> Result<()> {
     let tables = world.store.snapshot();
-    for attachment in spec.task.networks.iter_mut().filter(|attachment| attachment.network().is_none()) {
+    for attachment in spec
+        .task
+        .networks
+        .iter_mut()
+        .filter(|attachment| attachment.network().is_none() && attachment.target != "host")
+    {
         let network = tables.network_by_name(&attachment.target).context("the network does not exist")?;
         attachment.target = network.id.to_string();
     }

@@ -7,6 +7,7 @@ use model::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use model::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
 use model::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use model::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
+use model::object::stack::STACK_LABEL;
 use model::object::{NodeAvailability, NodeState, ServiceMode, ServiceSpec, TaskSlot, TaskSpec};
 use model::policy::data::{COPY_LABEL, LOST_LABEL, WRITERS_LABEL};
 use model::policy::dependency::AFTER_LABEL;
@@ -126,6 +127,8 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "tasks" => return Ok(Some(show::tasks(world, name()?, false))),
         "history" => return Ok(Some(show::tasks(world, name()?, true))),
         "show" => return Ok(Some(show::service(world, name()?))),
+        "explain" => return Ok(Some(show::unsuitable_nodes(world, name()?))),
+        "problems" => return Ok(Some(show::problems(world, name()?))),
         "ports" => return Ok(Some(show::ports(world, name()?))),
         "served" => {
             let (fewest, most) = world.served[&world.service(name()?).id];
@@ -234,6 +237,7 @@ fn set(spec: &mut ServiceSpec, setting: &str) -> Result<()> {
         "endpoint" => spec.endpoint.get_or_insert_default().mode = value.parse()?,
         "secret" => spec.task.container.secrets.push(secrets::reference(value)),
         "label" => drop(spec.labels.insert(value.into(), String::new())),
+        "stack" => drop(spec.labels.insert(STACK_LABEL.into(), value.into())),
         "tasks-order" => drop(spec.labels.insert(ORDER_LABEL.into(), value.into())),
         "copy" => drop(spec.labels.insert(COPY_LABEL.into(), value.into())),
         "lost" => drop(spec.labels.insert(LOST_LABEL.into(), value.into())),

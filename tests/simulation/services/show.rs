@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use manager::decide::place;
+use manager::problems::{self, ProblemView};
 use manager::store::Tables;
 use model::object::volume_job::VolumeJobPhase;
 use model::object::{NodeId, Task, TaskSlot, VolumeCopy};
@@ -83,6 +85,25 @@ pub fn volumes(world: &ServiceWorld) -> Vec<String> {
     let mut lines: Vec<String> = tables.volume_copies.iter().map(line).collect();
     lines.sort();
     lines
+}
+
+pub fn unsuitable_nodes(world: &ServiceWorld, name: &str) -> Vec<String> {
+    let service = world.service(name);
+    let nodes = place::explain(&world.store.snapshot(), None, &service, service.current.number).into_iter();
+    nodes.filter_map(|found| Some(format!("{}  {}", node_name(world, found.node), found.failure?))).collect()
+}
+
+/// Lists what `swarm doctor` reports about one object.
+pub fn problems(world: &ServiceWorld, name: &str) -> Vec<String> {
+    let view = ProblemView {
+        tables: &world.store.snapshot(),
+        now: world.now,
+        raft: &Default::default(),
+        is_reachable: &|_| true,
+    };
+    let found = problems::find(&view).into_iter().filter(|problem| problem.object.name == name);
+    let lines: Vec<_> = found.map(|problem| problem.summary).collect();
+    if lines.is_empty() { vec!["(no problems)".into()] } else { lines }
 }
 
 pub fn ports(world: &ServiceWorld, name: &str) -> Vec<String> {

@@ -70,9 +70,13 @@ impl ServiceDependency {
     /// Returns the possible full names of the required service: first its name in the stack of the waiting service,
     /// then the name as written in the label. `labels` are the labels of the waiting service.
     pub fn full_names(&self, labels: &Labels) -> impl Iterator<Item = String> + use<> {
-        let in_stack = labels.get(STACK_LABEL).map(|stack| format!("{stack}_{}", self.name));
-        in_stack.into_iter().chain([self.name.clone()])
+        full_names(&self.name, labels)
     }
+}
+
+pub(super) fn full_names(name: &str, labels: &Labels) -> impl Iterator<Item = String> + use<> {
+    let in_stack = labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
+    in_stack.into_iter().chain([name.to_owned()])
 }
 
 /// Returns the text if it can be the name of a service.

@@ -62,6 +62,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.networks == b.networks
         && earlier.policy().fixed_addresses == current.policy().fixed_addresses
         && earlier.policy().group == current.policy().group
+        && earlier.policy().placement.required_rules().eq(current.policy().placement.required_rules())
         && a.log_driver == b.log_driver
         && leased_data(&a.container, &earlier.labels) == leased_data(&b.container, &current.labels)
         && a.trial == b.trial

@@ -8,12 +8,13 @@
 //! - `backups`: late and failed backups of volumes, and failed restores. `labels`: labels for data that have no effect.
 //! - `writers`: services that write to the data of another service. `copies`: data that was deleted, or that a new node has.
 //! - `jobs`: failed and late runs of scheduled jobs. `listeners`: services whose tasks open no port.
-//! - `capacity`: missing spare capacity, and failed queries of automatic scaling.
+//! - `capacity`: missing spare capacity, and failed queries of automatic scaling. `affinity`: rules that tasks do not meet.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
 
 mod advice;
+mod affinity;
 pub(crate) mod backups;
 mod capacity;
 mod causes;
@@ -74,6 +75,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         copies::rejoined_nodes,
         backups::problems,
         labels::problems,
+        affinity::problems,
         writers::problems,
         capacity::spare_capacity,
         capacity::failed_queries,

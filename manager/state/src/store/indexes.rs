@@ -9,6 +9,7 @@ use model::object::{
     ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId,
 };
 use model::policy::group::main_service_name;
+use model::policy::placement::stack_on_host_network;
 
 use super::addresses::{AddressHolder, AddressIndex, of_service, of_task};
 use super::table::{Object, ObjectTable};
@@ -40,6 +41,8 @@ pub struct StoreIndexes {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum NameReference {
     MainService,
+    Affinity,
+    StackOnHostNetwork,
 }
 
 const FIRST_TASK: TaskId = TaskId(u128::MIN);
@@ -231,8 +234,12 @@ impl StoreIndexes {
 }
 
 fn references(service: &Service) -> impl Iterator<Item = (NameReference, Arc<str>, ServiceId)> {
-    let main = main_service_name(&service.spec().labels).map(|name| (NameReference::MainService, name));
-    main.into_iter().filter(|_| !service.removed).map(|(kind, name)| (kind, key(&name), service.id))
+    let spec = service.spec();
+    let main = main_service_name(&spec.labels).map(|name| (NameReference::MainService, name));
+    let stack = stack_on_host_network(spec).map(|name| (NameReference::StackOnHostNetwork, name.clone()));
+    let in_rules = spec.policy().placement.rules.iter().flat_map(|rule| rule.full_names(&spec.labels));
+    let all = in_rules.map(|name| (NameReference::Affinity, name)).chain(main).chain(stack);
+    all.filter(|_| !service.removed).map(|(kind, name)| (kind, key(&name), service.id))
 }
 
 fn key(name: &str) -> Arc<str> {

@@ -2,7 +2,7 @@
 
 use model::engine_api::service::ServiceSpec;
 use model::policy::group::{SHARE_LABEL, WITH_LABEL};
-use model::policy::placement::STRATEGY_LABEL;
+use model::policy::placement::{AFFINITY_LABEL, ANTI_AFFINITY_LABEL, STRATEGY_LABEL};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Groups and neighbours")]
@@ -18,13 +18,26 @@ pub struct PlacementFlags {
     /// Place tasks with reservations on the emptiest or the fullest node [default: the strategy of the cluster]
     #[arg(long, value_name = "spread|binpack")]
     pub strategy: Option<String>,
+
+    /// Run tasks near other services: a list of SERVICE[:NODE_LABEL][:prefer]. An empty value removes the rules
+    #[arg(long, value_name = "RULES")]
+    pub affinity: Option<String>,
+
+    /// Keep tasks away from other services or from each other, such as db:node.labels.zone
+    #[arg(long, value_name = "RULES")]
+    pub anti_affinity: Option<String>,
 }
 
 impl PlacementFlags {
     /// An empty value removes its label.
     pub fn apply(&self, spec: &mut ServiceSpec) {
-        let labels =
-            [(WITH_LABEL, &self.with), (SHARE_LABEL, &self.with_share), (STRATEGY_LABEL, &self.strategy)];
+        let labels = [
+            (WITH_LABEL, &self.with),
+            (SHARE_LABEL, &self.with_share),
+            (STRATEGY_LABEL, &self.strategy),
+            (AFFINITY_LABEL, &self.affinity),
+            (ANTI_AFFINITY_LABEL, &self.anti_affinity),
+        ];
         for (label, value) in labels {
             match value.as_deref() {
                 None => continue,

@@ -1,7 +1,7 @@
-//! Assigns tasks with local data: each slot runs on a node that has its data, or waits for this node.
+//! Selects the node of a task with local data: each slot runs on a node that has its data, or waits for this node.
 
 use model::object::task_error::{TaskCause, TaskError};
-use model::object::{LocalData, NodeId, NodeState, Service, ServiceSpec};
+use model::object::{LocalData, NodeId, NodeState, Service};
 use model::policy::data::WRITERS_LABEL;
 
 use super::PlacementState;
@@ -9,57 +9,17 @@ use super::copies::Exclusion;
 use super::data::{DataLocation, DataUsers, spec_with_data};
 use super::explain::no_suitable_node;
 use super::filter::explain_failure;
-use super::groups::QueuedTask;
 use super::index::NodeRanking;
 use super::nodes::NodeIndex;
-use super::turn::{GroupPlacement, report_reason};
+use super::spread::SpreadTree;
+use super::turn::GroupPlacement;
 use crate::store::Tables;
 
 /// Maximum number of nodes for which a waiting task explains why it cannot use their copies.
 const EXCLUSIONS_MAX: usize = 3;
 
 impl PlacementState {
-    /// Assigns the tasks of a group one by one, because each slot can have its data on another node. Returns the tasks
-    /// that still wait, and the reason why the last of them waits.
-    pub(super) fn place_with_data(
-        &mut self,
-        turn: &mut GroupPlacement<'_>,
-        spec: &ServiceSpec,
-        tables: &Tables,
-    ) -> (Vec<QueuedTask>, TaskError) {
-        let Some(service) = self.groups.get(turn.group).and_then(|group| tables.services.get(group.key.0))
-        else {
-            return (turn.queue.clone().copied().collect(), TaskError::default());
-        };
-        let has_tasks = self.services.get(turn.service).is_some_and(|service| !service.counts.is_empty());
-        // For the first task of a service, the shared ranking is valid. Most services with data only have one task.
-        let mut ranking = match turn.failures.is_empty() && !has_tasks && turn.queue.len() == 1 {
-            true => self.rankings.take((turn.needs.number, None), &turn.view_of_all(&self.nodes)).0,
-            false => NodeRanking::new(&turn.view(&self.nodes, &self.services)),
-        };
-        let (mut left, mut reason) = (Vec::new(), TaskError::default());
-        for waiting in turn.queue.clone().copied() {
-            let location =
-                self.data.locate(tables, (service, spec), &self.groups[turn.group].members, waiting.slot);
-            match self.best_node(turn, &mut ranking, &location) {
-                Some(node) => {
-                    self.assign(turn, waiting, node);
-                    ranking.update(&turn.view(&self.nodes, &self.services), node);
-                }
-                None => {
-                    reason = self.waiting_reason(turn, &ranking, tables, &location);
-                    report_reason(tables, waiting.task, &reason, turn.placed);
-                    left.push(waiting);
-                }
-            }
-        }
-        // Count the new tasks in the shared ranking, which shows whether waiting tasks may fit again.
-        let (all, _) = self.rankings.take((turn.needs.number, None), &turn.view_of_all(&self.nodes));
-        self.rankings.put((turn.needs.number, None), all);
-        (left, reason)
-    }
-
-    fn best_node(
+    pub(super) fn best_node(
         &self,
         turn: &GroupPlacement<'_>,
         ranking: &mut NodeRanking,
@@ -76,15 +36,18 @@ impl PlacementState {
             DataLocation::Anywhere { excluded } => {
                 let excluded: Vec<_> = excluded.keys().filter_map(|node| self.nodes.number(*node)).collect();
                 excluded.iter().for_each(|node| ranking.hide(self.nodes.entry(*node).position));
-                let best = ranking.best().map(|position| self.nodes.order()[position]);
                 let view = turn.view(&self.nodes, &self.services);
+                let best = match turn.needs.spread_over.is_empty() {
+                    true => ranking.best(),
+                    false => SpreadTree::new(&view, ranking).choose(),
+                };
                 excluded.into_iter().for_each(|node| ranking.update(&view, node));
-                best
+                best.map(|position| self.nodes.order()[position])
             }
         }
     }
 
-    fn waiting_reason(
+    pub(super) fn waiting_reason(
         &self,
         turn: &GroupPlacement<'_>,
         ranking: &NodeRanking,
@@ -128,6 +91,7 @@ impl PlacementState {
         let failure = found.and_then(|(index, entry)| {
             let tasks = self.tasks_of_service(turn.service, index);
             explain_failure(&turn.needs, entry, entry.node.as_ref()?, tasks)
+                .or_else(|| turn.affinity.explain_failure(index))
         });
         let reason =
             failure.map_or("node was removed from the cluster".into(), |failure| failure.to_string());

@@ -4,6 +4,7 @@ use model::object::task_error::{TaskCause, TaskError};
 use model::object::{NodeId, Service};
 
 use super::PlacementState;
+use super::affinity::NodeAffinity;
 use super::filter::{self, FilterFailure, NodeFilter};
 use super::index::NodeRanking;
 use super::needs::Needs;
@@ -40,13 +41,15 @@ pub fn explain(
     };
     let Some(spec) = service.spec_at(spec) else { return Vec::new() };
     let needs = Needs::with_members(tables, spec, &tables.current_members(service));
+    let affinity = NodeAffinity::of(tables, placement, service);
     let number = placement.service_number(service.id);
     let nodes = tables.nodes.iter().filter_map(|node| {
         let (index, entry) = placement.nodes.find(node.id)?;
         let tasks = number.map_or(0, |number| placement.tasks_of_service(number, index));
         Some(NodeSuitability {
             node: node.id,
-            failure: filter::explain_failure(&needs, entry, node, tasks),
+            failure: filter::explain_failure(&needs, entry, node, tasks)
+                .or_else(|| affinity.explain_failure(index)),
             free_nano_cpus: entry.free_nano_cpus(),
             free_memory_bytes: entry.free_memory_bytes(),
         })
@@ -91,6 +94,7 @@ pub fn describe_rejection(filter: NodeFilter, nodes: u32) -> String {
         NodeFilter::Platform => format!("unsupported platform on {nodes}"),
         NodeFilter::HostPorts => format!("host-mode port already in use on {nodes}"),
         NodeFilter::ReplicasPerNode => "max replicas per node limit exceed".into(),
+        NodeFilter::Affinity => format!("affinity rules not satisfied on {nodes}"),
         NodeFilter::Volumes => format!("cannot fulfill requested CSI volume mounts on {nodes}"),
     }
 }

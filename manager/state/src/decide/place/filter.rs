@@ -27,10 +27,12 @@ pub enum NodeFilter {
     HostPorts,
     ReplicasPerNode,
     Volumes,
+    /// Checked by `affinity`.
+    Affinity,
 }
 
 impl NodeFilter {
-    pub const ALL: [NodeFilter; 11] = [
+    pub const ALL: [NodeFilter; 12] = [
         NodeFilter::Ready,
         NodeFilter::Runtime,
         NodeFilter::Level,
@@ -42,6 +44,7 @@ impl NodeFilter {
         NodeFilter::HostPorts,
         NodeFilter::ReplicasPerNode,
         NodeFilter::Volumes,
+        NodeFilter::Affinity,
     ];
 
     /// Returns the name of the filter in the API.
@@ -58,6 +61,7 @@ impl NodeFilter {
             NodeFilter::HostPorts => "host-ports",
             NodeFilter::ReplicasPerNode => "replicas-per-node",
             NodeFilter::Volumes => "cluster-volumes",
+            NodeFilter::Affinity => "affinity",
         }
     }
 }
@@ -83,6 +87,7 @@ impl fmt::Display for FilterFailure {
             NodeFilter::HostPorts => "host-mode port already in use",
             NodeFilter::ReplicasPerNode => "max replicas per node limit exceed",
             NodeFilter::Volumes => "cannot fulfill requested CSI volume mounts",
+            NodeFilter::Affinity => "affinity rule not satisfied",
         };
         write!(f, "{what}: {}", self.detail)
     }
@@ -198,6 +203,7 @@ pub fn explain_failure(
         | NodeFilter::Packages
         | NodeFilter::Constraints
         | NodeFilter::Platform
+        | NodeFilter::Affinity
         | NodeFilter::Volumes => failure_detail(filter, needs, node),
     };
     Some(FilterFailure { filter, detail })
@@ -233,7 +239,10 @@ pub fn failure_detail(filter: NodeFilter, needs: &Needs, node: &Node) -> String 
             platform.map_or("unknown".into(), |found| format!("{}/{}", found.os, found.architecture))
         }
         NodeFilter::Volumes => "cluster volumes are not supported".into(),
-        NodeFilter::Resources | NodeFilter::HostPorts | NodeFilter::ReplicasPerNode => String::new(),
+        NodeFilter::Resources
+        | NodeFilter::HostPorts
+        | NodeFilter::Affinity
+        | NodeFilter::ReplicasPerNode => String::new(),
     }
 }
 

@@ -23,6 +23,8 @@ pub struct ServiceEntry {
     pub id: ServiceId,
     /// Number of tasks of this service that are assigned to each node and are not about to stop.
     pub counts: BTreeMap<NodeIndex, u32>,
+    /// Like `counts`, for the tasks that are about to stop.
+    pub leaving: BTreeMap<NodeIndex, u32>,
     /// Spec version and index of each task group of this service. A list is sufficient, because there are only a few.
     pub groups: Vec<(u64, usize)>,
     /// Number of existing groups of this service, including detached groups whose requirements were outdated.
@@ -31,7 +33,7 @@ pub struct ServiceEntry {
 
 impl ServiceEntry {
     pub fn new(id: ServiceId) -> Self {
-        Self { id, counts: BTreeMap::new(), groups: Vec::new(), groups_alive: 0 }
+        Self { id, counts: BTreeMap::new(), leaving: BTreeMap::new(), groups: Vec::new(), groups_alive: 0 }
     }
 }
 
@@ -54,6 +56,8 @@ pub struct TaskGroup {
     pub tasks: u32,
     /// The group is in the list of groups to check in the next pass.
     pub is_due: bool,
+    /// The waiting tasks depend on where other tasks run, so they are checked again after every change.
+    pub depends_on_tasks: bool,
     pub queue: TaskQueue,
     /// Why the tasks in the queue wait, as last reported.
     pub reason: TaskError,

@@ -6,11 +6,13 @@ use std::sync::Arc;
 
 use model::object::{Node, Service, Task, TaskId, TaskSlot, TaskState};
 
+use super::affinity::NodeAffinity;
 use super::data::{DataLocation, DataUsers};
 use super::filter::{first_failure, static_failure};
 use super::needs::Needs;
 use super::nodes::NodeEntry;
-use super::{TaskPlacement, has_data};
+use super::relations::relations_of;
+use super::{PlacementState, TaskPlacement, has_data};
 use crate::store::Tables;
 
 /// Returns the placement of `new` on the node of `old`, or `None` if it does not even fit there without `old`.
@@ -30,7 +32,21 @@ pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -
         first_failure(&needs, static_failure(&needs, node), &entry, replicas).is_none().then_some(entry)
     };
     let entry = fit_without(Some(old.id)).filter(|_| fit_without(None).is_none())?;
-    Some(TaskPlacement { task: new.id, node: node.id, granted: entry.grants(&needs) })
+    meets_relations(tables, service, old).then(|| TaskPlacement {
+        task: new.id,
+        node: node.id,
+        granted: entry.grants(&needs),
+    })
+}
+
+fn meets_relations(tables: &Tables, service: &Service, old: &Task) -> bool {
+    if relations_of(tables, service).is_empty() {
+        return true;
+    }
+    let placement = PlacementState::new(tables);
+    let mut affinity = NodeAffinity::of(tables, &placement, service);
+    affinity.count_predecessor(&placement.nodes, old, -1);
+    old.node.and_then(|node| placement.nodes.number(node)).is_some_and(|node| affinity.permits(node))
 }
 
 /// Returns the load of a node, and the number of its tasks that belong to the service.

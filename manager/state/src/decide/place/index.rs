@@ -6,10 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use super::affinity::NodeAffinity;
 use super::filter::{self, NodeFilter};
 use super::needs::Needs;
 use super::nodes::{NodeIndex, NodeTable, NodeTableVersion};
 use super::rank::{NodeRank, Tournament};
+use super::relations::RelationStrength::{Implied, Preferred};
 
 /// Maximum total number of entries in the sorted node lists that the scheduler keeps for its next decision. An
 /// entry uses about 40 bytes.
@@ -26,6 +28,8 @@ pub struct RankingInput<'a> {
     /// Nodes on which tasks of the same service and spec version have recently failed often, with the number of
     /// failures. `None` for a ranking that several services share.
     pub failures: Option<&'a BTreeMap<NodeIndex, usize>>,
+    /// A ranking with relations to other services must not be cached.
+    pub affinity: Option<&'a NodeAffinity>,
 }
 
 #[derive(Clone, Debug)]
@@ -170,7 +174,15 @@ fn evaluate(
             }
         }
     });
-    (verdict, rank)
+    match view.affinity.zip(rank) {
+        None => (verdict, rank),
+        Some((affinity, _)) if !affinity.permits(node) => (Some(NodeFilter::Affinity), None),
+        Some((affinity, rank)) => {
+            let [preferred, implied] =
+                [Preferred, Implied].map(|strength| affinity.count_unmet(node, strength));
+            (None, Some(rank.with_unmet_preferences(preferred, implied)))
+        }
+    }
 }
 
 /// Key of a cached node ranking: the ID of the task requirements, and the index of the service. The service is `None`

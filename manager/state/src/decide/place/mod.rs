@@ -7,8 +7,10 @@
 //! - `needs`: what a task requires. `nodes`: free resources of each node. `groups`: waiting tasks.
 //! - `filter`: whether a node can run a task. `rank`: how good a node is. `index`: cached results of both, for all
 //!   nodes. `spread`: spreads tasks over labels. `packing`: fills nodes instead.
-//! - `data`: which nodes have the volumes and folders of a task. `copies`: the copies of one of them. `bound`: assigns
-//!   the tasks that need them. `task_data`: the data of a task that has a node.
+//! - `data`: which nodes have the volumes and folders of a task. `copies`: the copies of one of them. `bound`: selects
+//!   one of these nodes. `task_data`: the data of a task that has a node.
+//! - `relations`: which services are placed near to or apart from each other. `affinity`: which nodes permit this.
+//! - `turn`: assigns many equal tasks. `one_by_one`: assigns tasks with data or relations.
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
 //!   `shortage`: with which smaller reservation waiting tasks would fit. `forecast`: whether new tasks would fit.
 //! - `in_place`: a task that only fits instead of its predecessor.
@@ -16,6 +18,7 @@
 //!
 //! Not here: how many tasks a service has (`mode`), and when a task is replaced (`restart`, `update`).
 
+mod affinity;
 mod bound;
 mod copies;
 mod data;
@@ -29,8 +32,10 @@ mod in_place;
 mod index;
 mod needs;
 mod nodes;
+mod one_by_one;
 mod packing;
 mod rank;
+mod relations;
 mod reserved;
 mod shortage;
 mod spare;
@@ -52,6 +57,7 @@ pub use fits::{fits, unsuitable_tasks};
 pub use forecast::could_run;
 pub use in_place::{in_place_of, waits_for_place};
 pub use packing::default_strategy;
+pub use relations::{NodeLocation, service_of_rule};
 pub use reserved::ReservationSums;
 pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
 pub use spare::{StrandedTasks, worst_failure};
@@ -96,13 +102,7 @@ pub fn place(tables: &Tables, placement: &mut PlacementState, now: Timestamp) ->
     placement.failures.sweep(now);
     placement.look_at_nodes();
     placement.place_pinned(tables, &mut placed);
-    let mut due = std::mem::take(&mut placement.due);
-    due.sort_unstable();
-    for (key, group) in due {
-        if placement.is_due(key, group) {
-            placement.place_group(group, tables, now, &mut placed);
-        }
-    }
+    placement.place_due(tables, now, &mut placed);
     placement.checked_nodes = placement.nodes.seen();
     placed
 }

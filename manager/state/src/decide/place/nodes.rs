@@ -304,6 +304,11 @@ impl NodeTable {
         &self.entries[index as usize]
     }
 
+    /// Returns the entries by their index, including unused ones.
+    pub fn entries(&self) -> &[NodeEntry] {
+        &self.entries
+    }
+
     pub fn entry_mut(&mut self, index: NodeIndex) -> &mut NodeEntry {
         &mut self.entries[index as usize]
     }

@@ -1,10 +1,11 @@
 //! Ranks nodes for a task, and finds the best of many nodes.
 
-/// Rank of a node for a task. Lower is better, and the first field that differs decides: recent failures, tasks of the
-/// service, all tasks. If several nodes have the best rank, `Tournament` selects the one with the lowest ID.
+/// Rank of a node for a task. Lower is better, and the first field that differs decides: recent failures, unmet
+/// preferences, tasks of the service, unmet implied preferences, and the load. The load is the number of all tasks, or
+/// the free share for bin packing. If several nodes have the best rank, `Tournament` selects the one with the lowest ID.
 ///
-/// The fields are packed into one number of 8, 28 and 28 bits, because the placement spends most of its time comparing
-/// ranks. Larger values are capped.
+/// The fields are packed into one number of 8, 6, 22, 6 and 22 bits, because the placement spends most of its time
+/// comparing ranks. Larger values are capped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeRank(u64);
 
@@ -12,8 +13,11 @@ pub struct NodeRank(u64);
 /// are ignored.
 pub const FAILURES_THAT_COUNT: usize = 5;
 
+/// Bits of a field together with the preferences before it.
 const BITS: u32 = 28;
-const FIELD_MAX: u32 = (1 << BITS) - 1;
+const FIELD_BITS: u32 = 22;
+const FIELD_MAX: u32 = (1 << FIELD_BITS) - 1;
+const PREFERENCES_MAX: usize = (1 << (BITS - FIELD_BITS)) - 1;
 /// Maximum number of failures in a rank. It is below the limit of 8 bits, so that no rank equals `NONE`.
 const FAILURES_MAX: usize = 254;
 
@@ -21,11 +25,16 @@ impl NodeRank {
     /// Rank of a node that cannot run the task, worse than all others.
     const NONE: Self = Self(u64::MAX);
 
-    pub fn new(recent_failures: usize, tasks_of_service: u32, tasks_total: u32) -> Self {
+    pub fn new(recent_failures: usize, tasks_of_service: u32, load: u32) -> Self {
         let failures =
             if recent_failures < FAILURES_THAT_COUNT { 0 } else { recent_failures.min(FAILURES_MAX) };
         let field = |tasks: u32| u64::from(tasks.min(FIELD_MAX));
-        Self((failures as u64) << (2 * BITS) | field(tasks_of_service) << BITS | field(tasks_total))
+        Self((failures as u64) << (2 * BITS) | field(tasks_of_service) << BITS | field(load))
+    }
+
+    pub fn with_unmet_preferences(self, preferred: usize, implied: usize) -> Self {
+        let field = |unmet: usize| (unmet.min(PREFERENCES_MAX) as u64) << FIELD_BITS;
+        Self(self.0 | field(preferred) << BITS | field(implied))
     }
 }
 

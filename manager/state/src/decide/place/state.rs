@@ -109,6 +109,7 @@ impl PlacementState {
     /// Updates the task groups of a service that was created or removed, or whose spec has changed.
     pub fn sync_service(&mut self, tables: &Tables, id: ServiceId) {
         self.data.sync_service(tables, id);
+        self.recheck_waiting(|group| group.depends_on_tasks || group.key.0 == id);
         let Some(entry) = self.service_numbers.get(&id).and_then(|number| self.services.get(*number)) else {
             return;
         };
@@ -218,8 +219,9 @@ impl PlacementState {
                     }
                 }
                 entry.load.add(group.needs.as_deref(), grants, is_wanted);
-                if is_wanted && let Some(service) = self.services.get_mut(group.service) {
-                    *service.counts.entry(node).or_default() += 1;
+                if let Some(service) = self.services.get_mut(group.service) {
+                    let counts = if is_wanted { &mut service.counts } else { &mut service.leaving };
+                    *counts.entry(node).or_default() += 1;
                 }
                 self.nodes.touch(NodeTouch { node, properties_changed: false });
             }
@@ -254,6 +256,8 @@ impl PlacementState {
                 if is_wanted {
                     let service = group.service;
                     self.uncount_of_service(service, node);
+                } else if let Some(service) = self.services.get_mut(group.service) {
+                    decrement(&mut service.leaving, &node);
                 }
             }
         }
@@ -295,8 +299,12 @@ impl PlacementState {
         grants
     }
 
-    pub(super) fn is_queued(&self, task: TaskId, group: usize) -> bool {
-        self.tasks.get(&task) == Some(&Counted { group, part: PlacementPhase::Queued })
+    /// Returns the group of a task that waits for any node.
+    pub(super) fn queue_of(&self, task: TaskId) -> Option<usize> {
+        self.tasks
+            .get(&task)
+            .filter(|counted| counted.part == PlacementPhase::Queued)
+            .map(|counted| counted.group)
     }
 
     /// Returns the group and the node of a task that waits for one specific node.
@@ -360,6 +368,7 @@ impl PlacementState {
             is_current: members.is_empty() && service.is_some_and(|service| service.current.number == spec),
             tasks: 0,
             is_due: false,
+            depends_on_tasks: false,
             queue: TaskQueue::default(),
             reason: Default::default(),
         });
@@ -405,8 +414,12 @@ impl PlacementState {
     /// Checks the waiting tasks with local data again in the next pass, because another node may have their data now.
     pub fn recheck_data(&mut self) {
         self.data.has_released = false;
+        self.recheck_waiting(|group| group.with_data.is_some());
+    }
+
+    pub(super) fn recheck_waiting(&mut self, is_affected: impl Fn(&TaskGroup) -> bool) {
         for number in self.waiting.values().flatten() {
-            let Some(group) = self.groups.get_mut(*number).filter(|group| group.with_data.is_some()) else {
+            let Some(group) = self.groups.get_mut(*number).filter(|group| is_affected(group)) else {
                 continue;
             };
             group.mark_due(*number, &mut self.due);

@@ -1,12 +1,13 @@
 //! One placement pass: selects the groups to check, and assigns their tasks to nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::TaskId;
 use model::object::task_error::TaskError;
 use model::time::Timestamp;
 use slab::Slab;
 
+use super::affinity::NodeAffinity;
 use super::explain::{cause_of, describe_rejection, no_suitable_node};
 use super::groups::{GroupKey, QueuedTask, ServiceEntry, SharedNeeds, TaskQueue};
 use super::index::{NodeRanking, RankingInput};
@@ -24,6 +25,7 @@ pub(super) struct GroupPlacement<'a> {
     /// Nodes on which the tasks of this group failed so often that other nodes are preferred, with the number of
     /// failures.
     pub failures: BTreeMap<NodeIndex, usize>,
+    pub affinity: NodeAffinity,
     pub queue: std::slice::Iter<'a, QueuedTask>,
     pub placed: &'a mut PlacementResult,
 }
@@ -41,10 +43,17 @@ impl PlacementState {
         if self.checked_nodes == self.nodes.seen() {
             return;
         }
+        self.recheck_waiting(|group| group.depends_on_tasks);
         for (number, groups) in &self.waiting {
             let first = groups.first().and_then(|group| self.groups.get(*group));
             let Some(needs) = first.and_then(|group| group.needs.clone()) else { continue };
-            let view = RankingInput { nodes: &self.nodes, needs: &needs, counts: None, failures: None };
+            let view = RankingInput {
+                nodes: &self.nodes,
+                needs: &needs,
+                counts: None,
+                failures: None,
+                affinity: None,
+            };
             let (ranking, opened) = self.rankings.take((*number, None), &view);
             self.rankings.put((*number, None), ranking);
             for number in groups.iter().filter(|_| opened) {
@@ -84,32 +93,48 @@ impl PlacementState {
         })
     }
 
-    pub(super) fn is_due(&self, key: GroupKey, number: usize) -> bool {
+    /// Assigns the tasks of the marked groups. A task can become placeable because another one has got a node.
+    pub(super) fn place_due(&mut self, tables: &Tables, now: Timestamp, placed: &mut PlacementResult) {
+        while !self.due.is_empty() {
+            let (mut due, assigned_before) = (std::mem::take(&mut self.due), placed.assigned.len());
+            due.sort_unstable();
+            if !placed.waiting.is_empty() {
+                // These groups report their reasons again.
+                let repeated: BTreeSet<_> = due.iter().map(|(_, group)| *group).collect();
+                placed
+                    .waiting
+                    .retain(|(task, _)| !self.queue_of(*task).is_some_and(|group| repeated.contains(&group)));
+            }
+            for (key, group) in due {
+                if self.is_due(key, group) {
+                    self.place_group(group, tables, now, placed);
+                }
+            }
+            if placed.assigned.len() > assigned_before {
+                self.recheck_waiting(|group| group.depends_on_tasks);
+            }
+        }
+    }
+
+    fn is_due(&self, key: GroupKey, number: usize) -> bool {
         self.groups.get(number).is_some_and(|group| group.is_due && group.key == key)
     }
 
-    pub(super) fn place_group(
-        &mut self,
-        number: usize,
-        tables: &Tables,
-        now: Timestamp,
-        placed: &mut PlacementResult,
-    ) {
+    fn place_group(&mut self, number: usize, tables: &Tables, now: Timestamp, placed: &mut PlacementResult) {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.is_due = false;
         let Some(needs) = group.needs.clone() else { return };
         let (service, key) = (group.service, group.key);
+        let Some(stored) = tables.services.get(key.0) else { return };
         // Only nodes know the anonymous volumes of an image, so a group can get data at any time.
         let of_members =
             tables.member_specs(&group.members).any(|(member, _)| has_anonymous_volumes(tables, member));
-        if let Some(found) =
-            tables.services.get(key.0).filter(|found| of_members || has_anonymous_volumes(tables, found))
-        {
-            group.with_data = found.spec_at(key.1).cloned();
+        if of_members || has_anonymous_volumes(tables, stored) {
+            group.with_data = stored.spec_at(key.1).cloned();
         }
-        let with_data = group.with_data.clone();
+        let has_data = group.with_data.is_some();
         let mut queue = std::mem::take(&mut group.queue);
-        queue.tidy(|task| self.is_queued(task, number));
+        queue.tidy(|task| self.queue_of(task) == Some(number));
         let many = self.failures.recent(key, now).filter(|(_, count)| *count >= FAILURES_THAT_COUNT);
         let failures = many.filter_map(|(node, count)| Some((self.nodes.number(node)?, count))).collect();
         let mut turn = GroupPlacement {
@@ -117,11 +142,13 @@ impl PlacementState {
             service,
             needs: needs.clone(),
             failures,
+            affinity: NodeAffinity::of(tables, self, stored),
             queue: queue.waiting.iter(),
             placed,
         };
-        if let Some(spec) = with_data {
-            let (left, reason) = self.place_with_data(&mut turn, &spec, tables);
+        self.groups[number].depends_on_tasks = !turn.affinity.is_empty();
+        if has_data || !turn.affinity.is_empty() {
+            let (left, reason) = self.place_one_by_one(&mut turn, stored, tables);
             return self.end_turn(
                 number,
                 needs.number,
@@ -261,12 +288,13 @@ impl PlacementState {
 impl GroupPlacement<'_> {
     /// Returns the inputs for the ranking that all services with these requirements share.
     pub fn view_of_all<'a>(&'a self, nodes: &'a NodeTable) -> RankingInput<'a> {
-        RankingInput { nodes, needs: &self.needs, counts: None, failures: None }
+        RankingInput { nodes, needs: &self.needs, counts: None, failures: None, affinity: None }
     }
 
     pub fn view<'a>(&'a self, nodes: &'a NodeTable, services: &'a Slab<ServiceEntry>) -> RankingInput<'a> {
         let counts = services.get(self.service).map(|service| &service.counts);
-        RankingInput { nodes, needs: &self.needs, counts, failures: Some(&self.failures) }
+        let affinity = Some(&self.affinity).filter(|affinity| !affinity.is_empty());
+        RankingInput { nodes, needs: &self.needs, counts, failures: Some(&self.failures), affinity }
     }
 }
 

@@ -194,7 +194,9 @@ pub(super) fn state(placement: &PlacementState, world: &PlacementWorld) -> Vec<S
             .filter_map(|(spec, group)| Some((spec, *group, placement.groups.get(*group)?)))
             .flat_map(|(spec, number, group)| {
                 let waiting = group.queue.waiting.iter().map(|waiting| waiting.task);
-                waiting.filter(move |task| placement.is_queued(*task, number)).map(|task| (*spec, task))
+                waiting
+                    .filter(move |task| placement.queue_of(*task) == Some(number))
+                    .map(|task| (*spec, task))
             })
             .collect();
         lines.push(format!("{:?} {counts:?} {waiting:?}", service.id));
