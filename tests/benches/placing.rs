@@ -19,7 +19,7 @@ use model::object::{
     Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task, TaskId,
     TaskSlot, TaskState,
 };
-use model::policy::placement::ANTI_AFFINITY_LABEL;
+use model::policy::placement::{ANTI_AFFINITY_LABEL, PRIORITY_LABEL};
 use model::random::{Random, SeededRandom};
 use model::time::Clock;
 
@@ -59,6 +59,8 @@ enum PlacementRequirements {
     Spread,
     /// No two tasks of a service run on the same node.
     AntiAffinity,
+    /// Reservations, and ten different priorities.
+    Priorities,
 }
 
 const fn shape(
@@ -79,7 +81,7 @@ const fn target(
     PlacementWorkload { is_target: true, ..shape(nodes, services, tasks_each, asks) }
 }
 
-const SHAPES: [PlacementWorkload; 16] = [
+const SHAPES: [PlacementWorkload; 17] = [
     PlacementWorkload { is_large: true, ..shape(10_000, 10_000, 100, PlacementRequirements::Reservations) },
     shape(100, 1, 10_000, PlacementRequirements::Nothing),
     shape(100, 10_000, 1, PlacementRequirements::Nothing),
@@ -91,6 +93,7 @@ const SHAPES: [PlacementWorkload; 16] = [
     shape(1_000, 100, 1_000, PlacementRequirements::Spread),
     shape(1_000, 100, 1_000, PlacementRequirements::AntiAffinity),
     shape(1_000, 10_000, 10, PlacementRequirements::AntiAffinity),
+    shape(1_000, 10_000, 10, PlacementRequirements::Priorities),
     shape(5_000, 100_000, 1, PlacementRequirements::Nothing),
     shape(5_000, 100_000, 1, PlacementRequirements::Constraint),
     shape(5_000, 1, 100_000, PlacementRequirements::Reservations),
@@ -148,6 +151,7 @@ impl PlacementWorkload {
             PlacementRequirements::ReservationsAndConstraint => ", with reservations and constraints",
             PlacementRequirements::Spread => ", spread over a label",
             PlacementRequirements::AntiAffinity => ", with anti-affinity",
+            PlacementRequirements::Priorities => ", with reservations and priorities",
         };
         format!("{} × {} tasks on {} nodes{asks}", self.services, self.tasks_each, self.nodes)
     }
@@ -200,7 +204,9 @@ impl PlacementWorkload {
         let reserved = &mut spec.task.resources.reservations;
         if matches!(
             self.requirements,
-            PlacementRequirements::Reservations | PlacementRequirements::ReservationsAndConstraint
+            PlacementRequirements::Reservations
+                | PlacementRequirements::Priorities
+                | PlacementRequirements::ReservationsAndConstraint
         ) {
             // Use reservations of several sizes, as in real clusters.
             reserved.nano_cpus = 1_000_000 * i64::try_from(1 + service % 4).expect("small number");
@@ -214,6 +220,9 @@ impl PlacementWorkload {
         }
         if self.requirements == PlacementRequirements::AntiAffinity {
             spec.labels.insert(ANTI_AFFINITY_LABEL.into(), spec.name.clone());
+        }
+        if self.requirements == PlacementRequirements::Priorities {
+            spec.labels.insert(PRIORITY_LABEL.into(), (service % 10).to_string());
         }
         if self.requirements == PlacementRequirements::Spread {
             spec.task.placement.spread_over = vec!["node.labels.zone".into()];

@@ -31,6 +31,13 @@ struct SearchFeature {
 const BASIC_ACTIONS: [&str; 2] = ["service {db|web}; DEPLOY", "{deploy|note}"];
 
 const FEATURES: &[SearchFeature] = &[
+    SearchFeature {
+        setup: "service batch cpus=30 replicas=7 swarm.priority=-1; service db cpus=20 swarm.priority={-5|0|5}",
+        actions: &[
+            "service urgent cpus=30 replicas={1|2} swarm.priority={-1|0}; DEPLOY",
+            "USER scale batch {0|12}",
+        ],
+    },
     // Required rules for `web` could leave no room for its new tasks, which is a condition of G6.
     SearchFeature {
         setup: "service web swarm.{affinity|anti-affinity}={db|web}{|:node.labels.zone}:prefer",

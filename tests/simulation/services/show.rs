@@ -42,6 +42,9 @@ pub fn tasks(world: &ServiceWorld, name: &str, history: bool) -> Vec<String> {
         if !task.status.error.is_empty() {
             line += &format!("  \"{}\"", task.status.error);
         }
+        if !task.stop_reason.is_empty() {
+            line += &format!("  ({})", task.stop_reason);
+        }
         lines.push(line);
     }
     if lines.is_empty() {

@@ -60,6 +60,9 @@ pub struct Task {
     pub milestones: TaskMilestones,
     #[serde(default, skip_serializing_if = "is_default")]
     pub group: Option<Box<GroupRole>>,
+    /// Why the managers have stopped the task, if the reason is not visible in its service or its node.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop_reason: TaskError,
 }
 
 impl Task {
@@ -85,6 +88,7 @@ impl Task {
             addresses: None,
             milestones: TaskMilestones::default(),
             group: None,
+            stop_reason: TaskError::default(),
         }
     }
 

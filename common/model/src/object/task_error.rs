@@ -27,6 +27,8 @@ pub enum TaskCause {
     WaitingForService,
     /// The task itself is ready, but a member of its group is not.
     WaitingForMember,
+    /// The task gets its node as soon as other tasks have stopped there.
+    WaitingForRoom,
     /// The task's data is on a node that cannot run the task now.
     WaitingForData,
     /// The task's node lacks the data, or has other or older data.
@@ -56,7 +58,8 @@ pub enum TaskCause {
 
 impl TaskCause {
     /// Every cause with the name that the API shows.
-    const NAMES: [(TaskCause, &'static str); 17] = [
+    const NAMES: [(TaskCause, &'static str); 18] = [
+        (TaskCause::WaitingForRoom, "waiting-for-room"),
         (TaskCause::WaitingForMember, "waiting-for-member"),
         (TaskCause::WaitingForService, "waiting-for-service"),
         (TaskCause::WaitingForData, "waiting-for-data"),

@@ -13,6 +13,7 @@ use crate::object::{AccessRole, FeatureLevel, ServiceSpec};
 pub const STRATEGY_LABEL: &str = "swarm.strategy";
 pub const AFFINITY_LABEL: &str = "swarm.placement.affinity";
 pub const ANTI_AFFINITY_LABEL: &str = "swarm.placement.anti-affinity";
+pub const PRIORITY_LABEL: &str = "swarm.priority";
 
 /// Maximum number of rules in one label. Longer lists are rejected.
 const RULES_MAX: usize = 16;
@@ -47,12 +48,24 @@ pub(super) const LABELS: &[Label] = &[
         help: "keeps tasks away from the nodes or zones that run other services, or the service itself",
         read: LabelReader::Whole(|policy, text| policy.placement.add_rules(AffinityKind::Apart, text)),
     },
+    Label {
+        name: PRIORITY_LABEL,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "a whole number, such as 100 or -1",
+        help: "lets tasks replace those with a lower priority if no node has room (default: 0; higher values need an admin)",
+        read: LabelReader::Whole(|policy, text| {
+            text.parse().map(|value| policy.placement.priority = value).is_ok()
+        }),
+    },
 ];
 
 #[derive(Debug, Default)]
 pub struct PlacementLabels {
     pub strategy: Option<PlacementStrategy>,
     pub rules: Vec<AffinityRule>,
+    pub priority: i32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

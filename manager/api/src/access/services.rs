@@ -97,6 +97,13 @@ fn check_grant(role: AccessRole, current: Option<&ServiceSpec>, next: &ServiceSp
 
 fn check_spec(tables: &Tables, current: Option<&ServiceSpec>, next: &ServiceSpec) -> Result<(), ApiError> {
     check_privileges(current, next)?;
+    let priority = |spec: &ServiceSpec| spec.policy().placement.priority;
+    if priority(next) > current.map_or(0, priority).max(0) {
+        return Err(forbidden(format!(
+            "raising the priority of service {} above 0 needs the role admin",
+            next.name
+        )));
+    }
     if let Some(PrivilegedSetting { field, reason }) =
         new_admin_setting(current.map(|current| &current.task), &next.task)
     {

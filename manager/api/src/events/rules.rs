@@ -148,6 +148,9 @@ fn of_task(before: Option<&Task>, after: Option<&Task>, tables: &Tables, at: Tim
     if !status.error.is_empty() {
         attributes.set("error", &status.error);
     }
+    if !shown.stop_reason.is_empty() {
+        attributes.set("reason", &shown.stop_reason);
+    }
     if let Some(code) = status.container.as_ref().and_then(|container| container.exit_code)
         && status.state.is_final()
     {

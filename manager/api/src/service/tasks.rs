@@ -82,6 +82,9 @@ fn shown(tables: &Tables, task: &Task, specs: &TaskSpecCache) -> ApiTask {
     shown.status.output = redact::output(specs.role, &shown.status.output);
     shown.networks_attachments = networks.collect();
     shown.group = ready_containers(tables, task);
+    if shown.status.err.is_empty() {
+        shown.status.err = task.stop_reason.to_string();
+    }
     if task.node.is_some()
         && let Some((data, node)) = place::awaited_data(tables, task)
     {

@@ -208,3 +208,25 @@ async fn members_count_as_users_of_the_networks_of_their_group() {
         }
     }
 }
+
+#[tokio::test]
+async fn only_admins_raise_a_priority_above_the_default() {
+    let fixture = RoleFixture::new();
+    fixture.admin("POST services/create", service("web", json!({}))).await;
+    let steps = [
+        (Operator, "-5", true),
+        (Operator, "1", false),
+        (Admin, "9", true),
+        (Operator, "9", true),
+        (Operator, "10", false),
+    ];
+    for (role, priority, is_allowed) in steps {
+        let mut spec = service("web", json!({}));
+        spec["Labels"] = json!({"swarm.priority": priority});
+        assert_eq!(
+            fixture.send(role, "POST services/web/update", &spec).await.is_ok(),
+            is_allowed,
+            "{priority}"
+        );
+    }
+}

@@ -92,6 +92,7 @@ impl TaskHold {
 /// Returns `true` if the task gets no node for a known reason, such as missing resources or a full subnet.
 pub(super) fn is_blocked(task: &Task) -> bool {
     TaskHold::before_assignment(task).is_some()
+        && task.status.error.cause() != Some(TaskCause::WaitingForRoom)
 }
 
 pub(super) fn waits_for_service(task: &Task) -> bool {

@@ -24,8 +24,8 @@ use super::place::{self, PlacementState};
 use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::{
-    attachment, deployment, enforce, group, newer_copies, reap, rebalance, rollout, slot, start_order,
-    update, volume_jobs, volumes,
+    attachment, deployment, enforce, group, newer_copies, reap, rebalance, restart, rollout, slot,
+    start_order, update, volume_jobs, volumes,
 };
 use crate::store::{ProposedChange, Tables};
 
@@ -409,6 +409,9 @@ impl Planner {
         // `place` has already counted the resources of the tasks that it assigned. Discard the list of edited tasks, so
         // that they are not counted again.
         pass.draft.take_unsynced();
+        for (victim, reason) in placed.preempted {
+            restart::preempt(pass, victim, reason);
+        }
     }
 
     /// Updates the resource usage per node with the tasks that have changed in the draft.

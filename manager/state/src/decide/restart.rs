@@ -14,7 +14,7 @@ use model::backoff::Backoff;
 use model::limits::RESTART_DELAY_RESET;
 use model::object::lifecycle::{RestartCondition, RestartPolicy};
 use model::object::task::{FailureSeries, RestartHistory};
-use model::object::{Task, TaskState};
+use model::object::{Task, TaskId, TaskState};
 use model::time::Timestamp;
 
 use super::context::ServiceContext;
@@ -104,6 +104,15 @@ pub(super) fn restart(
     pass.create(context, task.slot, beginning);
 }
 
+/// Stops a task in favour of one with a higher priority. Like a drain, this does not count as a failure.
+pub(super) fn preempt(pass: &mut PlanningPass, victim: TaskId, reason: String) {
+    let Some(task) = pass.tables().tasks.get(victim).cloned() else { return };
+    let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
+    pass.because(task.service, Some(victim), &reason);
+    pass.draft.edit_task(victim, |task| task.stop_reason = reason.into());
+    restart(pass, &mut ServiceContext::new(service), &task, RestartCause::Lost);
+}
+
 /// Returns `true` if the restart policy does not allow a replacement for this task, the newest of its slot.
 pub(super) fn is_over(context: &ServiceContext, task: &Task, now: Timestamp) -> bool {
     let policy = context.service.spec().task.restart.clone().unwrap_or_default();
@@ -187,7 +196,7 @@ fn pause(policy: &RestartPolicy, in_a_row: u32, ends_at_once: bool) -> Duration 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use model::object::{ServiceId, TaskId, TaskSlot};
+    use model::object::{ServiceId, TaskSlot};
     use proptest::prelude::*;
 
     const SECOND: Duration = Duration::from_secs(1);

@@ -2,7 +2,7 @@
 
 use model::engine_api::service::ServiceSpec;
 use model::policy::group::{SHARE_LABEL, WITH_LABEL};
-use model::policy::placement::{AFFINITY_LABEL, ANTI_AFFINITY_LABEL, STRATEGY_LABEL};
+use model::policy::placement::{AFFINITY_LABEL, ANTI_AFFINITY_LABEL, PRIORITY_LABEL, STRATEGY_LABEL};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Groups and neighbours")]
@@ -26,6 +26,10 @@ pub struct PlacementFlags {
     /// Keep tasks away from other services or from each other, such as db:node.labels.zone
     #[arg(long, value_name = "RULES")]
     pub anti_affinity: Option<String>,
+
+    /// Replace tasks with a lower priority if no node has room. Values above 0 need an admin [default: 0]
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    pub priority: Option<String>,
 }
 
 impl PlacementFlags {
@@ -37,6 +41,7 @@ impl PlacementFlags {
             (STRATEGY_LABEL, &self.strategy),
             (AFFINITY_LABEL, &self.affinity),
             (ANTI_AFFINITY_LABEL, &self.anti_affinity),
+            (PRIORITY_LABEL, &self.priority),
         ];
         for (label, value) in labels {
             match value.as_deref() {

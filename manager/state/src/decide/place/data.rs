@@ -31,6 +31,16 @@ pub enum DataLocation {
     Split { first: (LocalData, NodeId), second: (LocalData, NodeId) },
 }
 
+impl DataLocation {
+    pub fn permits(&self, node: NodeId) -> bool {
+        match self {
+            Self::Anywhere { excluded } => !excluded.contains_key(&node),
+            Self::OnNodes { nodes, .. } => nodes.contains(&node),
+            Self::Excluded { .. } | Self::Split { .. } => false,
+        }
+    }
+}
+
 /// Local data of all tasks that are assigned to a node and have not ended, including tasks on lost nodes.
 #[derive(Clone, Debug, Default)]
 pub struct DataUsers {

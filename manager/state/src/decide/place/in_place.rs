@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::object::{Node, Service, Task, TaskId, TaskSlot, TaskState};
 
 use super::affinity::NodeAffinity;
-use super::data::{DataLocation, DataUsers};
+use super::data::DataUsers;
 use super::filter::{first_failure, static_failure};
 use super::needs::Needs;
 use super::nodes::NodeEntry;
@@ -19,12 +19,12 @@ use crate::store::Tables;
 /// Also returns `None` if both fit, because the reason why `new` had to wait has just ended.
 pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -> Option<TaskPlacement> {
     let (node, spec) = (tables.nodes.get(old.node?)?, service.spec_at(new.spec)?);
-    if let (TaskSlot::Number(slot), true) = (new.slot, has_data(tables, service)) {
-        match DataUsers::of_services(tables).locate(tables, (service, spec), new.members(), slot) {
-            DataLocation::Anywhere { excluded } if !excluded.contains_key(&node.id) => {}
-            DataLocation::OnNodes { nodes, .. } if nodes.contains(&node.id) => {}
-            _ => return None,
-        }
+    if let (TaskSlot::Number(slot), true) = (new.slot, has_data(tables, service))
+        && !DataUsers::of_services(tables)
+            .locate(tables, (service, spec), new.members(), slot)
+            .permits(node.id)
+    {
+        return None;
     }
     let needs = Needs::with_members(tables, spec, new.members());
     let fit_without = |omitted| {

@@ -13,6 +13,7 @@
 //! - `turn`: assigns many equal tasks. `one_by_one`: assigns tasks with data or relations.
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
 //!   `shortage`: with which smaller reservation waiting tasks would fit. `forecast`: whether new tasks would fit.
+//! - `preempt`, `victims`: which tasks stop for a task with a higher priority.
 //! - `in_place`: a task that only fits instead of its predecessor.
 //! - `reserved`: the resources that tasks have reserved on a node, for users.
 //!
@@ -34,6 +35,7 @@ mod needs;
 mod nodes;
 mod one_by_one;
 mod packing;
+mod preempt;
 mod rank;
 mod relations;
 mod reserved;
@@ -43,6 +45,9 @@ mod spread;
 pub mod state;
 mod task_data;
 mod turn;
+mod victims;
+
+use std::collections::BTreeMap;
 
 use model::object::resources::GenericGrant;
 use model::object::task_error::TaskError;
@@ -75,6 +80,8 @@ pub struct PlacementResult {
     /// Tasks that wait, with the reason for `TaskStatus::error`. Tasks whose stored error is already correct are left
     /// out.
     pub waiting: Vec<(TaskId, TaskError)>,
+    /// Tasks that must stop in favour of a task with a higher priority, with the reason.
+    pub preempted: BTreeMap<TaskId, String>,
 }
 
 /// A waiting task, and the node to which it is assigned.
@@ -89,7 +96,7 @@ pub struct TaskPlacement {
 /// Assigns waiting tasks to nodes, as far as possible. The placement state immediately counts these tasks on their
 /// nodes. If the proposal with the assignments fails, `sync_task` corrects the counts.
 ///
-/// Tasks that may only run on one node come first. The others follow by service, spec version and slot.
+/// Tasks that may only run on one node come first. The others follow by priority, service, spec version and slot.
 pub fn place(tables: &Tables, placement: &mut PlacementState, now: Timestamp) -> PlacementResult {
     let mut placed = PlacementResult::default();
     if placement.data.has_released {
@@ -102,7 +109,9 @@ pub fn place(tables: &Tables, placement: &mut PlacementState, now: Timestamp) ->
     placement.failures.sweep(now);
     placement.look_at_nodes();
     placement.place_pinned(tables, &mut placed);
+    placement.renew_nominations();
     placement.place_due(tables, now, &mut placed);
+    placement.end_nominations();
     placement.checked_nodes = placement.nodes.seen();
     placed
 }

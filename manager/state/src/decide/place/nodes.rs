@@ -37,7 +37,7 @@ pub struct NodeEntry {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeLoad {
     /// Number of tasks that use resources of the node, including tasks that should stop.
-    held: u32,
+    pub held: u32,
     /// Number of tasks that are assigned to the node and are not about to stop.
     pub tasks: u32,
     pub reserved: ReservationSums,
@@ -159,6 +159,23 @@ impl NodeEntry {
         let cpus = share(self.free_nano_cpus(), needs.nano_cpus, self.nano_cpus);
         let memory = share(self.free_memory_bytes(), needs.memory_bytes, self.memory_bytes);
         u32::try_from(cpus + memory).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the sum of the shares of its reservations and ports that a task would lack, in millionths.
+    pub fn missing_share(&self, needs: &Needs) -> i128 {
+        let amounts = [
+            (needs.nano_cpus.into(), self.free_nano_cpus()),
+            (needs.memory_bytes.into(), self.free_memory_bytes()),
+        ];
+        let generic = needs
+            .generic
+            .iter()
+            .map(|(kind, request)| (request.amount().into(), self.free_generic(kind).into()));
+        let ports = needs.host_ports.iter().map(|port| (1, i128::from(!self.load.uses_port(port))));
+        let all = amounts.into_iter().chain(generic).chain(ports);
+        all.filter(|(wanted, _)| *wanted > 0)
+            .map(|(wanted, free): (i128, i128)| (wanted - free).max(0) * 1_000_000 / wanted)
+            .sum()
     }
 
     pub fn free_nano_cpus(&self) -> i128 {

@@ -9,6 +9,7 @@ use super::data::DataLocation;
 use super::groups::QueuedTask;
 use super::index::NodeRanking;
 use super::nodes::NodeIndex;
+use super::preempt::VictimsByNode;
 use super::turn::{GroupPlacement, report_reason};
 use crate::store::Tables;
 
@@ -22,23 +23,32 @@ impl PlacementState {
     ) -> (Vec<QueuedTask>, TaskError) {
         let mut ranking = self.first_ranking(turn);
         let (mut left, mut reason) = (Vec::new(), TaskError::default());
-        for waiting in turn.queue.clone().copied() {
+        let mut victims = VictimsByNode::new();
+        for waiting in turn.queue.clone().map(|waiting| QueuedTask { reason_reported: false, ..*waiting }) {
+            if self.queue_of(waiting.task).is_none() {
+                left.push(waiting); // an earlier round has found room for the task
+                continue;
+            }
             let group = &self.groups[turn.group];
             let location = match &group.with_data {
                 Some(spec) => self.data.locate(tables, (service, spec), &group.members, waiting.slot),
                 None => DataLocation::Anywhere { excluded: Default::default() },
             };
             self.count_predecessors(turn, &mut ranking, tables, waiting, -1);
-            let node = self.best_node(turn, &mut ranking, &location);
+            let mut node = self.best_node(turn, &mut ranking, &location);
             match node {
                 Some(node) => self.assign(turn, waiting, node),
                 None => {
-                    reason = self.waiting_reason(turn, &ranking, tables, &location);
+                    (node, reason) = match self.make_room(turn, tables, waiting, &location, &mut victims) {
+                        Some((node, reason)) => (Some(node), reason),
+                        None => (None, self.waiting_reason(turn, &ranking, tables, &location)),
+                    };
                     report_reason(tables, waiting.task, &reason, turn.placed);
                     left.push(waiting);
                 }
             }
             if let Some(node) = node {
+                victims.remove(&node);
                 let affected = turn.affinity.add_own_task(node);
                 self.rank_again(turn, &mut ranking, node, affected);
             }

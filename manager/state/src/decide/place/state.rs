@@ -18,6 +18,7 @@ use super::index::NodeRankings;
 use super::needs::Needs;
 use super::nodes::{NodeIndex, NodeTable, NodeTableVersion, NodeTouch, decrement};
 use super::packing::{default_strategy, packed_tasks};
+use super::preempt::Priorities;
 use crate::store::Tables;
 
 /// Node of each task, free resources of each node, and the tasks that wait for a node.
@@ -37,6 +38,7 @@ pub struct PlacementState {
     pub(super) rankings: NodeRankings,
     /// The strategy of services without their own.
     pub(super) strategy: PlacementStrategy,
+    pub(super) priorities: Priorities,
     /// Keys and indexes of the task groups to check in the next pass. Each group is listed at most once
     /// (`TaskGroup::is_due`). The index of a deleted group can be reused, so the key shows whether an entry still
     /// refers to the same group.
@@ -79,6 +81,7 @@ impl PlacementState {
         // order in which they are in memory, which is faster.
         let services = tables.services.iter().filter(|service| !service.removed);
         for service in services {
+            placement.priorities.sync_service(service.id, Some(service));
             placement.new_group(tables, (service.id, service.current.number), Some(service), &[]);
         }
         tables.tasks.iter().for_each(|task| placement.sync(tables, task));
@@ -109,7 +112,10 @@ impl PlacementState {
     /// Updates the task groups of a service that was created or removed, or whose spec has changed.
     pub fn sync_service(&mut self, tables: &Tables, id: ServiceId) {
         self.data.sync_service(tables, id);
-        self.recheck_waiting(|group| group.depends_on_tasks || group.key.0 == id);
+        let lowest = self.priorities.lowest();
+        self.priorities.sync_service(id, tables.services.get(id).map(|service| &**service));
+        let has_new_victims = self.priorities.lowest() < lowest;
+        self.recheck_waiting(|group| group.depends_on_tasks || group.key.0 == id || has_new_victims);
         let Some(entry) = self.service_numbers.get(&id).and_then(|number| self.services.get(*number)) else {
             return;
         };
@@ -297,6 +303,18 @@ impl PlacementState {
         let counted = Counted { group: number, part: PlacementPhase::Wanted(node) };
         self.count(task, counted, slot, grants.as_deref().unwrap_or_default());
         grants
+    }
+
+    /// Reverts `claim` for a task that is still in the queue of its group.
+    pub(super) fn unclaim(&mut self, task: TaskId) {
+        let Some(Counted { group, .. }) = self.tasks.get(&task).copied() else { return };
+        self.groups[group].tasks += 1;
+        self.uncount(task);
+        self.tasks.insert(task, Counted { group, part: PlacementPhase::Queued });
+    }
+
+    pub(super) fn counted_needs(&self, task: TaskId) -> Option<&Needs> {
+        self.groups.get(self.tasks.get(&task)?.group)?.needs.as_deref()
     }
 
     /// Returns the group of a task that waits for any node.

@@ -1,5 +1,6 @@
 //! One placement pass: selects the groups to check, and assigns their tasks to nodes.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::TaskId;
@@ -26,6 +27,8 @@ pub(super) struct GroupPlacement<'a> {
     /// failures.
     pub failures: BTreeMap<NodeIndex, usize>,
     pub affinity: NodeAffinity,
+    /// Tasks with a lower priority may have the resources that these tasks need.
+    pub may_preempt: bool,
     pub queue: std::slice::Iter<'a, QueuedTask>,
     pub placed: &'a mut PlacementResult,
 }
@@ -98,6 +101,7 @@ impl PlacementState {
         while !self.due.is_empty() {
             let (mut due, assigned_before) = (std::mem::take(&mut self.due), placed.assigned.len());
             due.sort_unstable();
+            due.sort_by_key(|((service, _), _)| Reverse(self.priorities.of(*service)));
             if !placed.waiting.is_empty() {
                 // These groups report their reasons again.
                 let repeated: BTreeSet<_> = due.iter().map(|(_, group)| *group).collect();
@@ -143,11 +147,17 @@ impl PlacementState {
             needs: needs.clone(),
             failures,
             affinity: NodeAffinity::of(tables, self, stored),
+            may_preempt: (needs.reserves() || !needs.host_ports.is_empty())
+                && self.priorities.of(key.0) > self.priorities.lowest(),
             queue: queue.waiting.iter(),
             placed,
         };
-        self.groups[number].depends_on_tasks = !turn.affinity.is_empty();
-        if has_data || !turn.affinity.is_empty() {
+        self.groups[number].depends_on_tasks = !turn.affinity.is_empty() || turn.may_preempt;
+        // In a later round of the same pass, the queue can contain tasks for which room is kept free.
+        let has_nominations = turn.may_preempt && !self.priorities.nominated.is_empty();
+        let are_equal = !has_data && turn.affinity.is_empty() && !has_nominations;
+        let reason = if are_equal { self.place_turn(&mut turn) } else { TaskError::default() };
+        if !are_equal || (turn.may_preempt && turn.queue.len() > 0) {
             let (left, reason) = self.place_one_by_one(&mut turn, stored, tables);
             return self.end_turn(
                 number,
@@ -156,7 +166,6 @@ impl PlacementState {
                 reason,
             );
         }
-        let reason = self.place_turn(&mut turn);
         let first_left = queue.waiting.len() - turn.queue.len();
         queue.waiting.drain(..first_left);
         let is_news = self.groups.get(number).is_some_and(|group| group.reason != reason);
