@@ -32,6 +32,7 @@ const PAGES: &[&str] = &[
     "rollouts",
     "jobs",
     "scaling",
+    "placement",
     "networking",
     "https",
     "secrets",
@@ -174,6 +175,11 @@ async fn jobs_commands_succeed() {
 #[tokio::test]
 async fn scaling_commands_succeed() {
     run_page("scaling").await;
+}
+
+#[tokio::test]
+async fn placement_commands_succeed() {
+    run_page("placement").await;
 }
 
 #[tokio::test]

@@ -42,6 +42,8 @@ pub enum Subject {
     Jobs,
     /// Scale services by their load, and stop idle ones
     Scaling,
+    /// Run containers in groups, and control where tasks run
+    Placement,
     /// Publish ports and connect services
     Networking,
     /// Give services domains with HTTPS
@@ -75,6 +77,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Rollouts) => page(include_str!("../../guide/rollouts.md")),
         Some(Subject::Jobs) => page(include_str!("../../guide/jobs.md")),
         Some(Subject::Scaling) => page(include_str!("../../guide/scaling.md")),
+        Some(Subject::Placement) => page(include_str!("../../guide/placement.md")),
         Some(Subject::Networking) => page(include_str!("../../guide/networking.md")),
         Some(Subject::Https) => page(include_str!("../../guide/https.md")),
         Some(Subject::Secrets) => page(include_str!("../../guide/secrets.md")),
