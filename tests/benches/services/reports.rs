@@ -10,7 +10,9 @@ use std::time::Duration;
 use common::clock::SystemClock;
 use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
+use harness::cluster::SOON;
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
+use harness::wait::wait_until;
 use manager::store::{ObjectWrite, ProposedChange};
 use model::limits::FRAME_BYTES_MAX;
 use model::object::service::{RuntimeKind, ServiceMode};
@@ -66,9 +68,11 @@ async fn measure_reports(managers: u64, agents: u64, time: Duration) -> anyhow::
         });
     }
     // Wait until every node has connected and reported once. Reports from before that do not count.
-    while written.load(Ordering::Relaxed) < agents * TASKS_EACH {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    let check = async || match written.load(Ordering::Relaxed) {
+        count if count < agents * TASKS_EACH => Err(format!("{count} reports")),
+        _ => Ok(()),
+    };
+    wait_until("all nodes have reported", SOON, check).await?;
     let (start, before) = (now(), written.load(Ordering::Relaxed));
     tokio::time::sleep(time).await;
     let rate = (written.load(Ordering::Relaxed) - before) as f64 / now().since(start).as_secs_f64();
