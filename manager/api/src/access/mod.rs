@@ -9,6 +9,7 @@
 mod author;
 pub(crate) mod caller;
 pub(crate) mod control;
+pub(crate) mod groups;
 mod networks;
 mod payloads;
 pub(crate) mod privileges;

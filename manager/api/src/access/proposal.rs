@@ -19,7 +19,7 @@ use super::author::record_author;
 use super::control::{check_sides, record_control, record_revision};
 use super::privileges::{forbidden, is_limited};
 use super::registries::authorize_registry;
-use super::{networks, payloads, services, volumes};
+use super::{groups, networks, payloads, services, volumes};
 use crate::http::error::ApiError;
 
 /// The client on whose behalf a proposal is written.
@@ -42,6 +42,7 @@ pub fn admit(
     check_sides(proposer.role, tables, changes)?;
     record_revision(tables, changes);
     record_author(&proposer.author, tables, changes);
+    groups::share_privileges(tables, changes);
     volumes::claim(proposer.role, tables, changes)
 }
 

@@ -74,7 +74,7 @@ pub fn deploy(
     }
     draft.resolve_conflicts(&content.services);
     for spec in &content.services {
-        let planned = draft.service(spec.clone()).and_then(|()| draft.check_writers(spec));
+        let planned = draft.service(spec.clone(), &content.services).and_then(|()| draft.check_writers(spec));
         let planned = planned.and_then(|()| draft.check_renamed_changes(spec));
         draft.note("service", &spec.name, planned);
     }

@@ -10,12 +10,14 @@ use model::object::volume::local_data;
 use model::object::{LocalData, Payload, ServiceSpec};
 use model::policy::stack::project_path_of_config;
 
-use crate::access::privileges::is_privileged;
+use crate::access::groups::is_in_privileged_group;
 use crate::http::error::ApiError;
 
 /// Gives a service with privileged settings project folders that no task of an operator can have changed.
-pub fn separate_privileged_folders(spec: &mut ServiceSpec) {
-    if !is_privileged(&spec.task) {
+pub fn separate_privileged_folders(spec: &mut ServiceSpec, stack: &[ServiceSpec]) {
+    let has_folders =
+        spec.task.container.mounts.iter().any(|mount| ProjectFolderName::of_mount(mount).is_some());
+    if !has_folders || !is_in_privileged_group(spec, stack) {
         return;
     }
     for mount in &mut spec.task.container.mounts {

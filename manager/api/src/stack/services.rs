@@ -29,14 +29,14 @@ pub const AUTH_CHANGED: &str = "RegistryAuth changed";
 
 impl StackDraft<'_> {
     /// Adds the change that creates a service, or that updates it if its spec is different.
-    pub fn service(&mut self, mut spec: ServiceSpec) -> Result<(), ApiError> {
+    pub fn service(&mut self, mut spec: ServiceSpec, stack: &[ServiceSpec]) -> Result<(), ApiError> {
         let name = spec.name.clone();
         let current = self.before.service_by_name(&name).cloned();
         if let Some(current) = &current {
             check_member(&object_label("service", &name), &current.spec().labels, self.stack)?;
             keep_settings(&mut spec, current.spec());
         }
-        project::separate_privileged_folders(&mut spec);
+        project::separate_privileged_folders(&mut spec, stack);
         project::check_changes_are_kept(self.before, &spec)?;
         let before = current.as_ref().map(|current| &current.spec().task);
         self.set_references(&mut spec.task, before);

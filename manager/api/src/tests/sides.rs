@@ -230,3 +230,19 @@ async fn only_admins_raise_a_priority_above_the_default() {
         );
     }
 }
+
+#[tokio::test]
+async fn all_volumes_of_a_privileged_group_belong_to_admins() {
+    let with_volume = json!({"Mounts": volume("hooks")});
+    let (main, helper) =
+        (service("main", json!({"Privileged": true})), member("helper", with_volume.clone()));
+    for order in [[&main, &helper], [&helper, &main]] {
+        let fixture = RoleFixture::new();
+        for spec in order {
+            fixture.admin("POST services/create", spec.clone()).await;
+        }
+        let thief = service("thief", with_volume.clone());
+        let refused = refusal(&fixture, Operator, "POST services/create", thief).await;
+        assert!(refused.contains("volume hooks belongs to"), "{refused}");
+    }
+}
