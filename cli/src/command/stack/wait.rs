@@ -2,6 +2,7 @@
 //!
 //! Not here: when the wait for a single service ends (`service::convergence_check`).
 
+use std::collections::BTreeSet;
 use std::io::Stderr;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use model::engine_api::problem::ServiceState;
 use model::engine_api::service::Service;
 use model::engine_api::stack::StackResult;
 use model::object::service::UpdateState;
+use model::policy::group::main_service_name;
 
 use crate::client::ApiClient;
 use crate::command::service::convergence_check::{ConvergenceCheck, ConvergenceFailure, ServiceObservation};
@@ -115,6 +117,8 @@ struct StackWait<'a> {
     services: Vec<AwaitedService>,
     /// Services that have converged. The managers may roll them back if another service is rolled back.
     converged: Vec<AwaitedService>,
+    /// Main services of the groups in which one service waits for a user. The others cannot converge either.
+    halted_groups: BTreeSet<String>,
     polling: StatePolling,
     display: ProgressDisplay<Stderr>,
     failures: Vec<(Service, ConvergenceFailure)>,
@@ -137,6 +141,7 @@ impl<'a> StackWait<'a> {
             stack,
             services,
             converged: Vec::new(),
+            halted_groups: BTreeSet::new(),
             polling: StatePolling::new(flags.timeout()),
             display,
             failures: Vec::new(),
@@ -201,7 +206,16 @@ impl<'a> StackWait<'a> {
             self.show(&awaited.name, state);
         }
         awaited.reported_reason = new_reason.unwrap_or(awaited.reported_reason);
+        let labels = observed.service.spec.labels.clone().into();
+        let group = main_service_name(&labels).unwrap_or_else(|| awaited.name.clone());
+        if result.is_some() && !seen.has_converged() {
+            self.halted_groups.insert(group.clone());
+        }
         match result {
+            None if self.halted_groups.contains(&group) => {
+                self.show(&awaited.name, awaited.state);
+                false
+            }
             None => {
                 let is_busy = matches!(seen.verdict.state, ServiceState::Starting | ServiceState::Updating);
                 let is_progressing = is_busy && !waits_for_service(seen);

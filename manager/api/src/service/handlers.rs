@@ -19,6 +19,7 @@ use model::object::registry::registry_of;
 use model::object::scaling::{replicas, set_scaled_replicas};
 use model::object::sensitive::Sensitive;
 use model::object::{AccessRole, Service, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
+use model::policy::group::main_service_name;
 use model::random::SystemRandom;
 use model::time::Timestamp;
 
@@ -162,8 +163,12 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
                 None => stored_registry_auth(&service, auth_from, &task.container.image)?,
             };
         }
+        let is_rollback = !matches!(wanted, RequestedSpec::New(_));
         let updated = rules::update(tables, &service, read_at, wanted, control.now());
-        let changes = vec![updated.map_err(ApiError::with_code)?];
+        let mut changes = vec![updated.map_err(ApiError::with_code)?];
+        if is_rollback {
+            changes.extend(rules::abort_members(tables, &service, control.now())?);
+        }
         seen = Some(version);
         let about_data = rules::data_warnings(tables, &changes[0]);
         let notes = [
@@ -191,7 +196,13 @@ async fn forecast(context: &ApiContext, service: String) -> Option<String> {
     let tables = context.control().ok()?.local_tables();
     let forecast = context.compute(move || {
         let service = lookup::service(&tables, &service).ok()?;
-        Some(format!("service {}: {}", service.name(), FreeResources::default().forecast(&tables, &service)?))
+        let missing_main =
+            main_service_name(&service.spec().labels).filter(|main| tables.service_by_name(main).is_none());
+        let warning = match missing_main {
+            Some(main) => format!("it has no tasks until its main service {main} exists"),
+            None => FreeResources::default().forecast(&tables, &service)?,
+        };
+        Some(format!("service {}: {warning}", service.name()))
     });
     forecast.await.ok()?
 }
@@ -209,7 +220,8 @@ pub(crate) async fn rebalance(context: &ApiContext, call: ApiCall) -> ApiResult 
     let name = &call.name;
     let control = context.control()?;
     change(&*control, &call.caller, |tables| {
-        Ok((vec![rules::rebalance(&*lookup::service(tables, name)?)], ()))
+        let service = lookup::service(tables, name)?;
+        Ok((vec![rules::rebalance(tables.main_service(service.spec()).unwrap_or(&service))], ()))
     })
     .await?;
     Ok(response::empty_ok())

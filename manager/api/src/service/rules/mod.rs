@@ -47,6 +47,8 @@ use model::wire::codec::encoded_bytes;
 use crate::access::redact;
 use crate::http::error::ApiError;
 pub use interruption::interruption_warning;
+
+pub use group::abort_members;
 pub(crate) use name::check as check_name;
 pub use name::random_name;
 pub(crate) use references::{NODE_NETWORKS, resolve as resolve_references};

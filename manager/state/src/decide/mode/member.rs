@@ -16,7 +16,7 @@ use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, StartCondition, WakeTarget, mark_assigned};
 use crate::decide::place::TaskPlacement;
 use crate::decide::restart::{RestartCause, successor};
-use crate::decide::{failure, group, reap, slot};
+use crate::decide::{failure, group, reap, rollout, slot};
 
 pub(super) struct Member;
 
@@ -121,9 +121,22 @@ fn restart(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task, m
     if context.phase().is_updating() {
         failure::note_failure(pass, context, task);
     }
+    note_end_in_rollout(pass, task, main);
     pass.stop(task.id);
     if let Some(next) = next {
         let start = StartCondition::NotBefore(next.start_at);
         create(pass, context, main, NewTask { spec: task.spec, start, restarts: next.restarts });
+    }
+}
+
+/// For the gates of a rollout, the end of a member counts like the end of its main task.
+fn note_end_in_rollout(pass: &mut PlanningPass, task: &Task, main: &Task) {
+    let of_main = pass.tables().services.get(main.service).cloned().map(ServiceContext::new);
+    if let Some(mut context) = of_main.filter(|context| context.phase().is_canary()) {
+        rollout::note_end(
+            pass,
+            &mut context,
+            &Task { id: task.id, status: task.status.clone(), ..main.clone() },
+        );
     }
 }
