@@ -174,6 +174,7 @@ fn setting_of_main(spec: &ServiceSpec) -> Option<String> {
     label.map(|label| format!("the label {label}")).or_else(|| {
         first_setting(&[
             (!placement.spread_over.is_empty(), "placement preferences"),
+            (spec.mode.is_global() && !placement.constraints.is_empty(), "constraints in the mode global"),
             (placement.replicas_max_per_node > 0, "a limit of replicas per node"),
             (!spec.task.resources.reservations.generic.is_empty(), "generic resources"),
             (!policy.fixed_addresses.is_empty(), "a fixed address"),
