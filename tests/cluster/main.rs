@@ -39,6 +39,7 @@ mod observe;
 mod one_off;
 mod partition;
 mod port_forward;
+mod priorities;
 mod real_servers;
 mod redis_cluster;
 mod remote_containers;

@@ -78,7 +78,7 @@ async fn compose_files_of_known_projects_work_on_three_machines() {
     assert!(failed.is_empty(), "{failed:?}\n{}", machines.cluster.describe().await);
 }
 
-/// Returns the names and Compose files of the selected projects. `all` omits those that the README lists as rejected.
+/// Returns the names and Compose files of the selected projects. `all` omits those that the README lists as not checked.
 fn selected_projects() -> BTreeMap<String, Vec<PathBuf>> {
     let readme = std::fs::read_to_string(format!("{CORPUS}/README.md")).unwrap();
     let mut projects = BTreeMap::new();
@@ -91,7 +91,7 @@ fn selected_projects() -> BTreeMap<String, Vec<PathBuf>> {
         if is_full() { format!("{DEFAULT_PROJECTS},{FULL_PROJECTS}") } else { DEFAULT_PROJECTS.into() };
     let names = std::env::var("SWARM_CORPUS").unwrap_or(usual);
     if names == "all" {
-        projects.retain(|name, _| !readme.contains(&format!("\n| {name} | rejected |")));
+        projects.retain(|name, _| !readme.contains(&format!("\n| {name} | not checked |")));
         return projects;
     }
     names.split(',').map(|name| projects.remove_entry(name).expect("the corpus has the project")).collect()

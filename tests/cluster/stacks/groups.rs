@@ -17,7 +17,7 @@ const REDIS: &str = "/usr/bin/redis-server";
 const SERVERS: &str = r#"
 x-nginx: &nginx
   image: nginx:1
-  command: [sh, -c, 'mkdir -p /var/lib/nginx; printenv CONFIG >/tmp/conf; exec server -e stderr -c /tmp/conf']
+  command: [sh, -c, 'mkdir -p /var/lib/nginx; printf %s "$$CONFIG" >/tmp/conf; exec server -e stderr -c /tmp/conf']
   environment:
     CONFIG: >
       daemon off; user app; pid /tmp/pid; events {}

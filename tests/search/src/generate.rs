@@ -40,7 +40,7 @@ const FEATURES: &[SearchFeature] = &[
     },
     // Required rules for `web` could leave no room for its new tasks, which is a condition of G6.
     SearchFeature {
-        setup: "service web swarm.{affinity|anti-affinity}={db|web}{|:node.labels.zone}:prefer",
+        setup: "service web swarm.placement.{affinity|anti-affinity}={db|web}{|:node.labels.zone}:prefer",
         actions: &[
             "service cache swarm.placement.affinity={|db|web} swarm.placement.anti-affinity={|cache|batch} replicas={1|2}; DEPLOY",
         ],

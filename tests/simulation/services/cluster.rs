@@ -285,7 +285,8 @@ impl ServiceWorld {
                     || task.spec == service.current.number && task.meta.created_at > service.current.at;
                 is_new && (TaskState::Pending..=TaskState::Running).contains(&task.status.state)
             };
-            let waits = service.waiting.is_some();
+            // The tasks of a member can still be stopping after the removal of their main service.
+            let waits = service.waiting.is_some() && !service.spec().policy().group.is_member();
             assert!(
                 !waits || !tables.tasks_of_service(service.id).any(started),
                 "{} has started too early",

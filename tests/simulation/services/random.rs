@@ -316,7 +316,9 @@ impl RandomOperations {
             let under_way = service.update.as_ref().is_some_and(|update| update.state.is_in_progress());
             assert!(!under_way, "{} {:?}", service.name(), service.update);
             let is_rebalanced = service.rebalance_requests == service.rebalance_completed;
-            let is_moved = matches!(service.spec().mode, ServiceMode::Replicated { .. });
+            // The API passes a request for a member to its main service.
+            let is_moved = matches!(service.spec().mode, ServiceMode::Replicated { .. })
+                && model::policy::group::main_service_name(&service.spec().labels).is_none();
             assert!(is_rebalanced || !is_moved, "the rebalance of {} does not end", service.name());
             for task in tasks.iter().filter(|task| task.should_run() && !service.spec().mode.is_job()) {
                 let node = task.node.and_then(|node| tables.nodes.get(node)).map(|node| &**node);

@@ -32,7 +32,11 @@ impl FreeResources {
             // A job also completes if its tasks run one after the other.
             ServiceMode::Global | ServiceMode::GlobalJob | ServiceMode::ReplicatedJob { .. } => 1,
         };
-        self.forecast_tasks(tables, service, wanted, false)
+        let warning = self.forecast_tasks(tables, service, wanted, false)?;
+        Some(match service.spec().policy().placement.priority {
+            1.. => format!("{warning}. Tasks with a lower priority make room, if this helps"),
+            _ => warning,
+        })
     }
 
     /// Returns a warning if `wanted` further tasks of the service do not fit next to all current tasks.
