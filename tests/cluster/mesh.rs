@@ -2,9 +2,11 @@
 //! replaced. `changes` runs many clients during all kinds of changes, `options` tests labels for published ports, and
 //! `spread` checks how evenly requests are distributed and which client address the tasks see. `traffic` stops
 //! daemons and traffic processes. `scaling` scales services by their load, and `rollouts` tries new versions.
+//! `failing` lets one task respond with errors.
 
 mod changes;
 mod defaults;
+mod failing;
 pub(super) mod load;
 mod options;
 mod rollouts;

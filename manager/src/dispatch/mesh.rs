@@ -255,7 +255,8 @@ fn mesh_policy(service: &Service) -> MeshPolicy {
         (false, false) => ServiceTrust::OfAdmins,
     };
     let split = service.rollout.as_ref().and_then(|status| status.active_split());
-    MeshPolicy { split, trust, ..service.spec().policy().into() }
+    let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
+    MeshPolicy { split, trust, is_updating, ..service.spec().policy().into() }
 }
 
 /// Returns the published ports of a service that all nodes listen on.

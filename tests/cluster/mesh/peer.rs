@@ -4,7 +4,8 @@
 //! `mesh-peer serve PORT` responds to each request with the ID of its task and `$VERSION`, over HTTP and over UDP. It
 //! does not shut down gracefully: the stop signal ends it even during a response. With `$DEAF`, it accepts connections
 //! but never responds. With `$PROXY`, it requires a header of the PROXY protocol, and adds the client address from this
-//! header to its responses. With `$FAILS=20`, every 20th response has the status 500.
+//! header to its responses. With `$FAILS=20`, every 20th response has the status 500. After a request for `/break`,
+//! all further responses have it.
 //!
 //! `mesh-peer copy PORT` sends all data of each connection back. After the end of the data, it sends a last line.
 //!
@@ -16,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -150,7 +151,7 @@ async fn answer_all(stream: TcpStream, name: &str, wants_proxy: bool) -> anyhow:
             continue;
         }
         let (status, page) = match &*head.path {
-            _ if must_fail() => ("500 Internal Server Error", b"error".to_vec()),
+            _ if must_fail(&head.path) => ("500 Internal Server Error", b"error".to_vec()),
             "/echo" => ("200 OK", body),
             _ => ("200 OK", name.as_bytes().to_vec()),
         };
@@ -165,10 +166,12 @@ async fn answer_all(stream: TcpStream, name: &str, wants_proxy: bool) -> anyhow:
     Ok(())
 }
 
-fn must_fail() -> bool {
+fn must_fail(path: &str) -> bool {
+    static IS_BROKEN: AtomicBool = AtomicBool::new(false);
     static RESPONSES: AtomicU64 = AtomicU64::new(1);
     let period = std::env::var("FAILS").ok().and_then(|period| period.parse().ok());
-    period.is_some_and(|period| RESPONSES.fetch_add(1, Ordering::Relaxed).is_multiple_of(period))
+    IS_BROKEN.fetch_or(path == "/break", Ordering::Relaxed)
+        || period.is_some_and(|period| RESPONSES.fetch_add(1, Ordering::Relaxed).is_multiple_of(period))
 }
 
 async fn send_long(stream: &mut BufReader<TcpStream>, length: usize) -> anyhow::Result<()> {

@@ -3,7 +3,8 @@
 //! Environment variables tell a program how to behave, and tell the checks what the user has requested for it:
 //!
 //! - `ROLE`, `SERVICE`, `SLOT`: what the program is. A renamed service keeps its role. `VERSION` counts its edits.
-//! - `QUALITY`: `good`, `slow` (listens late), `errors` (status 500), `deaf` (never listens), `crash` or `missing` (no image).
+//! - `QUALITY`: `good`, `slow` (listens late), `errors` (status 500), `uneven` (status 500 in slot 1),
+//!   `deaf` (never listens), `crash` or `missing` (no image).
 //! - `DATA`: the kind of the data in `/data`. `COPY`: it has a standby copy. `SHARED`: a path that another service shares.
 
 use std::collections::BTreeMap;

@@ -78,6 +78,10 @@ const FEATURES: &[SearchFeature] = &[
         setup: "service web {|swarm.scale=1..3 AUTOSCALE|swarm.scale=0..3 AUTOSCALE} {|after=db}",
         actions: &["USER scale web {1|2|3}"],
     },
+    SearchFeature {
+        setup: "service web replicas=3 quality=uneven",
+        actions: &["service web quality={good|uneven} swarm.exclude-failing={|true|false}; DEPLOY"],
+    },
     SearchFeature { setup: "service {db|web} secret=key", actions: &["USER rotate", "check"] },
     SearchFeature {
         setup: "",

@@ -127,8 +127,9 @@ impl LoadMeter {
         let refused = traffic.failures.saturating_sub(self.before.traffic.failures);
         let of_all_tasks = TaskTraffic { refused, ..of_all_tasks };
         let node = load_sample(self.before.node.as_ref(), &usage, &of_all_tasks, passed);
+        let exclusions = traffic.exclusions.iter().copied().take(LOAD_REPORT_TASKS_MAX).collect();
         self.before = Measurement { at: now, node: Some(usage), tasks: usages, traffic };
-        LoadReport { node, tasks, ..LoadReport::default() }
+        LoadReport { node, tasks, exclusions, ..LoadReport::default() }
     }
 
     fn usage(&self, process: &TaskProcess, all: &mut Option<ProcessSnapshot>) -> ResourceUsage {

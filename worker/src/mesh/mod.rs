@@ -195,8 +195,8 @@ impl Mesh {
     /// Returns the known services and endpoints with their connection statistics since the traffic process was started,
     /// and the problems of the mesh on this node.
     pub async fn view(&self) -> MeshView {
-        let (table, taken, served) = self.0.numbers().await;
-        let services = view::services(&table, &taken, &served);
+        let ((table, taken, served), traffic) = tokio::join!(self.0.numbers(), self.traffic());
+        let services = view::services(&table, &taken, &served, &traffic.unwrap_or_default().exclusions);
         MeshView { node_id: self.0.node.to_string(), problems: self.problems().borrow().list(), services }
     }
 

@@ -8,16 +8,27 @@ use std::time::Duration;
 use model::engine_api::convert::port_to_api;
 use model::engine_api::mesh::{MeshConnections, MeshEndpoint, MeshLatency, MeshNetwork, MeshService};
 use model::object::TaskId;
+use model::wire::load::TaskExclusion;
 use model::wire::mesh as wire;
 use model::wire::mesh::{EndpointState, RoutedServiceNetwork};
 use traffic::stats::{StatsByService, TaskStats};
 use traffic::table::{KnownService, MeshTable};
 
-pub fn services(table: &MeshTable, taken: &StatsByService, served: &StatsByService) -> Vec<MeshService> {
-    table.services().map(|known| service(known, taken, served)).collect()
+pub fn services(
+    table: &MeshTable,
+    taken: &StatsByService,
+    served: &StatsByService,
+    exclusions: &[TaskExclusion],
+) -> Vec<MeshService> {
+    table.services().map(|known| service(known, taken, served, exclusions)).collect()
 }
 
-fn service(known: &KnownService, taken: &StatsByService, served: &StatsByService) -> MeshService {
+fn service(
+    known: &KnownService,
+    taken: &StatsByService,
+    served: &StatsByService,
+    exclusions: &[TaskExclusion],
+) -> MeshService {
     let wire::RoutedService { id, name, mode: _, ports, networks, policy: _, force_update: _ } =
         &known.service;
     let (taken, served) = (taken.get(id), served.get(id));
@@ -29,11 +40,13 @@ fn service(known: &KnownService, taken: &StatsByService, served: &StatsByService
     endpoints.sort_by_key(|endpoint| (endpoint.slot, endpoint.task));
     let endpoints = endpoints.into_iter().map(|endpoint| {
         let (connections, served) = of_task(endpoint.task);
+        let exclusions = exclusions.iter().filter(|exclusion| exclusion.task == endpoint.task);
         MeshEndpoint {
             task_id: endpoint.task.to_string(),
             name: task_name(name, endpoint),
             node_id: endpoint.node.to_string(),
             state: state_name(endpoint.state).into(),
+            exclusions: exclusions.map(ToString::to_string).collect(),
             addresses: addresses(networks, endpoint),
             connections,
             served,
@@ -133,7 +146,7 @@ mod tests {
         served.refused(ServiceId(1), TaskId(12), "the task is about to stop");
         taken.failed(ServiceId(99));
 
-        let shown = services(&known, &taken.read(), &served.read());
+        let shown = services(&known, &taken.read(), &served.read(), &[]);
         assert_eq!(shown.len(), 2, "unknown services are not shown");
         assert_eq!(shown[1], MeshService { endpoints: Vec::new(), ..shown[1].clone() });
         let web = &shown[0];

@@ -17,12 +17,15 @@ use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT, MESH_ENDPOINT_WAIT};
 use model::object::{NodeId, TaskId};
+use model::wire::load::ExclusionCause;
 use model::wire::mesh::{MeshRequest, MeshResponse, RoutedEndpoint};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 use transport::TransportStream;
 
 use super::TrafficState;
+use super::balancer::TaskLoad;
+use super::failing::TaskAttempt;
 use super::links::OpenLink;
 use super::orders::{self, DaemonRequest};
 use super::serve::{self, DialedTask};
@@ -61,31 +64,6 @@ enum ConnectFailure {
     Refused(String),
     /// The task's node could not be reached, so a later attempt can succeed.
     NoResponse(String),
-}
-
-/// Counts one open connection towards the load of a task while it exists. New connections prefer tasks with less load.
-pub struct TaskLoad {
-    inner: Arc<TrafficState>,
-    pub task: TaskId,
-}
-
-impl TaskLoad {
-    pub fn new(inner: &Arc<TrafficState>, task: TaskId) -> Self {
-        *inner.open_connections.lock().expect("no holder panics").entry(task).or_default() += 1;
-        Self { inner: inner.clone(), task }
-    }
-}
-
-impl Drop for TaskLoad {
-    fn drop(&mut self) {
-        let mut busy = self.inner.open_connections.lock().expect("no holder panics");
-        if let Some(count) = busy.get_mut(&self.task) {
-            *count -= 1;
-            if *count == 0 {
-                busy.remove(&self.task);
-            }
-        }
-    }
 }
 
 impl TrafficState {
@@ -151,6 +129,7 @@ impl TrafficState {
                     let busy = TaskLoad::new(self, endpoint.task);
                     match self.request_connection(&endpoint, way, client).await {
                         Ok(end) => {
+                            self.record_connection(way, endpoint.task, false);
                             let tally =
                                 self.stats.arrived.opened(way.service, endpoint.task, arrived.elapsed());
                             return Some(TaskConnection { end, busy, tally });
@@ -160,8 +139,11 @@ impl TrafficState {
                                 &failure;
                             self.stats.arrived.refused(way.service, endpoint.task, reason);
                             debug!(task.id = %endpoint.task, node.id = %endpoint.node, reason, "task refused a connection");
-                            if way.task.is_some() && matches!(failure, ConnectFailure::Refused(_)) {
-                                return None;
+                            if matches!(failure, ConnectFailure::Refused(_)) {
+                                if way.task.is_some() {
+                                    return None;
+                                }
+                                self.record_connection(way, endpoint.task, true);
                             }
                         }
                     }
@@ -184,17 +166,24 @@ impl TrafficState {
         }
     }
 
+    fn record_connection(&self, way: MeshRoute, task: TaskId, has_failed: bool) {
+        let attempt = TaskAttempt { way, task, cause: ExclusionCause::Refusals, has_failed };
+        self.record_attempt(&mut self.balancer.lock(), attempt);
+    }
+
     pub(crate) fn pick_endpoint(
         &self,
         call: (MeshRoute, IpAddr),
         tried: &BTreeSet<TaskId>,
     ) -> Option<RoutedEndpoint> {
         let table = self.table.borrow().clone();
-        let busy = self.open_connections.lock().expect("no holder panics");
+        let now = self.balancer.now();
+        let tasks = self.balancer.lock();
         let mut random = self.random.lock().expect("no holder panics");
-        let busy = |task: TaskId| busy.get(&task).copied().unwrap_or_default();
+        let busy = |task: TaskId| tasks.open.get(&task).copied().unwrap_or_default();
+        let is_excluded = |task: TaskId| tasks.failing.excludes(call.0, task, now);
         let chance = |node: NodeId| self.reachability(node);
-        table.pick(call, tried, chance, busy, || random.next_u64()).cloned()
+        table.pick(call, tried, chance, is_excluded, busy, || random.next_u64()).cloned()
     }
 
     pub fn reachability(&self, node: NodeId) -> Reachability {

@@ -86,7 +86,8 @@ async fn carry_out(
             inner.zone.write().expect("no holder panics").replace_services(table.shared_services());
             inner.stats.forget(&table);
             inner.http.stats.forget(&table);
-            inner.table.send_replace(table);
+            inner.table.send_replace(table.clone());
+            inner.balancer.lock().failing.follow(&table, inner.balancer.now());
             divide_sockets(inner);
         }
         TrafficOrder::Routes(table) => {
@@ -190,7 +191,8 @@ async fn answer(inner: Arc<TrafficState>, mut stream: TransportStream) {
             respond(stream, &(inner.stats.arrived.read(), inner.stats.served.read())).await;
         }
         TrafficRequest::Traffic => {
-            let mut traffic = MeshTraffic::default();
+            let exclusions = inner.balancer.lock().failing.exclusions();
+            let mut traffic = MeshTraffic { exclusions, ..MeshTraffic::default() };
             inner.stats.arrived.add_to(&mut traffic);
             inner.stats.served.add_to(&mut traffic);
             respond(stream, &traffic).await;

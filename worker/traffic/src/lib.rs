@@ -15,6 +15,7 @@
 //! - `forward`, `udp`: forward bytes and datagrams; `splice`: lets the kernel move the bytes. `proxy`: PROXY protocol.
 //! - `http`: serves HTTP and HTTPS for the domains of services.
 //! - `table`: the known services and endpoints; selects the task for a connection. `task_port`: connects to a task.
+//! - `balancer`: the load and the recent results of each task. `failing`: excludes tasks that fail too often.
 //! - `socket_table`, `conntrack`, `bridges`: query the kernel. `marks`, `caller`: sockets and addresses for kernel rules.
 //! - `dns`: the DNS server for tasks. `names`: resolves service names. `resolver`: sends DNS queries to servers in the cluster.
 //! - `shares`: divides the sockets among services and clients. `stats`: counts connections and bytes.
@@ -26,6 +27,7 @@
 //! Not here: decisions, privileged sockets and kernel rules (`worker::mesh`). This crate cannot import them.
 //! `common/design/traffic.md` gives the reasons.
 
+mod balancer;
 pub mod bridges;
 pub mod caller;
 pub mod channel;
@@ -34,6 +36,7 @@ pub mod conntrack;
 mod control;
 mod daemon;
 pub mod dns;
+mod failing;
 mod forward;
 mod gate;
 pub mod http;
@@ -75,6 +78,7 @@ use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::balancer::Balancer;
 use self::daemon::DaemonLink;
 use self::gate::TaskGates;
 use self::links::NodeLinks;
@@ -123,9 +127,7 @@ struct TrafficState {
     locations: TaskLocations,
     listeners: Mutex<BTreeMap<ListenerId, OpenListener>>,
     links: NodeLinks,
-    /// Number of open connections from this node to each task. New connections prefer tasks with fewer open
-    /// connections.
-    open_connections: Mutex<BTreeMap<TaskId, usize>>,
+    balancer: Balancer,
     /// Nodes that recently did not respond. Until the given time, tasks on other nodes are preferred.
     unresponsive_nodes: Mutex<BTreeMap<NodeId, Instant>>,
     wakes: wake::RecentWakes,
@@ -171,7 +173,7 @@ pub async fn run(settings: TrafficSettings, daemon: UnixStream, tasks: Backgroun
         callers_changed: watch::Sender::default(),
         listeners: Mutex::default(),
         links: NodeLinks::new(settings.threads),
-        open_connections: Mutex::default(),
+        balancer: Balancer::new(),
         unresponsive_nodes: Mutex::default(),
         wakes: wake::RecentWakes::default(),
         gates: TaskGates::default(),

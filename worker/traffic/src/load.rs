@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use model::object::TaskId;
+use model::wire::load::TaskExclusion;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,6 +13,8 @@ pub struct MeshTraffic {
     pub tasks: BTreeMap<TaskId, TaskTraffic>,
     /// Connections that arrived on this node and that no task accepted.
     pub failures: u64,
+    #[serde(default)]
+    pub exclusions: Vec<TaskExclusion>,
 }
 
 /// Connections and bytes of a task, in total or in an interval.

@@ -194,7 +194,7 @@ impl MeshTable {
     /// Returns `None` if no ready task is left that has not been tried.
     ///
     /// During a rollout, first chooses between the old and the new tasks. The other tasks only get the connection if none
-    /// of the chosen ones can be reached.
+    /// of the chosen ones can be reached. Excluded tasks are tried after the others.
     ///
     /// If the client has connected to the address of one task, only this task is selected, in any state. A starting
     /// task of the same stack also gets tasks that are not ready, after all ready ones.
@@ -203,6 +203,7 @@ impl MeshTable {
         (way, client): (MeshRoute, IpAddr),
         tried: &BTreeSet<TaskId>,
         chance: impl Fn(NodeId) -> Reachability,
+        is_excluded: impl Fn(TaskId) -> bool,
         busy: impl Fn(TaskId) -> usize,
         mut draw: impl FnMut() -> u64,
     ) -> Option<&RoutedEndpoint> {
@@ -227,7 +228,8 @@ impl MeshTable {
         let rank = |endpoint: &RoutedEndpoint| {
             let chance = chance(endpoint.node);
             let is_other = split.is_some_and(|(split, number)| !split.selects(number, endpoint.version));
-            (chance == Reachability::Doubtful, endpoint.state != EndpointState::Serving, is_other, chance)
+            let is_unready = endpoint.state != EndpointState::Serving;
+            (chance == Reachability::Doubtful, is_unready, is_other, is_excluded(endpoint.task), chance)
         };
         let mut candidates: Vec<_> = serving.map(|endpoint| (rank(endpoint), endpoint)).collect();
         let best = candidates.iter().map(|(chance, _)| *chance).min()?;

@@ -49,7 +49,7 @@ fn rollout_divides_connections_regardless_of_the_number_of_tasks() {
         let (table, tried) = (table(&[service], &endpoints), BTreeSet::from([TaskId(refusing)]));
         let mut pick = |last: u8| {
             let call = (published(1), client(last));
-            table.pick(call, &tried, all_good, |_| 0, || random.next_u64()).unwrap().version
+            table.pick(call, &tried, all_good, |_| false, |_| 0, || random.next_u64()).unwrap().version
         };
         let versions: Vec<u64> = (0..250).cycle().take(1000).map(&mut pick).collect();
         let new = versions.iter().filter(|version| **version == 2).count();
@@ -117,20 +117,20 @@ fn only_ready_tasks_are_picked_and_those_on_dead_nodes_last() {
         |node: NodeId| if node == NodeId(2) { Reachability::Doubtful } else { Reachability::Available };
     let mut tried = BTreeSet::new();
     let mut order = Vec::new();
-    while let Some(found) = table.pick((published(1), client(1)), &tried, dead, |_| 0, || 1) {
+    while let Some(found) = table.pick((published(1), client(1)), &tried, dead, |_| false, |_| 0, || 1) {
         tried.insert(found.task);
         order.push(found.task.0);
     }
     assert_eq!(order, [1, 2]);
     let one = |task| MeshRoute { task: Some(TaskId(task)), ..published(1) };
-    let found = table.pick((one(2), client(1)), &BTreeSet::new(), dead, |_| 0, || 1);
+    let found = table.pick((one(2), client(1)), &BTreeSet::new(), dead, |_| false, |_| 0, || 1);
     assert_eq!(found.map(|found| found.task), Some(TaskId(2)), "only the requested task is selected");
-    let found = table.pick((one(3), client(1)), &BTreeSet::new(), dead, |_| 0, || 1);
+    let found = table.pick((one(3), client(1)), &BTreeSet::new(), dead, |_| false, |_| 0, || 1);
     assert_eq!(found.map(|found| found.task), Some(TaskId(3)), "its own address leads to a leaving task");
-    assert!(table.pick((one(3), client(1)), &[TaskId(3)].into(), dead, |_| 0, || 1).is_none());
+    assert!(table.pick((one(3), client(1)), &[TaskId(3)].into(), dead, |_| false, |_| 0, || 1).is_none());
     assert!(table.has_target(one(3)) && table.has_target(published(1)));
     assert!(!table.has_target(one(4)) && !table.has_target(published(9)));
-    assert!(table.pick((published(9), client(1)), &BTreeSet::new(), dead, |_| 0, || 1).is_none());
+    assert!(table.pick((published(9), client(1)), &BTreeSet::new(), dead, |_| false, |_| 0, || 1).is_none());
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn the_less_busy_of_two_is_picked_and_load_evens_out() {
     for _ in 0..1000 {
         let busy = |task: TaskId| open[task.0 as usize];
         let call = (published(1), client(1));
-        let found = table.pick(call, &BTreeSet::new(), all_good, busy, || random.next_u64());
+        let found = table.pick(call, &BTreeSet::new(), all_good, |_| false, busy, || random.next_u64());
         let task = found.unwrap().task.0 as usize;
         open[task] += 1;
     }
@@ -172,7 +172,8 @@ fn a_task_of_this_node_comes_first_where_the_service_wants_that() {
     for (balance, expected) in [("local", vec![2, 1, 3]), ("any", vec![1, 2, 3])] {
         let table = table(&[labelled(&[("swarm.balance", balance)], service(1, 8080))], &endpoints);
         let (mut tried, mut order) = (BTreeSet::new(), Vec::new());
-        while let Some(found) = table.pick((published(1), client(1)), &tried, chance, |_| 0, || 0) {
+        while let Some(found) = table.pick((published(1), client(1)), &tried, chance, |_| false, |_| 0, || 0)
+        {
             tried.insert(found.task);
             order.push(found.task.0);
         }
@@ -224,7 +225,7 @@ proptest! {
             let mut pick = |table: &MeshTable| {
                 let load = random.next_u64();
                 let busy = |task: TaskId| (task.0 as u64 ^ load) as usize;
-                table.pick(call, &BTreeSet::new(), all_good, busy, || random.next_u64()).unwrap().task
+                table.pick(call, &BTreeSet::new(), all_good, |_| false, busy, || random.next_u64()).unwrap().task
             };
             let own = pick(&before);
             prop_assert_eq!(pick(&before), own);
@@ -299,7 +300,22 @@ fn tasks_that_may_not_work_only_get_connections_that_no_other_task_accepts() {
         };
         let (table, call) =
             (table(&[service(1, 8080)], &endpoints), (MeshRoute { through, ..published(1) }, client(1)));
-        let picked = table.pick(call, &BTreeSet::new(), all_good, |_| 0, || 0);
+        let picked = table.pick(call, &BTreeSet::new(), all_good, |_| false, |_| 0, || 0);
         assert_eq!(picked.map(|endpoint| endpoint.task.0), expected, "{states:?}");
     }
+}
+
+#[test]
+fn excluded_task_is_tried_last_even_if_it_is_local() {
+    let endpoints = [endpoint(1, 1, 1, false), endpoint(2, 1, 2, false)];
+    let table = table(&[labelled(&[("swarm.balance", "local")], service(1, 8080))], &endpoints);
+    let chance = |node| if node == NodeId(1) { Reachability::Local } else { Reachability::Available };
+    let pick = |tried: BTreeSet<TaskId>| {
+        table
+            .pick((published(1), client(1)), &tried, chance, |task| task == TaskId(1), |_| 0, || 0)
+            .unwrap()
+            .task
+    };
+    assert_eq!(pick(BTreeSet::new()), TaskId(2));
+    assert_eq!(pick([TaskId(2)].into()), TaskId(1));
 }

@@ -90,6 +90,9 @@ fn write_pretty(out: &mut String, service: &MeshService, no_trunc: bool) -> std:
         )?;
     }
     writeln!(out, "Endpoints:\n{}", table::show(rows.trim_end(), no_trunc))?;
+    for endpoint in service.endpoints.iter().filter(|endpoint| !endpoint.exclusions.is_empty()) {
+        writeln!(out, "{} receives less traffic: {}", endpoint.name, endpoint.exclusions.join(", "))?;
+    }
     for endpoint in service.endpoints.iter().filter(|endpoint| !endpoint.connections.last_retry.is_empty()) {
         writeln!(out, "{} did not accept a connection: {}", endpoint.name, endpoint.connections.last_retry)?;
     }

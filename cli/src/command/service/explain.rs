@@ -125,7 +125,8 @@ fn summary(explanation: &Explanation, now: Timestamp) -> String {
     }
     let gates = explanation.rollout.iter().flat_map(|rollout| &rollout.gates);
     text.extend(gates.map(|gate| format!("gate {}\n", problem::printable(gate))));
-    text.extend(explanation.scaling.iter().map(|sentence| format!("{}\n", problem::printable(sentence))));
+    let sentences = explanation.scaling.iter().chain(&explanation.exclusions);
+    text.extend(sentences.map(|sentence| format!("{}\n", problem::printable(sentence))));
     text
 }
 

@@ -62,6 +62,9 @@ pub struct MeshEndpoint {
     pub node_id: String,
     /// State of the task in the mesh: `starting`, `serving` or `leaving`.
     pub state: String,
+    /// Why this node sends less traffic to the task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub exclusions: Vec<String>,
     /// IP address of the task on each network, by network name.
     pub addresses: BTreeMap<String, String>,
     pub connections: MeshConnections,

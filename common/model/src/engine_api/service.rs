@@ -227,6 +227,8 @@ document! {
         pub slots: u64,
         /// The range and the last decision of automatic scaling, as sentences.
         pub scaling: Vec<String>,
+        /// The failing tasks that receive less traffic, as sentences. Not set if the request contains the parameter `limit`.
+        pub exclusions: Vec<String>,
         pub rollout: Option<RolloutProgress>,
     }
 

@@ -16,6 +16,7 @@ pub const PROXY_PROTOCOL_LABEL: &str = "swarm.proxy-protocol";
 pub const BALANCE_LABEL: &str = "swarm.balance";
 pub const AFFINITY_LABEL: &str = "swarm.affinity";
 pub const ACCEPT_PROXY_LABEL: &str = "swarm.accept-proxy";
+pub const EXCLUDE_FAILING_LABEL: &str = "swarm.exclude-failing";
 pub const HOST_IP_LABEL: &str = "swarm.host-ip";
 
 pub(super) const LABELS: &[Label] = &[
@@ -39,6 +40,17 @@ pub(super) const LABELS: &[Label] = &[
         help: "sends all connections of a client to the same task",
         read: LabelReader::ByPort(|policy, port, text| {
             policy.connections.affinity.set(port, text.parse().ok())
+        }),
+    },
+    Label {
+        name: EXCLUDE_FAILING_LABEL,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "true or false",
+        help: "pauses the traffic to tasks that fail much more often than the others (default: true)",
+        read: LabelReader::ByPort(|policy, port, text| {
+            policy.connections.excludes_failing.set(port, text.parse().ok())
         }),
     },
     Label {
@@ -85,6 +97,8 @@ pub struct ConnectionLabels {
     accepts_proxy: PerPort<bool>,
     #[serde(default, skip_serializing_if = "is_default")]
     host_ip: PerPort<IpAddr>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    excludes_failing: PerPort<bool>,
 }
 
 /// Version of the PROXY protocol, which transmits the address of the client to a task.
@@ -136,6 +150,12 @@ impl ConnectionLabels {
             affinity: self.affinity.get(target).copied().unwrap_or_default(),
             accepts_proxy: self.accepts_proxy.get(target).copied().unwrap_or_default(),
         }
+    }
+
+    /// Returns `true` if nodes may exclude failing tasks from the traffic to this port. Each node decides alone, so an
+    /// exclusion would break client affinity, which needs the same choice on all nodes.
+    pub fn excludes_failing(&self, target: u16) -> bool {
+        self.excludes_failing.get(target) != Some(&false) && self.for_port(target).affinity == Affinity::None
     }
 
     /// Returns the only IP address on which nodes listen for a published port. `None` means all addresses of the node.

@@ -1,5 +1,7 @@
 //! Load of a node and its tasks. Each node sends it to the leader at a fixed interval, on its session.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
 use super::codec::is_default;
@@ -17,6 +19,34 @@ pub struct LoadReport {
     /// At most `LOAD_REPORT_TASKS_MAX`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub requests: Vec<RequestSample>,
+    /// At most `LOAD_REPORT_TASKS_MAX`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exclusions: Vec<TaskExclusion>,
+}
+
+/// A port of a task that a node has excluded from its traffic, and that has not worked since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TaskExclusion {
+    pub task: TaskId,
+    pub port: u16,
+    pub cause: ExclusionCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ExclusionCause {
+    Refusals,
+    /// Responses with a status of 500 or more, and missing responses.
+    HttpErrors,
+}
+
+impl fmt::Display for TaskExclusion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let failure = match self.cause {
+            ExclusionCause::Refusals => "refuses connections",
+            ExclusionCause::HttpErrors => "fails HTTP requests",
+        };
+        write!(f, "port {} {failure}", self.port)
+    }
 }
 
 /// The HTTP requests for one version of a service that have arrived on the node during the interval.

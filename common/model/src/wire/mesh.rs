@@ -65,6 +65,10 @@ pub struct MeshPolicy {
     pub split: Option<TrafficSplit>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub trust: ServiceTrust,
+    /// `true` until an update has ended. At other times, all tasks run the same program, even if their versions differ
+    /// because the service was scaled.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_updating: bool,
 }
 
 /// Who controls a service. The names of operators must not replace those that a privileged service uses.

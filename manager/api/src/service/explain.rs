@@ -4,9 +4,11 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use cluster_state::decide::place::{self, FilterFailure, NodeFilter, NodeSuitability};
 use cluster_state::decide::{TaskHold, has_same_tasks};
+use cluster_state::load::LoadQuery;
 use cluster_state::problems::ServiceJudge;
 use cluster_state::store::Tables;
 use model::engine_api::convert::service_to_api;
@@ -26,6 +28,9 @@ use crate::lookup;
 use crate::service::count::{status, updated_tasks};
 use crate::service::slots;
 
+/// Without a response of the leader in this time, the explanation omits the tasks that receive less traffic.
+const EXCLUSIONS_WAIT: Duration = Duration::from_secs(1);
+
 pub(crate) async fn explain(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let limit = call.query().number("limit")?;
@@ -35,12 +40,14 @@ pub(crate) async fn explain(context: &ApiContext, call: ApiCall) -> ApiResult {
     let now = view.control.now();
     let tables = view.tables.clone();
     let has_leader = view.control.leader().is_some();
+    let exclusions = if has_leader && limit.is_none() { exclusions(&view, &service).await } else { None };
     let explaining = context.compute(move || {
         let verdict = ServiceJudge::new(&tables, now, has_leader).verdict(&service);
         match limit {
             None => Explanation {
                 verdict,
                 nodes: verdicts(&tables, &service),
+                exclusions: exclusions.unwrap_or_default(),
                 ..explanation(&tables, &service, now)
             },
             Some(limit) => {
@@ -51,6 +58,12 @@ pub(crate) async fn explain(context: &ApiContext, call: ApiCall) -> ApiResult {
     let mut explanation = explaining.await?;
     explanation.verdict.causes.iter_mut().for_each(|cause| redact::problem(call.role(), cause));
     Ok(view.add_consistency_headers(response::json(&explanation)?))
+}
+
+async fn exclusions(view: &ClusterView, service: &Service) -> Option<Vec<String>> {
+    let request = view.control.load(LoadQuery::Exclusions(service.id));
+    let json = tokio::time::timeout(EXCLUSIONS_WAIT, request).await.ok()?.ok()?;
+    serde_json::from_slice(&json).ok()
 }
 
 /// Returns an explanation with at most `limit` entries in each list, for clients that request it repeatedly. Includes

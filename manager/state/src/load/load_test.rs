@@ -11,7 +11,7 @@ use model::object::{
     Node, NodeAvailability, NodeRole, NodeState, Service, ServiceSpec, Task, TaskId, TaskSlot, TaskState,
 };
 use model::time::Timestamp;
-use model::wire::load::LoadSample;
+use model::wire::load::{ExclusionCause, LoadSample, TaskExclusion};
 
 use super::*;
 
@@ -67,6 +67,20 @@ impl Leader {
     fn service(&self, id: u128) -> ServiceLoad {
         self.get(LoadQuery::Service(ServiceId(id)))
     }
+}
+
+#[test]
+fn exclusions_count_each_node_once_and_only_tasks_of_the_service() {
+    let leader = Leader::new();
+    let exclusion = |task| TaskExclusion { task: TaskId(task), port: 80, cause: ExclusionCause::Refusals };
+    for node in [1, 2] {
+        leader.record(
+            node,
+            LoadReport { exclusions: [1, 2, 2, 99].map(exclusion).into(), ..LoadReport::default() },
+        );
+    }
+    let sentences: Vec<String> = leader.get(LoadQuery::Exclusions(ServiceId(1)));
+    assert_eq!(sentences, ["s1.2 receives less traffic from 2 nodes: port 80 refuses connections."]);
 }
 
 #[test]

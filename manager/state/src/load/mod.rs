@@ -3,10 +3,11 @@
 //!
 //! - `windows`: the latest report of each node, and the history of each node and service.
 //! - `values`, `history`: sums and means of measured values.
-//! - `view`, `overview`: present the data for the API and for metrics.
+//! - `view`, `overview`, `exclusions`: present the data for the API and for metrics.
 //!
 //! Tasks that are not assigned to the sender of a report are ignored.
 
+mod exclusions;
 mod history;
 mod overview;
 mod requests;
@@ -43,6 +44,8 @@ pub enum LoadQuery {
     ServiceTasks(ServiceId, Vec<TaskId>),
     /// All nodes, and the histories of these services, as an `OverviewLoad`.
     Overview(Vec<ServiceId>),
+    /// The failing tasks of a service that receive less traffic, as a list of sentences.
+    Exclusions(ServiceId),
 }
 
 /// The load that this manager has received as the leader. Clones share the data.
@@ -56,7 +59,7 @@ impl LeaderLoad {
         let is_accepted = self.lock().accepts_report(from, now);
         if is_accepted {
             let tasks = windows::tasks_of_node(tables, from, report.tasks);
-            self.lock().record(from, report.node, tasks, report.requests, now);
+            self.lock().record(from, report.node, tasks, report.requests, report.exclusions, now);
         }
         is_accepted
     }
@@ -78,6 +81,9 @@ impl LeaderLoad {
                 let wanted: BTreeSet<TaskId> = wanted.iter().copied().collect();
                 let is_wanted = |task| wanted.contains(&task);
                 serde_json::to_vec(&self.view(tables, clock, |view| view.service(*service, is_wanted)))
+            }
+            LoadQuery::Exclusions(service) => {
+                serde_json::to_vec(&self.view(tables, clock, |view| exclusions::describe(&view, *service)))
             }
             LoadQuery::Overview(services) => {
                 let load = overview::overview(&self.lock(), services, clock.monotonic());

@@ -11,7 +11,7 @@ use model::limits::{
 };
 use model::object::{NodeId, ServiceId, TaskId};
 use model::time::Monotonic;
-use model::wire::load::{LoadSample, RequestSample};
+use model::wire::load::{LoadSample, RequestSample, TaskExclusion};
 
 use super::history::{LoadHistory, interval_at};
 use super::values::LoadValues;
@@ -35,6 +35,7 @@ struct NodeWindow {
     /// Ordered by ID.
     tasks: Vec<MeasuredTask>,
     requests: Vec<RequestSample>,
+    exclusions: Vec<TaskExclusion>,
     history: LoadHistory,
 }
 
@@ -85,12 +86,16 @@ impl LoadWindows {
         sample: LoadSample,
         tasks: Vec<MeasuredTask>,
         mut requests: Vec<RequestSample>,
+        mut exclusions: Vec<TaskExclusion>,
         now: Monotonic,
     ) {
         requests.truncate(LOAD_REPORT_TASKS_MAX);
         requests.shrink_to_fit();
+        exclusions.truncate(LOAD_REPORT_TASKS_MAX);
+        exclusions.shrink_to_fit();
         let history = self.nodes.remove(&node).map(|known| known.history).unwrap_or_default();
-        self.nodes.insert(node, NodeWindow { reported_at: now, sample, tasks, requests, history });
+        self.nodes
+            .insert(node, NodeWindow { reported_at: now, sample, tasks, requests, exclusions, history });
         self.begun_at.get_or_insert(now);
         let added_at = *self.added_at.get_or_insert(now);
         if now.since(added_at) >= LOAD_PERIOD {
@@ -134,6 +139,12 @@ impl LoadWindows {
     /// Returns the requests in the recent reports of all nodes.
     pub fn requests(&self, now: Monotonic) -> impl Iterator<Item = &RequestSample> {
         self.nodes.values().filter(move |node| node.is_current(now)).flat_map(|node| &node.requests)
+    }
+
+    /// Returns the exclusions in the recent reports, each with the node that has reported it.
+    pub fn exclusions(&self, now: Monotonic) -> impl Iterator<Item = (NodeId, TaskExclusion)> {
+        let current = self.nodes.iter().filter(move |(_, node)| node.is_current(now));
+        current.flat_map(|(id, node)| node.exclusions.iter().map(|exclusion| (*id, *exclusion)))
     }
 
     /// Returns the tasks and the requests of each node whose latest report has arrived after this time.

@@ -34,8 +34,8 @@ esac
 case $ROLE-$QUALITY in
   job-*) sleep 4; exit ;;
   db-*) start_database ;;
-  web-good | web-slow | web-errors)
-    [ "$QUALITY" = errors ] && status='500 Error' || status='200 OK'
+  web-good | web-slow | web-errors | web-uneven)
+    case $QUALITY-$SLOT in errors-* | uneven-1) status='500 Error' ;; *) status='200 OK' ;; esac
     mkdir -p /tmp/www/cgi-bin
     printf '#!/bin/sh\nsleep 0.3\nprintf "Status: %s\\r\\n\\r\\npage of the shop"\n' "$status" >/tmp/www/cgi-bin/index.cgi
     chmod +x /tmp/www/cgi-bin/index.cgi

@@ -79,7 +79,8 @@ async fn work(
             let listener =
                 TcpListener::bind((address, 80)).await.expect("each container has its own address");
             engine.lock().kernel.show_process(&program.id, true);
-            serve(listener, if quality == "errors" { 500 } else { 200 }, engine, tasks).await;
+            let fails = quality == "errors" || (quality == "uneven" && program.variable("SLOT") == "1");
+            serve(listener, if fails { 500 } else { 200 }, engine, tasks).await;
         }
         _ => std::future::pending().await,
     }

@@ -24,7 +24,8 @@ use tokio::time::Instant;
 use super::body::HttpBody;
 use super::request::side;
 use super::server::StreamSpawner;
-use crate::connect::{TaskConnection, TaskLoad};
+use crate::balancer::TaskLoad;
+use crate::connect::TaskConnection;
 use crate::shares::SocketShare;
 use crate::{TrafficState, listen};
 
@@ -56,7 +57,7 @@ pub struct BorrowedConnection {
     pub version: u64,
     port: u16,
     sender: Option<TaskSender>,
-    _load: TaskLoad,
+    pub load: TaskLoad,
 }
 
 enum TaskSender {
@@ -74,7 +75,7 @@ impl BorrowedConnection {
             idle.remove(idle.iter().rposition(|(sender, _)| sender.is_ready())?)?.0
         };
         let sender = Some(TaskSender::Http1(sender));
-        Some(Self { inner: inner.clone(), task, version, port, sender, _load: TaskLoad::new(inner, task) })
+        Some(Self { inner: inner.clone(), task, version, port, sender, load: TaskLoad::new(inner, task) })
     }
 
     pub(super) async fn open(
@@ -108,7 +109,7 @@ impl BorrowedConnection {
         let version =
             inner.table.borrow().service(route.service).and_then(|known| Some(known.endpoint(task)?.version));
         let (version, sender) = (version.unwrap_or_default(), Some(sender));
-        Some(Self { inner: inner.clone(), task, version, port: route.port, sender, _load: busy })
+        Some(Self { inner: inner.clone(), task, version, port: route.port, sender, load: busy })
     }
 
     pub async fn send(&mut self, request: Request<HttpBody>) -> hyper::Result<Response<Incoming>> {

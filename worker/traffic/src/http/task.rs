@@ -101,6 +101,7 @@ pub(super) async fn send(
             biased;
             status = giving_up => {
                 if status == StatusCode::GATEWAY_TIMEOUT {
+                    connection.load.set_http_result(way, true);
                     count_missing_response(inner, way, version, sent_at);
                 }
                 return Err(status);
@@ -109,13 +110,21 @@ pub(super) async fn send(
         };
         let Ok(mut response) = response else {
             if is_new {
+                // A request with a body also fails if its client disconnects.
+                if is_repeatable {
+                    connection.load.set_http_result(way, true);
+                }
                 count_missing_response(inner, way, version, sent_at);
             }
             // An idle connection that was closed is no fault of its task, which may have the session of the client.
             failed.extend(is_new.then_some(task));
             continue;
         };
+        let has_failed = response.status().is_server_error();
+        connection.load.set_http_result(way, has_failed);
+        // An error must not bind a new client to a task that may be failing.
         if let Some(name) = &cookie_name
+            && !has_failed
             && cookie != Some(cookie_value(task.0).as_str())
             && let Some(value) = sticky_cookie(name, task, origin)
         {
@@ -140,7 +149,8 @@ fn count_missing_response(inner: &TrafficState, way: MeshRoute, version: u64, se
     }
 }
 
-/// Returns the task of a cookie, if it can still receive requests.
+/// Returns the task of a cookie, if it can still receive requests. A failing task keeps its sessions. Otherwise, one
+/// client that provokes errors could end the sessions of all others.
 fn sticky_endpoint(inner: &TrafficState, way: MeshRoute, cookie: &str) -> Option<RoutedEndpoint> {
     let table = inner.table.borrow().clone();
     let known = table.service(way.service)?;
