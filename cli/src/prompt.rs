@@ -38,6 +38,11 @@ pub fn read_text(question: &str) -> io::Result<String> {
     Ok(read_line(&mut io::stdin().lock())?.reveal().trim().to_owned())
 }
 
+/// Asks on the terminal whether the command may continue.
+pub fn confirm() -> io::Result<bool> {
+    Ok(matches!(read_text("Continue? [y/N] ")?.to_lowercase().as_str(), "y" | "yes"))
+}
+
 /// Reads the first line of `file`, which contains a key or passphrase.
 pub fn first_line(file: &Path) -> io::Result<Sensitive> {
     read_line(&mut BufReader::new(File::open(file)?))

@@ -38,6 +38,7 @@ pub mod registry;
 pub mod restore;
 pub mod rollout;
 pub mod run;
+pub mod selection;
 pub mod service;
 pub mod stack;
 pub mod task;

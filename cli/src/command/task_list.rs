@@ -13,6 +13,7 @@ use super::cluster_flags::member_or_null;
 use super::edit::text;
 use super::node;
 use crate::client::{ApiClient, ClientError, escape};
+use crate::command::selection::SelectorFlag;
 use crate::exit::ExitReason;
 use crate::output::listing::{ListFlags, ListFormat, Listing};
 use crate::output::{human, natural};
@@ -25,6 +26,9 @@ pub struct TaskListFlags {
     /// Filter the output (same key: OR, different keys or labels: AND)
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<FilterOption>,
+
+    #[command(flatten)]
+    pub selector: SelectorFlag,
 
     #[command(flatten)]
     pub output: ListFlags,
@@ -57,7 +61,7 @@ impl TaskListFlags {
     /// Returns the filters for the daemon. `node=self` is replaced by the ID of the connected node, because the daemon
     /// does not support `self`.
     pub async fn filters(&self, client: &ApiClient) -> anyhow::Result<Vec<FilterOption>> {
-        let mut filters = self.filters.clone();
+        let mut filters = self.selector.and(&self.filters);
         for filter in filters.iter_mut().filter(|filter| filter.key == "node") {
             filter.value = node::resolve(client, &filter.value).await?;
         }

@@ -13,6 +13,7 @@ mod one_off;
 mod payloads;
 mod port_warnings;
 mod requests;
+mod selectors;
 mod service_fixtures;
 mod services;
 mod stacks;

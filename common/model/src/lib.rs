@@ -5,7 +5,7 @@
 //! - `wire`: messages between nodes. `identity`: keys and certificates.
 //! - `member_state`: whether gossip considers a node alive.
 //! - `limits`: limits that several modules use. `rate_limit`: enforces some of them. `backoff`: growing pauses.
-//! - `size`: parses sizes. `foreign_text`: cleans texts from other programs.
+//! - `size`: parses sizes. `selector`: selects objects by their labels. `foreign_text`: cleans texts from other programs.
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
 //! - `time`, `random`: times and random numbers. `error_chain`, `message_error`: the texts of errors.
 
@@ -25,6 +25,7 @@ pub mod policy;
 pub mod program;
 pub mod random;
 pub mod rate_limit;
+pub mod selector;
 pub mod size;
 pub mod time;
 pub mod wire;

@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 use super::{PATH, path};
 use crate::client::ApiClient;
+use crate::command::selection::SelectorFlag;
+use crate::command::service::ls;
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{human, note, print, problem};
 
@@ -18,6 +20,9 @@ use crate::output::{human, note, print, problem};
 Columns for --format:
   .ID .Name .Schedule .TimeZone .Overlap .Source .Next .NextAt .Last .LastState")]
 pub struct ListJobsArgs {
+    #[command(flatten)]
+    pub selector: SelectorFlag,
+
     #[command(flatten)]
     pub list: ListFlags,
 }
@@ -70,7 +75,11 @@ const RUNS: Listing<'_> = Listing {
 };
 
 pub async fn jobs(args: ListJobsArgs, client: &ApiClient) -> anyhow::Result<()> {
-    let list: JobList = client.get(PATH).await?;
+    let mut list: JobList = client.get(PATH).await?;
+    if args.selector.is_set() {
+        let selected = ls::request(client, &args.selector.and(&[]), true).await?;
+        list.jobs.retain(|job| selected.iter().any(|service| service.id == job.id));
+    }
     let scheduled = list.jobs.iter().filter(|job| job.problem.is_empty());
     let rows: Vec<Value> = scheduled.map(|job| job_row(job, &args.list, SystemClock.now())).collect();
     print(&JOBS.show(&args.list, false, &rows)?)?;

@@ -4,6 +4,7 @@ use model::engine_api::network::Network;
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;
+use crate::command::selection::SelectorFlag;
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{human, natural, print};
 use crate::parse::filter::{FilterOption, with_filters};
@@ -13,6 +14,9 @@ pub struct Args {
     /// Filter the output (same key: OR, different keys or labels: AND)
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<FilterOption>,
+
+    #[command(flatten)]
+    pub selector: SelectorFlag,
 
     #[command(flatten)]
     pub list: ListFlags,
@@ -39,7 +43,8 @@ const LISTING: Listing<'_> = Listing {
 };
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let mut networks: Vec<Network> = client.get(&with_filters("/networks", &args.filters)).await?;
+    let mut networks: Vec<Network> =
+        client.get(&with_filters("/networks", &args.selector.and(&args.filters))).await?;
     networks.sort_by(|left, right| natural::compare(&left.name, &right.name));
     let rows: Vec<Value> = networks.iter().map(|network| row(network, &args.list)).collect();
     print(&LISTING.show(&args.list, args.quiet, &rows)?)?;

@@ -29,7 +29,7 @@ Examples:
         visible_alias = "list",
         after_help = "\
 Filters:
-  id, name (substring), label, driver, scope (swarm|local), type (custom|builtin), dangling (true: unused networks)
+  id, name (substring), label, selector, driver, scope (swarm|local), type (custom|builtin), dangling (true: unused networks)
 
 Columns for --format:
   .ID .Name .Driver .Scope .IPv4 .IPv6 .Internal .Subnets .Labels .CreatedAt

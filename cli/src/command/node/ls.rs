@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;
+use crate::command::selection::SelectorFlag;
 use crate::output::human::title;
 use crate::output::listing::{ListFlags, ListFormat, Listing};
 use crate::output::{natural, note, print};
@@ -18,7 +19,7 @@ use crate::parse::filter::{FilterOption, with_filters};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, label, node.label, role (worker|manager), membership (accepted|pending)
+  id, name, label, node.label, selector, role (worker|manager), membership (accepted|pending)
 
 Columns for --format:
   .ID .Self .Hostname .Status .Availability .ManagerStatus .EngineVersion .TLSStatus .FeatureLevel
@@ -32,6 +33,9 @@ pub struct Args {
     /// Filter the output (same key: OR, different keys or labels: AND)
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<FilterOption>,
+
+    #[command(flatten)]
+    pub selector: SelectorFlag,
 
     #[command(flatten)]
     pub list: ListFlags,
@@ -65,7 +69,7 @@ struct InfoResponse {
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let mut nodes: Vec<Node> = client.get(&with_filters("/nodes", &args.filters)).await?;
+    let mut nodes: Vec<Node> = client.get(&with_filters("/nodes", &args.selector.and(&args.filters))).await?;
     let info =
         if nodes.is_empty() || args.quiet { InfoResponse::default() } else { client.get("/info").await? };
     nodes.sort_by(by_name);

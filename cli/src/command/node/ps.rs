@@ -16,7 +16,7 @@ use crate::parse::filter::{FilterOption, with_filters};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, label, desired-state (running|shutdown|accepted)
+  id, name, label, selector, desired-state (running|shutdown|accepted)
 
 Columns for --format:
   .ID .Name .Image .Node .DesiredState .CurrentState .Error .Ports
@@ -38,7 +38,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     // Maps task IDs to tasks, so that tasks are not repeated if the user names a node twice.
     let mut tasks: BTreeMap<String, Value> = BTreeMap::new();
     for reference in &args.nodes {
-        match tasks_of(client, reference, &args.list.filters).await {
+        match tasks_of(client, reference, &args.list.selector.and(&args.list.filters)).await {
             Ok(found) => tasks.extend(found.into_iter().map(|task| (text(&task, &["ID"]).to_owned(), task))),
             Err(error) => errors.push(error),
         }

@@ -8,6 +8,7 @@ use super::drain::{self, DrainWait};
 use crate::client::ApiClient;
 use crate::command::cluster_flags::member;
 use crate::command::edit::{self, EditOutcome};
+use crate::command::selection::{SelectedObject, SelectionFlags, change_in_turn};
 use crate::command::service::flags::health::non_negative_duration;
 use crate::command::volume::drain::{data_warning, move_volumes};
 use crate::command::{AvailabilityArg, NodeRoleArg};
@@ -26,10 +27,15 @@ Examples:
   swarm node update --availability drain --wait node1
   swarm node update --availability drain --move-volumes node1
   swarm node update --label-add disk=ssd --label-add rack=7 node1
+  swarm node update --availability pause -l rack=7
   swarm node update --label-rm disk node1")]
 pub struct Args {
     /// Hostname, ID or ID prefix of the node
-    pub node: String,
+    #[arg(required_unless_present = "selectors", conflicts_with = "selectors")]
+    pub node: Option<String>,
+
+    #[command(flatten)]
+    pub selection: SelectionFlags,
 
     /// Availability of the node
     #[arg(long, value_enum)]
@@ -69,26 +75,31 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     if args.wait && args.availability != Some(AvailabilityArg::Drain) {
         return Err(CommandFailure::usage("--wait requires --availability drain").into());
     }
+    if args.move_volumes && args.availability != Some(AvailabilityArg::Drain) {
+        return Err(CommandFailure::usage("--move-volumes requires --availability drain").into());
+    }
+    let nodes = args.selection.nodes(client, args.node.as_slice()).await?;
+    change_in_turn(&nodes, async |node| update(&args, node, client).await).await
+}
+
+async fn update(args: &Args, node: &SelectedObject, client: &ApiClient) -> anyhow::Result<()> {
     if args.move_volumes {
-        if args.availability != Some(AvailabilityArg::Drain) {
-            return Err(CommandFailure::usage("--move-volumes requires --availability drain").into());
-        }
         // The volumes move first, because a drained node would stop their tasks for the whole copy.
-        let moved = move_volumes(client, &args.node, args.quiet).await;
+        let moved = move_volumes(client, &node.reference, args.quiet).await;
         moved.inspect_err(|_| note("The availability of the node was not changed."))?;
     }
     let warning = match args.availability {
-        Some(AvailabilityArg::Drain) => data_warning(client, &args.node).await?,
+        Some(AvailabilityArg::Drain) => data_warning(client, &node.reference).await?,
         _ => None,
     };
-    let id =
-        edit::node(client, &args.node, |_, spec| change(&args, spec).map(|()| EditOutcome::Changed)).await?;
-    print_line(&args.node)?;
+    let id = edit::node(client, &node.reference, |_, spec| change(args, spec).map(|()| EditOutcome::Changed))
+        .await?;
+    print_line(&node.name)?;
     warning.iter().for_each(|warning| note(warning));
     match id {
         Some(id) if args.wait => {
             let timeout = args.timeout.map(|Nanoseconds(time)| Duration::from_nanos(time.unsigned_abs()));
-            drain::wait(client, DrainWait { node: &args.node, id: &id, timeout, quiet: args.quiet }).await
+            drain::wait(client, DrainWait { node: &node.name, id: &id, timeout, quiet: args.quiet }).await
         }
         Some(_) | None => Ok(()),
     }

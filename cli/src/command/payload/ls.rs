@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::path;
 use crate::client::ApiClient;
+use crate::command::selection::SelectorFlag;
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{human, natural, print};
 use crate::parse::filter::{FilterOption, with_filters};
@@ -17,6 +18,9 @@ pub struct Args {
     /// Filter the output (same key: OR, different keys or labels: AND)
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<FilterOption>,
+
+    #[command(flatten)]
+    pub selector: SelectorFlag,
 
     #[command(flatten)]
     pub list: ListFlags,
@@ -52,7 +56,7 @@ const CONFIGS: Listing<'_> = Listing {
 };
 
 pub async fn run(args: Args, kind: PayloadKind, client: &ApiClient) -> anyhow::Result<()> {
-    let all = with_filters(&format!("/{}", path(kind)), &args.filters);
+    let all = with_filters(&format!("/{}", path(kind)), &args.selector.and(&args.filters));
     let mut payloads: Vec<Payload> = client.get(&all).await?;
     payloads.sort_by(|left, right| natural::compare(&left.spec.name, &right.spec.name));
     let now = SystemClock.now();

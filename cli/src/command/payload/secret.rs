@@ -41,7 +41,7 @@ Columns for --format:
         visible_alias = "list",
         after_help = "\
 Filters:
-  id, name, names (exact name), label
+  id, name, names (exact name), label, selector
 
 Columns for --format:
   .ID .Name .Driver .CreatedAt .UpdatedAt .Labels .Version

@@ -13,8 +13,9 @@ use tokio::sync::mpsc;
 
 use super::log_reader::{LogTarget, PrintableLine, ServiceLogReader};
 use crate::client::{ApiClient, escape};
+use crate::command::selection::SelectorFlag;
 use crate::exit::{CommandFailure, ExitReason, join_errors};
-use crate::output::is_closed_pipe;
+use crate::output::{is_closed_pipe, note};
 use crate::parse::moment;
 
 /// Fetch the logs of a service or task
@@ -29,8 +30,11 @@ Examples:
   swarm service logs --raw web | grep error")]
 pub struct Args {
     /// Name, ID or ID prefix of the service or task
-    #[arg(value_name = "SERVICE|TASK")]
-    pub target: String,
+    #[arg(value_name = "SERVICE|TASK", required_unless_present = "selectors", conflicts_with = "selectors")]
+    pub target: Option<String>,
+
+    #[command(flatten)]
+    pub selector: SelectorFlag,
 
     #[command(flatten)]
     pub flags: LogFlags,
@@ -94,13 +98,39 @@ impl LogFlags {
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let target = target(client, &args.target).await?;
+    let Some(reference) = &args.target else {
+        return print_services(client, &args.flags, &args.selector.services(client).await?).await;
+    };
+    let target = target(client, reference).await?;
     if target.tty && !args.flags.raw {
         return Err(
             CommandFailure::new(ExitReason::Failed, "tty service logs only supported with --raw").into()
         );
     }
     print_logs(client, &args.flags, vec![target]).await
+}
+
+/// Prints the merged logs of these services.
+pub async fn print_services(
+    client: &ApiClient,
+    flags: &LogFlags,
+    services: &[Service],
+) -> anyhow::Result<()> {
+    let mut targets = Vec::new();
+    for service in services {
+        let target = LogTarget::of_service(service);
+        // Skips services with a terminal: their output is not divided into lines, so it cannot be merged with other
+        // logs.
+        if target.tty {
+            let name = &service.spec.name;
+            note(&format!(
+                "warning: {name} has a terminal. Show its logs with `swarm service logs --raw {name}`"
+            ));
+        } else {
+            targets.push(target);
+        }
+    }
+    print_logs(client, flags, targets).await
 }
 
 /// Finds a service by `reference`, or a task if no service matches.

@@ -7,6 +7,7 @@ use model::policy::Labels;
 use serde_json::{Value, json};
 
 use crate::client::{ApiClient, ClientError};
+use crate::command::selection::SelectorFlag;
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{natural, ports, print};
 use crate::parse::filter::{FilterOption, with_filters};
@@ -16,7 +17,7 @@ use crate::parse::image;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, label, mode (replicated|global|replicated-job|global-job), runtime
+  id, name, label, selector, mode (replicated|global|replicated-job|global-job), runtime
 
 Columns for --format:
   .ID .Name .Mode .Replicas .Image .Ports
@@ -29,6 +30,9 @@ pub struct Args {
     /// Filter the output (same key: OR, different keys or labels: AND)
     #[arg(short, long = "filter", value_name = "KEY=VALUE")]
     pub filters: Vec<FilterOption>,
+
+    #[command(flatten)]
+    pub selector: SelectorFlag,
 
     #[command(flatten)]
     pub list: ListFlags,
@@ -51,7 +55,7 @@ const LISTING: Listing<'_> = Listing {
 };
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    show(request(client, &args.filters, args.quiet).await?, &args.list, args.quiet)
+    show(request(client, &args.selector.and(&args.filters), args.quiet).await?, &args.list, args.quiet)
 }
 
 /// Returns the services that match the filters. With `quiet`, does not request the number of their tasks.

@@ -17,7 +17,7 @@ use crate::parse::filter::{FilterOption, with_filters};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, node, label, desired-state (running|shutdown|accepted)
+  id, name, node, label, selector, desired-state (running|shutdown|accepted)
 
 Columns for --format:
   .ID .Name .Image .Node .DesiredState .CurrentState .Error .Ports

@@ -1,6 +1,7 @@
 //! `swarm service rm`: removes services with their tasks.
 
 use crate::client::{ApiClient, escape};
+use crate::command::selection::{SelectedObject, SelectionFlags};
 use crate::exit::join_errors;
 use crate::output::print_line;
 
@@ -8,15 +9,18 @@ use crate::output::print_line;
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
     /// Names, IDs or ID prefixes of the services
-    #[arg(required = true, value_name = "SERVICE")]
+    #[arg(required_unless_present = "selectors", conflicts_with = "selectors", value_name = "SERVICE")]
     pub services: Vec<String>,
+
+    #[command(flatten)]
+    pub selection: SelectionFlags,
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let mut errors: Vec<anyhow::Error> = Vec::new();
-    for reference in &args.services {
+    for SelectedObject { reference, name } in &args.selection.services(client, &args.services).await? {
         match client.delete(&format!("/services/{}", escape(reference))).await {
-            Ok(()) => print_line(reference)?,
+            Ok(()) => print_line(name)?,
             Err(error) => errors.push(error.into()),
         }
     }

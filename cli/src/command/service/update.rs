@@ -11,6 +11,7 @@ use super::image_flags::ImageFlags;
 use super::{convergence, lookups, registry_auth, rollback};
 use crate::client::{ApiClient, escape};
 use crate::command::edit::{self, ServiceWrite, text};
+use crate::command::selection::{SelectedObject, SelectionFlags, change_in_turn};
 use crate::output::{note, print_line};
 use crate::parse::image;
 use crate::parse::number::boolean;
@@ -31,13 +32,18 @@ Examples:
   swarm service update --update-parallelism 2 --update-delay 10s --update-failure-action rollback web
   swarm service update --secret-rm key-1 --secret-add source=key-2,target=key web
   swarm service update --publish-rm 80 --publish-add 8081:80 web
+  swarm service update --env-add TZ=UTC -l team=shop
   swarm service update --force web                 # replace all tasks
   swarm service update --rollback web              # return to the previous specification
 
 `swarm rollout pause web` pauses an update, and `swarm rollout resume web` continues it.")]
 pub struct Args {
     /// Name, ID or ID prefix of the service
-    pub service: String,
+    #[arg(required_unless_present = "selectors", conflicts_with = "selectors")]
+    pub service: Option<String>,
+
+    #[command(flatten)]
+    pub selection: SelectionFlags,
 
     /// Service image tag
     #[arg(long, value_name = "IMAGE")]
@@ -82,11 +88,16 @@ impl Args {
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
+    if args.rollback && args.changes_anything() {
+        return Err(setting_error("other flags may not be combined with --rollback"));
+    }
+    let services = args.selection.services(client, args.service.as_slice()).await?;
+    change_in_turn(&services, async |service| update(&args, service, client).await).await
+}
+
+async fn update(args: &Args, service: &SelectedObject, client: &ApiClient) -> anyhow::Result<()> {
     if args.rollback {
-        if args.changes_anything() {
-            return Err(setting_error("other flags may not be combined with --rollback"));
-        }
-        return rollback::roll_back_to_previous(client, &args.service, &args.wait).await;
+        return rollback::roll_back_to_previous(client, &service.reference, &args.wait).await;
     }
     if !args.changes_anything() {
         // No option changes the service, so send no request. Even an identical spec would restart an update that was
@@ -94,9 +105,9 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         note(&format!(
             "Nothing to change. Select a setting, for example `swarm service update --image IMAGE {name}`, or replace all \
              tasks with `swarm service update --force {name}`.",
-            name = args.service
+            name = service.name
         ));
-        print_line(&args.service)?;
+        print_line(&service.name)?;
         return Ok(());
     }
     let credential_config = match &args.flags.container.credential_spec {
@@ -108,7 +119,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         Some(image) => image.tagged(),
         None => written.to_owned(),
     });
-    let auth = auth(&args, named.as_deref(), client).await?;
+    let auth = auth(args, service, named.as_deref(), client).await?;
     let pinned = match named.as_deref().filter(|image| args.image_flags.resolves(image)) {
         Some(image) => lookups::pin(client, image, auth.as_deref()).await?,
         None => None,
@@ -117,8 +128,8 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         query: if auth.is_some() { "" } else { "registryAuthFrom=spec" },
         registry_auth: auth.as_deref(),
     };
-    let edited = edit::service(client, &args.service, write, |document| {
-        change(document, &args, &resolved)?;
+    let edited = edit::service(client, &service.reference, write, |document| {
+        change(document, args, &resolved)?;
         service_spec::edit(document, |spec| {
             if let Some(image) = &named {
                 service_spec::container(spec).image.clone_from(image);
@@ -133,20 +144,25 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     for warning in warnings {
         note(&warning);
     }
-    print_line(&args.service)?;
+    print_line(&service.name)?;
     convergence::wait(client, &args.wait, &id, WaitPurpose::Apply).await
 }
 
 /// Returns the credentials for the registry of the service's image, or `None` without `--with-registry-auth`. `named`
 /// is the new image, or `None` if the service keeps its current image.
-async fn auth(args: &Args, named: Option<&str>, client: &ApiClient) -> anyhow::Result<Option<String>> {
+async fn auth(
+    args: &Args,
+    service: &SelectedObject,
+    named: Option<&str>,
+    client: &ApiClient,
+) -> anyhow::Result<Option<String>> {
     if !args.image_flags.with_registry_auth {
         return Ok(None);
     }
     let image = match named {
         Some(image) => image.to_owned(),
         None => {
-            let service: Value = client.get(&format!("/services/{}", escape(&args.service))).await?;
+            let service: Value = client.get(&format!("/services/{}", escape(&service.reference))).await?;
             text(&service, &["Spec", "TaskTemplate", "ContainerSpec", "Image"]).to_owned()
         }
     };

@@ -25,7 +25,7 @@ pub async fn send(
             format!("stack {stack} was not changed, because of these warnings. Confirm them with --yes");
         return Err(CommandFailure::new(ExitReason::Failed, text).into());
     }
-    if !matches!(prompt::read_text("Continue? [y/N] ")?.to_lowercase().as_str(), "y" | "yes") {
+    if !prompt::confirm()? {
         return Err(CommandFailure::new(ExitReason::Failed, format!("stack {stack} was not changed")).into());
     }
     send(false).await

@@ -5,9 +5,7 @@ use model::engine_api::service::Service;
 use super::files::stack_name;
 use super::{member_filter, not_found};
 use crate::client::ApiClient;
-use crate::command::service::log_reader::LogTarget;
-use crate::command::service::logs::{LogFlags, print_logs};
-use crate::output::note;
+use crate::command::service::logs::{LogFlags, print_services};
 use crate::parse::filter::with_filters;
 
 /// Fetch the logs of all services in the stack
@@ -33,19 +31,5 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     if services.is_empty() {
         return Err(not_found(&stack));
     }
-    let mut targets = Vec::new();
-    for service in &services {
-        let target = LogTarget::of_service(service);
-        // Skips services with a terminal: their output is not divided into lines, so it cannot be merged with other
-        // logs.
-        if target.tty {
-            let name = &service.spec.name;
-            note(&format!(
-                "warning: {name} has a terminal. Show its logs with `swarm service logs --raw {name}`"
-            ));
-        } else {
-            targets.push(target);
-        }
-    }
-    print_logs(client, &args.flags, targets).await
+    print_services(client, &args.flags, &services).await
 }

@@ -7,6 +7,7 @@ use model::object::stack::STACK_LABEL;
 use serde_json::{Value, json};
 
 use crate::client::ApiClient;
+use crate::command::selection::SelectorFlag;
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{natural, print};
 use crate::parse::filter::{FilterOption, with_filters};
@@ -21,6 +22,9 @@ Example:
   swarm stack ls --format '{{.Name}}: {{.Services}}'")]
 pub struct Args {
     #[command(flatten)]
+    pub selector: SelectorFlag,
+
+    #[command(flatten)]
     pub list: ListFlags,
 }
 
@@ -29,7 +33,8 @@ const LISTING: Listing<'_> =
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let filter = FilterOption { key: "label".into(), value: STACK_LABEL.into() };
-    let services: Vec<Service> = client.get(&with_filters("/services", &[filter])).await?;
+    let services: Vec<Service> =
+        client.get(&with_filters("/services", &args.selector.and(&[filter]))).await?;
     print(&LISTING.show(&args.list, false, &rows(&services))?)?;
     Ok(())
 }

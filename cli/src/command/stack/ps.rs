@@ -20,7 +20,7 @@ use crate::parse::filter::with_filters;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, node, service, label, desired-state (running|shutdown|accepted)
+  id, name, node, service, label, selector, desired-state (running|shutdown|accepted)
 
 Columns for --format:
   .ID .Name .Image .Node .DesiredState .CurrentState .Error .Ports
@@ -41,7 +41,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let mut filters = args.list.filters(client).await?;
     filters.push(member_filter(&stack));
     let tasks: Vec<Value> = client.get(&with_filters("/tasks", &filters)).await?;
-    if tasks.is_empty() && args.list.filters.is_empty() {
+    if tasks.is_empty() && args.list.filters.is_empty() && !args.list.selector.is_set() {
         return Err(not_found(&stack));
     }
     let services: BTreeSet<String> = tasks.iter().map(|task| text(task, &["ServiceID"]).to_owned()).collect();

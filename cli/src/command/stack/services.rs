@@ -3,6 +3,7 @@
 use super::files::stack_name;
 use super::{member_filter, not_found};
 use crate::client::ApiClient;
+use crate::command::selection::SelectorFlag;
 use crate::command::service::ls;
 use crate::output::listing::ListFlags;
 use crate::parse::filter::FilterOption;
@@ -11,7 +12,7 @@ use crate::parse::filter::FilterOption;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, label, mode (replicated|global|replicated-job|global-job), runtime
+  id, name, label, selector, mode (replicated|global|replicated-job|global-job), runtime
 
 Columns for --format:
   .ID .Name .Mode .Replicas .Image .Ports
@@ -28,6 +29,9 @@ pub struct Args {
     pub filters: Vec<FilterOption>,
 
     #[command(flatten)]
+    pub selector: SelectorFlag,
+
+    #[command(flatten)]
     pub list: ListFlags,
 
     /// Only display IDs
@@ -37,8 +41,8 @@ pub struct Args {
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let stack = stack_name(args.stack)?;
-    let is_filtered = !args.filters.is_empty();
-    let mut filters = args.filters;
+    let mut filters = args.selector.and(&args.filters);
+    let is_filtered = !filters.is_empty();
     filters.push(member_filter(&stack));
     let services = ls::request(client, &filters, args.quiet).await?;
     if services.is_empty() && !is_filtered {

@@ -11,7 +11,7 @@ use crate::parse::filter::with_filters;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  id, name, node, service, label, desired-state (running|shutdown|accepted)
+  id, name, node, service, label, selector, desired-state (running|shutdown|accepted)
 
 Columns for --format:
   .ID .Name .Image .Node .DesiredState .CurrentState .Error .Ports

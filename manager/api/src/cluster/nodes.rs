@@ -18,7 +18,7 @@ use crate::http::request::parse_object_version;
 use crate::http::response::{self, ApiResult};
 use crate::{blobs, lookup};
 
-const FILTER_KEYS: [&str; 6] = ["id", "label", "node.label", "membership", "name", "role"];
+const FILTER_KEYS: [&str; 7] = ["id", "label", "node.label", "membership", "name", "role", "selector"];
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let filters = Filters::parse(call.query().get("filters"), &FILTER_KEYS)?;
@@ -84,7 +84,7 @@ fn matches(filters: &Filters, node: &Node) -> bool {
     filters.prefix("id", &node.id)
         && filters.any("name", |start| node.hostname().starts_with(start) || name_starts_with(node, start))
         && filters.labels("label", engine_labels)
-        && filters.labels("node.label", &node.spec.labels)
+        && filters.labels("node.label", &node.spec.labels) && filters.selects(&node.spec.labels)
         && filters.any("role", |role| role == node.spec.role.to_string())
         // The store contains a node only after its certificate was issued, so every node is an accepted member.
         && filters.any("membership", |membership| membership == "accepted")

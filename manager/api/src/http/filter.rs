@@ -1,10 +1,11 @@
 //! The query parameter `filters` of lists: parses it, and compares objects with it. Pure.
 //!
-//! An object matches if it matches every key. It matches a key if it matches one of the key's values. Labels are an
-//! exception: all of them must match.
+//! An object matches if it matches every key. It matches a key if it matches one of the key's values. Labels and
+//! selectors are an exception: all of them must match.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::selector::{SELECTOR_FILTER, Selector};
 use serde::Deserialize;
 
 use crate::http::error::ApiError;
@@ -12,7 +13,10 @@ use crate::http::request::shortened;
 
 /// Filters of a list request: the values of each key. All keys are valid for the requested list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Filters(BTreeMap<String, BTreeSet<String>>);
+pub struct Filters {
+    values: BTreeMap<String, BTreeSet<String>>,
+    selectors: Vec<Selector>,
+}
 
 /// Values of one filter key. The Docker CLI sends them as an object (`{"v":true}`), other clients as a list (`["v"]`).
 #[derive(Deserialize)]
@@ -38,18 +42,33 @@ impl Filters {
             if !known_keys.contains(&key.as_str()) {
                 return Err(ApiError::invalid(format!("invalid filter '{}'", shortened(&key))));
             }
-            let values = match values {
+            let values: BTreeSet<String> = match values {
                 FilterValues::List(values) => values.into_iter().collect(),
                 // As in Docker, `{"v":false}` has the same meaning as `{"v":true}`.
                 FilterValues::Set(values) => values.into_keys().collect(),
             };
             filters.insert(key, values);
         }
-        Ok(Self(filters))
+        let selectors = filters.remove(SELECTOR_FILTER).unwrap_or_default();
+        let selectors: Result<_, _> = selectors.iter().map(|text| text.parse::<Selector>()).collect();
+        Ok(Self {
+            values: filters,
+            selectors: selectors.map_err(|error| ApiError::invalid(error.to_string()))?,
+        })
+    }
+
+    /// Returns `true` if `labels` matches all selectors.
+    pub fn selects(&self, labels: &BTreeMap<String, String>) -> bool {
+        self.selectors.iter().all(|selector| selector.matches(labels))
+    }
+
+    /// Returns the filters as JSON without the selectors, which a Docker Engine rejects. Returns `None` without selectors.
+    pub fn without_selectors(&self) -> Option<String> {
+        (!self.selectors.is_empty()).then(|| serde_json::json!(self.values).to_string())
     }
 
     pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
-        self.0.get(key).into_iter().flatten().map(String::as_str)
+        self.values.get(key).into_iter().flatten().map(String::as_str)
     }
 
     /// Returns `true` if `text` starts with one of the key's values, or if there is no filter with this key. Converts
@@ -91,7 +110,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    const KEYS: [&str; 3] = ["id", "label", "role"];
+    const KEYS: [&str; 4] = ["id", "label", "role", "selector"];
 
     fn filters(text: &str) -> Filters {
         Filters::parse(text, &KEYS).expect("valid filters")
@@ -110,6 +129,7 @@ mod tests {
         for text in ["[", "[]", "1", r#"{"id":1}"#, r#"{"id":[1]}"#, r#"{"id":{"a":"b"}}"#] {
             assert!(message(text).starts_with("invalid filters: "), "{text}");
         }
+        assert_eq!(message(r#"{"selector":[""]}"#), "the selector is empty");
         let role = filters(r#"{"role":["boss"]}"#).check_words("role", &["worker", "manager"]);
         assert_eq!(role.unwrap_err().message, "Invalid role filter: 'boss'");
     }
@@ -134,6 +154,14 @@ mod tests {
             let filters = filters(text);
             assert_eq!(filters.prefix("id", "xyz") && filters.labels("label", &labels), expected, "{text}");
         }
+    }
+
+    #[test]
+    fn selectors_are_not_sent_to_engines() {
+        assert_eq!(
+            filters(r#"{"id":["x"],"selector":["a"]}"#).without_selectors().unwrap(),
+            r#"{"id":["x"]}"#
+        );
     }
 
     proptest! {

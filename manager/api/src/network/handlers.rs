@@ -15,15 +15,14 @@ use model::engine_api::network::{
     CreateRequest, Network as ApiNetwork, NetworkAddresses, NetworkContainer, NetworkCreated, NetworkService,
     NetworkTask, UpdateRequest,
 };
-use model::error_chain::Report;
 use model::object::network::NETWORK_DRIVER;
 use model::object::{
     AccessRole, Attachment, Network, NetworkId, NodeId, Service, Task, TaskId, TaskState, TaskStatus,
 };
 use model::random::SystemRandom;
 use serde_json::Value;
-use tracing::debug;
 
+use super::listing::{FILTER_KEYS, engine_networks};
 use crate::access::caller::require_role;
 use crate::container::forward::forward_to_engine;
 use crate::container_id::is_container_id;
@@ -40,8 +39,6 @@ use crate::worker_access::{forward_to_manager, has_access};
 
 /// Maximum number of reasons that `docker network inspect` shows for tasks that wait for an IP address on the network.
 const NETWORK_REASONS_MAX: usize = 16;
-
-const FILTER_KEYS: [&str; 7] = ["dangling", "driver", "id", "label", "name", "scope", "type"];
 
 /// Forwards the request to the Docker Engine, if the caller may use the engine.
 async fn forward(context: &ApiContext, call: ApiCall) -> ApiResult {
@@ -96,10 +93,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
         ours.collect::<Result<Vec<Value>, _>>().map_err(|error| ApiError::internal(error.to_string()))?;
     // Only callers that may use the engine see its networks.
     if with_engine {
-        match context.engine.get_json::<Vec<Value>>(&target.raw).await {
-            Ok(of_engine) => all.extend(of_engine.into_iter().filter(|network| network["Scope"] != "swarm")),
-            Err(error) => debug!(error = %Report(&error), "could not list the networks of the Docker Engine"),
-        }
+        all.extend(engine_networks(context, &target, &filters).await);
     }
     Ok(view.add_consistency_headers(response::json(&all)?))
 }
@@ -357,6 +351,7 @@ fn matches(filters: &Filters, network: &Network) -> bool {
         && filters.any("scope", |scope| scope == "swarm")
         && filters.any("type", |kind| kind == "custom")
         && filters.labels("label", &network.spec.labels)
+        && filters.selects(&network.spec.labels)
 }
 
 fn dangling(filters: &Filters) -> Result<Option<bool>, ApiError> {

@@ -3,5 +3,6 @@
 mod container_spec;
 pub(crate) mod containers;
 pub(crate) mod handlers;
+mod listing;
 pub(crate) mod rules;
 mod worker;

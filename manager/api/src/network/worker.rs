@@ -3,14 +3,14 @@
 
 use hyper::Method;
 use model::engine_api::network::CreateRequest;
-use model::error_chain::Report;
 use model::object::network::NETWORK_DRIVER;
 use serde_json::Value;
-use tracing::debug;
 
+use super::listing::{FILTER_KEYS, engine_networks};
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};
 use crate::http::body::{from_json, full_body, read_whole_body};
+use crate::http::filter::Filters;
 use crate::http::response::{self, ApiResult};
 use crate::node_engines::read_document;
 use crate::worker_access::{forward_to_manager, has_access};
@@ -53,15 +53,13 @@ pub(crate) async fn respond(context: &ApiContext, mut call: ApiCall) -> ApiResul
 /// Lists the networks of the cluster, and those of this node's engine.
 async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let target = call.target.clone();
+    let filters = Filters::parse(target.query.get("filters"), &FILTER_KEYS)?;
     let mut all = match read_document(forward_to_manager(context, call).await?).await? {
         Value::Array(networks) => networks,
         _ => Vec::new(),
     };
     if context.engine.is_configured() {
-        match context.engine.get_json::<Vec<Value>>(&target.raw).await {
-            Ok(of_engine) => all.extend(of_engine.into_iter().filter(|network| network["Scope"] != "swarm")),
-            Err(error) => debug!(error = %Report(&error), "could not list the networks of the Docker Engine"),
-        }
+        all.extend(engine_networks(context, &target, &filters).await);
     }
     response::json(&all)
 }

@@ -19,7 +19,7 @@ use crate::lookup;
 use crate::payload::rotation::{self, PayloadRotation};
 use crate::payload::rules;
 
-const FILTER_KEYS: [&str; 4] = ["id", "label", "name", "names"];
+const FILTER_KEYS: [&str; 5] = ["id", "label", "name", "names", "selector"];
 
 /// Returns whether a path refers to secrets or configs, for paths such as `/secrets/…` and `/swarm/x/secrets/…`.
 fn kind_of(target: &RequestTarget) -> PayloadKind {
@@ -132,4 +132,5 @@ fn matches(filters: &Filters, payload: &Payload) -> bool {
         && filters.prefix("name", &payload.spec.name)
         && filters.any("names", |name| name == payload.spec.name)
         && filters.labels("label", &payload.spec.labels)
+        && filters.selects(&payload.spec.labels)
 }

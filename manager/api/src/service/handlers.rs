@@ -37,7 +37,7 @@ use crate::service::rules::{self, NODE_NETWORKS, RequestedSpec, history, rollout
 /// Maximum number of random names that are tried for a service that was created without a name.
 const RANDOM_NAME_ATTEMPTS_MAX: usize = 16;
 
-const FILTER_KEYS: [&str; 5] = ["id", "label", "mode", "name", "runtime"];
+const FILTER_KEYS: [&str; 6] = ["id", "label", "mode", "name", "runtime", "selector"];
 const MODES: [&str; 4] = ["global", "global-job", "replicated", "replicated-job"];
 /// Value of the header `X-Registry-Auth` that Docker's client sends without credentials: an empty JSON object in
 /// base64.
@@ -283,6 +283,7 @@ fn matches(filters: &Filters, service: &Service) -> bool {
         && filters.prefix("id", &service.id)
         && filters.prefix("name", &spec.name)
         && filters.labels("label", &spec.labels)
+        && filters.selects(&spec.labels)
         && filters.any("mode", |wanted| wanted == spec.mode.name())
         && filters.any("runtime", |wanted| wanted == spec.task.runtime.to_string())
 }

@@ -24,8 +24,8 @@ use crate::lookup::{self, full_task_name};
 /// Maximum number of converted task specs that are cached while the API lists tasks.
 const SPECS_CACHED_MAX: usize = 256;
 
-const FILTER_KEYS: [&str; 8] =
-    ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service"];
+const FILTER_KEYS: [&str; 9] =
+    ["_up-to-date", "desired-state", "id", "label", "name", "node", "runtime", "service", "selector"];
 
 /// Handles `GET /tasks`. The parameter `limit` is an extension to Docker's API: clients that display a service with
 /// thousands of tasks only request the most important ones.
@@ -163,6 +163,7 @@ impl TaskFilter {
             && filters.prefix("id", &task.id)
             && filters.any("name", name)
             && filters.labels("label", labels)
+            && filters.selects(labels)
             && filters.any("runtime", |wanted| wanted == runtime())
     }
 }

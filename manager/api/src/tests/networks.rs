@@ -84,6 +84,7 @@ async fn networks_are_filtered() {
         (json!({"name": ["front"]}),           vec!["web_front"]),
         (json!({"name": {"web": true}}),       vec!["web_back", "web_front"]),
         (json!({"id": [&id[..12]]}),           vec!["web_front"]),
+        (json!({"selector": ["a", "a!=2"]}),   vec!["web_front"]),
         (json!({"label": ["a=2"]}),            vec!["web_back"]),
         (json!({"driver": ["bridge"]}),        vec![]),
         (json!({"driver": ["overlay"], "scope": ["swarm"], "type": ["custom"]}), vec!["ingress", "web_back", "web_front"]),

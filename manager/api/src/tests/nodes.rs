@@ -90,6 +90,7 @@ async fn nodes_are_filtered() {
         (r#"{"role":{"manager":true}}"#.into(),           "host-1 host-2"),
         (r#"{"role":["worker"],"name":["t"]}"#.into(),    "twin twin"),
         (r#"{"name":["other","host"]}"#.into(),           "host-1 host-2 other"),
+        (r#"{"selector":["zone,!disk"]}"#.into(),         "other"),
         (r#"{"node.label":["zone"]}"#.into(),             "other"),
         (r#"{"node.label":["zone=b"]}"#.into(),           ""),
         (r#"{"label":["disk=ssd"]}"#.into(),              "host-1 host-2 twin twin other"),

@@ -60,6 +60,7 @@ async fn secrets_are_filtered() {
         (json!({"names": ["web.key", "db"]}),  vec!["db", "web.key"]),
         (json!({"id": [&id[..12]]}),           vec!["web.key"]),
         (json!({"label": ["a"]}),              vec!["web.cert", "web.key"]),
+        (json!({"selector": ["a in (2,3)"]}),  vec![]),
         (json!({"label": ["a=2"]}),            vec![]),
     ];
     for (filters, names) in cases {

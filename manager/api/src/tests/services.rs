@@ -331,6 +331,7 @@ async fn services_are_filtered() {
         (r#"{"name":{"web":true}}"#.into(),            "web"),
         (r#"{"mode":["global"]}"#.into(),              "all"),
         (r#"{"mode":["replicated-job"]}"#.into(),      ""),
+        (r#"{"selector":["zone in (a,b)"]}"#.into(),   "web"),
         (r#"{"label":["zone=a"]}"#.into(),             "web"),
         (r#"{"label":["zone=b"]}"#.into(),             ""),
         (r#"{"runtime":["process"]}"#.into(),          "worker"),

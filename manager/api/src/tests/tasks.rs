@@ -106,6 +106,7 @@ async fn tasks_are_filtered() {
         (r#"{"desired-state":["running"]}"#.into(),               vec![2, 3, 4, 5]),
         (r#"{"desired-state":["shutdown"]}"#.into(),              vec![1]),
         (r#"{"desired-state":["shutdown","running"]}"#.into(),    vec![1, 2, 3, 4, 5]),
+        (r#"{"selector":["tier=front"]}"#.into(),                 vec![1, 2, 3]),
         (r#"{"label":["tier=front"]}"#.into(),                    vec![1, 2, 3]),
         (r#"{"name":["web.2"]}"#.into(),                          vec![3]),
         (r#"{"runtime":["container"]}"#.into(),                   vec![1, 2, 3, 4, 5]),
