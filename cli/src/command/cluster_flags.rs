@@ -1,6 +1,7 @@
 //! Cluster settings as command-line options, shared by `swarm init` and `swarm update`.
 
 use model::policy::access::PROMETHEUS_LABEL;
+use model::policy::node_age::{MAX_AGE_LABEL, REPLACE_PROGRAM_LABEL};
 use model::policy::placement::{PlacementStrategy, STRATEGY_LABEL};
 use serde_json::{Value, json};
 
@@ -26,6 +27,14 @@ pub struct ClusterFlags {
     /// Failure detection preset: local (one machine), lan (one site) or wan (several sites) [default: lan]
     #[arg(long, value_enum)]
     pub liveness: Option<Liveness>,
+
+    /// Replace nodes this long after they have joined, such as 30d. An empty value removes the limit
+    #[arg(long, value_name = "DURATION")]
+    pub node_max_age: Option<String>,
+
+    /// Program on the managers that replaces a node of the maximum age. An empty value removes it
+    #[arg(long, value_name = "PATH")]
+    pub node_replace_program: Option<String>,
 
     /// Allow operators to use settings that can give them root on nodes, such as bind mounts [default: false]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false")]
@@ -65,6 +74,8 @@ impl ClusterFlags {
             || self.dispatcher_heartbeat.is_some()
             || !self.external_cas.is_empty()
             || self.liveness.is_some()
+            || self.node_max_age.is_some()
+            || self.node_replace_program.is_some()
             || self.privileged_operators.is_some()
             || self.prometheus.is_some()
             || self.max_snapshots.is_some()
@@ -91,8 +102,21 @@ impl ClusterFlags {
         if let Some(allowed) = self.privileged_operators {
             *member(spec, &["PrivilegedOperators"]) = allowed.into();
         }
-        if let Some(url) = &self.prometheus {
-            *member(spec, &["Labels", PROMETHEUS_LABEL]) = url.as_str().into();
+        let labels = [
+            (PROMETHEUS_LABEL, &self.prometheus),
+            (MAX_AGE_LABEL, &self.node_max_age),
+            (REPLACE_PROGRAM_LABEL, &self.node_replace_program),
+        ];
+        for (label, value) in labels {
+            match value.as_deref() {
+                None => {}
+                Some("") => {
+                    if let Some(labels) = spec.get_mut("Labels").and_then(Value::as_object_mut) {
+                        labels.remove(label);
+                    }
+                }
+                Some(value) => *member(spec, &["Labels", label]) = value.into(),
+            }
         }
         if let Some(count) = self.max_snapshots {
             *member(spec, &["Raft", "KeepOldSnapshots"]) = count.into();
@@ -131,6 +155,13 @@ fn parse_server(text: &str) -> Result<String, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_value_removes_its_label() {
+        let mut spec = json!({"Labels": {MAX_AGE_LABEL: "30d", "team": "shop"}});
+        ClusterFlags { node_max_age: Some(String::new()), ..ClusterFlags::default() }.apply(&mut spec);
+        assert_eq!(spec, json!({"Labels": {"team": "shop"}}));
+    }
 
     #[test]
     fn apply_changes_only_given_settings() {

@@ -25,6 +25,7 @@ pub mod http_syntax;
 pub mod ineffective;
 pub mod job;
 mod labels;
+pub mod node_age;
 pub mod other_schedulers;
 mod per_port;
 pub mod placement;
@@ -62,6 +63,7 @@ pub struct Policy {
     pub data: data::DataLabels,
     pub backup: backup::BackupLabels,
     pub stack: stack::StackLabels,
+    pub node_age: node_age::NodeAgeLabels,
     /// The role of the users of a node's local socket.
     pub access: Option<AccessRole>,
     pub operators: Option<access::OperatorAccess>,

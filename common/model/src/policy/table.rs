@@ -1,15 +1,15 @@
 //! The table of all `swarm.*` labels. Parsing, validation, the check of roles and levels, and the help come from it.
 
 use super::{
-    Policy, access, backup, connections, data, dependency, fixed_address, group, http, job, placement,
-    rollout, scaling, slot_order, stack,
+    Policy, access, backup, connections, data, dependency, fixed_address, group, http, job, node_age,
+    placement, rollout, scaling, slot_order, stack,
 };
 use crate::object::{AccessRole, FeatureLevel};
 
 pub const RESERVED_PREFIX: &str = "swarm.";
 
 /// The labels of each feature, with the heading in the help. The order has no other effect.
-pub const SECTIONS: [(&str, &[Label]); 14] = [
+pub const SECTIONS: [(&str, &[Label]); 15] = [
     ("Connections", connections::LABELS),
     ("Fixed addresses", fixed_address::LABELS),
     ("Domains and HTTPS", http::LABELS),
@@ -24,6 +24,7 @@ pub const SECTIONS: [(&str, &[Label]); 14] = [
     ("Backups", backup::LABELS),
     ("Stacks", stack::LABELS),
     ("Nodes, networks and the cluster", access::LABELS),
+    ("Maximum age of nodes", node_age::LABELS),
 ];
 
 /// Definition of a label. No field has a default, so that a new label does not compile until all of them are stated.

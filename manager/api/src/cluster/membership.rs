@@ -14,6 +14,8 @@ use model::limits::API_REQUEST_TIME_MAX;
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
 use model::object::{AccessRole, Cluster, ClusterSpec, NodeRole};
+use model::policy::check::check_changed_labels;
+use model::policy::table::LabelledObject;
 use model::random::SystemRandom;
 use model::time::Clock;
 
@@ -122,6 +124,8 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let certificate_pem = spec.ca_config.signing_ca_cert.clone();
     let key_pem = Sensitive::new(std::mem::take(&mut spec.ca_config.signing_ca_key));
     let spec = cluster_spec_from_api(spec, base)?;
+    check_changed_labels(LabelledObject::Cluster, &cluster.spec.labels, &spec.labels)
+        .map_err(|error| ApiError::invalid(error.to_string()))?;
     if unlock_key && !spec.autolock_managers {
         return Err(ApiError::invalid("cannot rotate because autolock is not turned on"));
     }

@@ -6,6 +6,8 @@ use model::engine_api::swarm::{InitRequest, JoinRequest};
 use model::object::cidr::{Cidr, InvalidCidr};
 use model::object::sensitive::Sensitive;
 use model::object::{ClusterSpec, NodeAvailability};
+use model::policy::check::check_labels;
+use model::policy::table::LabelledObject;
 
 use crate::host::{InitOptions, JoinOptions};
 use crate::http::error::ApiError;
@@ -25,6 +27,8 @@ pub fn validate_init(request: InitRequest) -> Result<InitOptions, ApiError> {
         .into());
     }
     let mut spec = cluster_spec_from_api(request.spec, ClusterSpec::default())?;
+    check_labels(LabelledObject::Cluster, &spec.labels)
+        .map_err(|error| ApiError::invalid(error.to_string()))?;
     spec.autolock_managers |= request.auto_lock_managers;
     let data_path_port = if request.data_path_port == 0 { DATA_PATH_PORT } else { request.data_path_port };
     if !(1024..=49151).contains(&data_path_port) {
