@@ -14,7 +14,7 @@
 //! - `explain`: why no node can run a task. `fits`: which tasks must leave a node that has changed.
 //!   `shortage`: with which smaller reservation waiting tasks would fit. `forecast`: whether new tasks would fit.
 //! - `preempt`, `victims`: which tasks stop for a task with a higher priority.
-//! - `in_place`: a task that only fits instead of its predecessor.
+//! - `in_place`: a task that only fits instead of its predecessor. `without_node`: whether a drain would find room.
 //! - `reserved`: the resources that tasks have reserved on a node, for users.
 //!
 //! Not here: how many tasks a service has (`mode`), and when a task is replaced (`restart`, `update`).
@@ -46,6 +46,7 @@ pub mod state;
 mod task_data;
 mod turn;
 mod victims;
+mod without_node;
 
 use std::collections::BTreeMap;
 
@@ -71,6 +72,7 @@ pub use task_data::{
     assigned_data, awaited_data, bound_data, data_of_slot, data_of_task, has_anonymous_volumes, has_data,
     is_elsewhere, policy_of,
 };
+pub use without_node::stranded_by_drain;
 
 /// Result of one placement pass. A waiting task can only fit after a change in the cluster, never just because time has
 /// passed. The result therefore contains no time for the next pass.
