@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::backup_target::BackupTarget;
 use super::client::Clients;
 use super::http::HttpState;
+use super::node_replacement::NodeReplacement;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::volume_owner::VolumeOwners;
@@ -53,6 +54,9 @@ pub struct Cluster {
     pub job_labels: JobLabelSettings,
     #[serde(default, skip_serializing_if = "is_default")]
     pub volume_owners: VolumeOwners,
+    /// The node that is being replaced because of its age.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub node_replacement: Option<NodeReplacement>,
 }
 
 impl Cluster {
@@ -78,6 +82,7 @@ impl Cluster {
             http: HttpState::default(),
             job_labels: JobLabelSettings::default(),
             volume_owners: VolumeOwners::new(),
+            node_replacement: None,
         }
     }
 }

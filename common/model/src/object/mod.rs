@@ -21,6 +21,7 @@ pub mod lifecycle;
 pub mod mount_groups;
 pub mod network;
 pub mod node;
+pub mod node_replacement;
 pub mod payload;
 pub mod payload_template;
 pub mod placement;

@@ -15,6 +15,7 @@
 use std::net::SocketAddr;
 
 use model::object::node::ManagerRecord;
+use model::object::node_replacement::ReplacementPhase;
 use model::object::{FeatureLevel, Node, NodeId, NodeRole};
 
 use super::NodeReason;
@@ -101,7 +102,24 @@ pub fn decide_roles(
     let step = removal(snapshot, group, &mut waiting).or_else(|| {
         snapshot.nodes.iter().find_map(|node| node_step(node, snapshot.level(), group, address, &mut waiting))
     });
+    let step = step.or_else(|| step_down_for_replacement(snapshot, group, &mut waiting));
     RoleDecision { step, waiting }
+}
+
+/// Transfers the leadership if the leader's own machine is about to be replaced, because the leader runs the program for this.
+fn step_down_for_replacement(
+    snapshot: &Tables,
+    group: &RaftMembership,
+    waiting: &mut Vec<NodeReason>,
+) -> Option<RoleStep> {
+    let replacement = snapshot.cluster()?.node_replacement.as_ref()?;
+    let leader = group.members.iter().find(|member| member.raft_id == group.me && member.voter)?;
+    if replacement.node != leader.node || replacement.phase != ReplacementPhase::Calling {
+        return None;
+    }
+    remove(leader, group)
+        .map_err(|text| waiting.push(NodeReason { node: leader.node, text: text.into() }))
+        .ok()
 }
 
 /// Returns the next step for removing a member from the Raft group. A member must be removed if its node was demoted or

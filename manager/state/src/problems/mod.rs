@@ -2,6 +2,7 @@
 //! This folder is pure.
 //!
 //! - `cluster`: quorum, managers, versions and certificates. `nodes`: nodes that are down or nearly full.
+//! - `node_age`: nodes that are older than the maximum age.
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
@@ -25,6 +26,7 @@ mod faults;
 mod jobs;
 mod labels;
 mod listeners;
+mod node_age;
 mod nodes;
 mod ports;
 mod services;
@@ -43,6 +45,7 @@ use model::object::NodeId;
 use model::time::Timestamp;
 
 use crate::store::Tables;
+pub(crate) use nodes::node_reference;
 pub use ports::{PortWarnings, closed_ports};
 pub use verdict::ServiceJudge;
 
@@ -66,6 +69,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
     let parts = [
         cluster::problems,
         nodes::problems,
+        node_age::problems,
         services::problems,
         listeners::problems,
         data::failed_standby_copies,

@@ -173,7 +173,7 @@ impl ClockReference {
     }
 }
 
-fn rough_time(time: Duration) -> String {
+pub(super) fn rough_time(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..120 => format!("{seconds} s"),
         seconds @ 120..7_200 => format!("{} min", seconds / 60),

@@ -168,6 +168,7 @@ prop_compose! {
                 (host, login)
             }).collect(),
             volume_owners: Default::default(),
+            node_replacement: None,
         }
     }
 }

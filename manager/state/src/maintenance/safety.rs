@@ -1,0 +1,148 @@
+//! Decides whether it is safe to take a node away: the managers keep their quorum, and all services keep running.
+//!
+//! Before a drain, `check_cluster`, `check_node` and `check_room` must pass. They are separate because of their costs: the
+//! first one has the same result for all nodes, and the last one is slow. They cannot predict everything, such as an image
+//! that no other node can get. The machine may therefore only stop after `check_drained` has passed.
+//!
+//! Not here: data that would be lost with the disk of the node (`data`).
+
+use model::engine_api::problem::ServiceState;
+use model::object::{
+    LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, ServiceId, Task, TaskSlot,
+};
+use model::time::Timestamp;
+
+use crate::decide::liveness::LEFT;
+use crate::decide::place::stranded_by_drain;
+use crate::problems::ServiceJudge;
+use crate::store::Tables;
+
+/// The smallest number of managers that keeps its quorum without one of them.
+const MANAGERS_MIN: usize = 3;
+
+pub struct MaintenanceView<'a> {
+    pub tables: &'a Tables,
+    pub now: Timestamp,
+    /// Returns `true` if the node is a reachable voter of the Raft group.
+    pub is_voting: &'a dyn Fn(NodeId) -> bool,
+}
+
+/// Why a node must stay for now. In the messages, "it" is this node.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NodeObstacle {
+    #[error("node {0} is not ready")]
+    NodeNotReady(String),
+    #[error("manager {0} is unreachable, lags behind or changes its role")]
+    ManagerNotReady(String),
+    #[error("the managers would lose their quorum, because there are fewer than {MANAGERS_MIN}")]
+    Quorum,
+    #[error("service {0} is {1}")]
+    Service(String, ServiceState),
+    #[error("a user has set its availability to {0}")]
+    Availability(NodeAvailability),
+    #[error("it still runs a task of {0}")]
+    RunningTask(String),
+    #[error("it runs the last task of {0}")]
+    LastTask(String),
+    #[error("a task of {0} fits on no other node")]
+    NoRoom(String),
+    #[error("it has the data of the {0}")]
+    Data(LocalData),
+    #[error("it is receiving a volume, or has not reported its volumes")]
+    UnknownData,
+    #[error("other nodes come first")]
+    Queued,
+}
+
+impl MaintenanceView<'_> {
+    /// Checks that all nodes, managers and services work.
+    pub fn check_cluster(&self) -> Result<(), NodeObstacle> {
+        self.check_nodes_except(None)?;
+        self.check_services(|state| state.has_converged(false))
+    }
+
+    /// Checks that the node has no duty that a drain cannot transfer.
+    pub fn check_node(&self, node: &Node) -> Result<(), NodeObstacle> {
+        if node.spec.availability != NodeAvailability::Active {
+            return Err(NodeObstacle::Availability(node.spec.availability));
+        }
+        if node.status.state != NodeState::Ready {
+            return Err(NodeObstacle::NodeNotReady(node.hostname_or_id()));
+        }
+        self.check_quorum(node)?;
+        for task in self.tables.tasks_on_node(node.id).filter(|task| task.is_on_node()) {
+            if task.job_iteration.is_some() {
+                return Err(NodeObstacle::RunningTask(self.service_name(task.service)));
+            }
+            if matches!(task.slot, TaskSlot::Node(_)) && !self.serves_elsewhere(task) {
+                return Err(NodeObstacle::LastTask(self.service_name(task.service)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the tasks of the node fit on the other nodes.
+    pub fn check_room(&self, node: &Node) -> Result<(), NodeObstacle> {
+        let stranded = stranded_by_drain(self.tables, node, self.now);
+        stranded.map_or(Ok(()), |service| Err(NodeObstacle::NoRoom(self.service_name(service))))
+    }
+
+    /// Checks that the drain has completed, and that the cluster works without the node. The node itself may be down.
+    pub fn check_drained(&self, node: &Node) -> Result<(), NodeObstacle> {
+        if let Some(task) = self.tables.tasks_on_node(node.id).find(|task| task.is_on_node()) {
+            return Err(NodeObstacle::RunningTask(self.service_name(task.service)));
+        }
+        self.check_nodes_except(Some(node.id))?;
+        self.check_quorum(node)?;
+        self.check_services(|state| state.has_converged(false))
+    }
+
+    /// Checks that no service has a lasting fault. Such a service may need the node that is being drained.
+    pub fn check_no_service_fails(&self) -> Result<(), NodeObstacle> {
+        self.check_services(|state| !matches!(state, ServiceState::Failing | ServiceState::Degraded))
+    }
+
+    fn check_nodes_except(&self, omitted: Option<NodeId>) -> Result<(), NodeObstacle> {
+        for node in self.tables.nodes.iter().filter(|node| Some(node.id) != omitted) {
+            let may_be_off = node.spec.availability == NodeAvailability::Drain || node.status.message == LEFT;
+            if node.status.state != NodeState::Ready && !may_be_off {
+                return Err(NodeObstacle::NodeNotReady(node.hostname_or_id()));
+            }
+            let has_its_role = match node.spec.role {
+                NodeRole::Manager => (self.is_voting)(node.id) && node.status.log_behind_since.is_none(),
+                NodeRole::Worker => node.manager.is_none(),
+            };
+            if !has_its_role {
+                return Err(NodeObstacle::ManagerNotReady(node.hostname_or_id()));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_quorum(&self, node: &Node) -> Result<(), NodeObstacle> {
+        let is_needed = node.manager.is_some() && self.tables.managers().count() < MANAGERS_MIN;
+        if is_needed { Err(NodeObstacle::Quorum) } else { Ok(()) }
+    }
+
+    /// Ignores jobs, because a failed run stays in the store although it needs no node.
+    fn check_services(&self, accepts: fn(ServiceState) -> bool) -> Result<(), NodeObstacle> {
+        let mut judge = ServiceJudge::new(self.tables, self.now, true);
+        for service in self.tables.services.iter().filter(|service| !service.removed && service.job.is_none())
+        {
+            let state = judge.verdict(service).state;
+            if !accepts(state) {
+                return Err(NodeObstacle::Service(service.name().into(), state));
+            }
+        }
+        Ok(())
+    }
+
+    fn serves_elsewhere(&self, task: &Task) -> bool {
+        let mut tasks = self.tables.tasks_of_service(task.service);
+        tasks.any(|other| other.node != task.node && other.should_run() && other.is_serving())
+    }
+
+    fn service_name(&self, id: ServiceId) -> String {
+        self.tables.services.get(id).map_or_else(|| id.to_string(), |service| service.name().into())
+    }
+}
