@@ -35,6 +35,7 @@ mod mesh;
 mod mesh_view;
 mod moves;
 mod names;
+mod node_age;
 mod observe;
 mod one_off;
 mod partition;

@@ -2,7 +2,10 @@
 //!
 //! Pure. Not here: the code that carries out the effects (`effects`).
 
+use std::time::Duration;
+
 use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
+use model::object::node_replacement::NodeReplacement;
 use model::object::{ServiceId, VolumeJobId};
 
 use crate::decide::volume_jobs::{JobStep, StoredJob};
@@ -31,6 +34,8 @@ pub enum ControlEffect {
     ContinueOrder(String),
     /// Reports `EffectEvent::RenewalQueried`.
     QueryRenewal { domain: String, account: AcmeAccount, issued: IssuedCertificate },
+    /// Reports `EffectEvent::ReplaceProgramEnded`.
+    ReplaceNode { program: String, replacement: NodeReplacement },
 }
 
 #[derive(Debug)]
@@ -72,4 +77,18 @@ pub enum EffectEvent {
         domain: String,
         result: Result<IssuedCertificate, OrderFailure>,
     },
+    ReplaceProgramEnded(Result<(), AdminProgramError>),
+}
+
+/// Why a program of the admin has not succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdminProgramError {
+    #[error("cannot run the program on the leader: {0}")]
+    Run(String),
+    #[error("the program has exited with code {0}")]
+    Exited(i32),
+    #[error("the program was killed by a signal")]
+    Killed,
+    #[error("the program has not ended within {} s", .0.as_secs())]
+    TimedOut(Duration),
 }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use cluster_state::maintenance::replacement::ReplacementStep;
 use gossip::{GossipNode, GossipUpdate};
 use model::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
 use model::object::NodeId;
@@ -39,7 +40,7 @@ impl ControlSettings {
         use ControlTopic::*;
         // Nodes come first, so that the tasks of a lost node are replaced in the same pass. The topics that can wait come
         // after the services.
-        let topics = &[Nodes, Roles, Cluster, Services, Scaling, Rollouts, VolumeJobs, Certificates];
+        let topics = &[Nodes, Roles, Cluster, Services, Scaling, Rollouts, VolumeJobs, Certificates, NodeAge];
         Self { me, topics, tasks_max: DECISION_TASKS_MAX, full_pass_period: FULL_PASS_PERIOD }
     }
 }
@@ -63,6 +64,8 @@ pub enum ControlTopic {
     VolumeJobs,
     /// The owners and the certificates of domains.
     Certificates,
+    /// The replacement of nodes that have reached the maximum age.
+    NodeAge,
 }
 
 /// An event that starts a pass. Changes in the store need no event, because the state machine reads the change feed.
@@ -160,6 +163,10 @@ pub enum ControlReason {
     /// All managers have supported a higher feature level for `FINISH_DELAY`, or the level has just risen.
     Upgrade,
     Service(ServiceReason),
+    NodeReplacement {
+        node: NodeId,
+        step: ReplacementStep,
+    },
     VolumeJobEnded(Box<StoredJob>),
     /// The result is the time at which the new certificate expires.
     OrderEnded {

@@ -18,6 +18,7 @@ use model::time::{Monotonic, Timestamp};
 
 use super::certificates::{CertificateControl, OrderStep};
 use super::cluster::decide_cluster;
+use super::node_age::NodeAgeControl;
 use super::nodes::NodeControl;
 use super::roles::RoleControl;
 use super::rollouts::RolloutControl;
@@ -52,6 +53,7 @@ pub struct ControlMachine {
     rollouts: RolloutControl,
     volume_jobs: VolumeJobControl,
     certificates: CertificateControl,
+    node_age: NodeAgeControl,
     /// Session and number of the reports that the planner has received, but that may not be in the store yet.
     unwritten_reports: Vec<(SessionId, u64)>,
     written_reports: Vec<(SessionId, u64)>,
@@ -89,6 +91,7 @@ impl ControlMachine {
             rollouts: RolloutControl::new(),
             volume_jobs: VolumeJobControl::new(),
             certificates: CertificateControl::new(),
+            node_age: NodeAgeControl::default(),
             unwritten_reports: Vec::new(),
             written_reports: Vec::new(),
         }
@@ -155,6 +158,7 @@ impl ControlMachine {
             ControlTopic::Rollouts => self.rollouts.decide(&tables, view),
             ControlTopic::VolumeJobs => self.volume_jobs.decide(&tables, view, random),
             ControlTopic::Certificates => self.certificates.decide(&tables, view, random),
+            ControlTopic::NodeAge => self.node_age.decide(&tables, view, self.settings.me.node),
         };
         self.writing = Some(PendingDecision { topic, proposals_left: decision.proposals.len(), has_failed });
         self.end_decision_if_written();
@@ -173,7 +177,7 @@ impl ControlMachine {
                 self.planner.proposal_failed(changes);
             }
             // These topics have their own pauses, so that their failures do not delay the next pass.
-            ControlTopic::Scaling | ControlTopic::Rollouts => {}
+            ControlTopic::Scaling | ControlTopic::Rollouts | ControlTopic::NodeAge => {}
             ControlTopic::VolumeJobs => self.volume_jobs.proposal_failed(changes),
             ControlTopic::Certificates => self.certificates.proposal_failed(),
         }
@@ -235,6 +239,7 @@ impl ControlMachine {
             ControlTopic::Rollouts => self.rollouts.next_at(),
             ControlTopic::VolumeJobs => self.volume_jobs.next_at(now, wall),
             ControlTopic::Certificates => self.certificates.next_at(now, wall),
+            ControlTopic::NodeAge => self.node_age.next_at(),
         };
         at.map(|at| at.max(now))
     }
@@ -250,7 +255,8 @@ impl ControlMachine {
             ControlTopic::Scaling
             | ControlTopic::Rollouts
             | ControlTopic::VolumeJobs
-            | ControlTopic::Certificates => {}
+            | ControlTopic::Certificates
+            | ControlTopic::NodeAge => {}
         }
         if let Some(pass) = &mut self.pass {
             pass.has_failed |= has_failed;
@@ -276,6 +282,7 @@ impl ControlMachine {
             EffectEvent::ScaleQueried { service, result } => self.scaling.query_ended(service, result),
             EffectEvent::GateQueried { service, results } => self.rollouts.query_ended(service, results),
             EffectEvent::PathChecked { check, is_good } => self.rollouts.path_checked(check, is_good),
+            EffectEvent::ReplaceProgramEnded(result) => self.node_age.program_ended(result),
             EffectEvent::JobStep { id, step } => self.volume_jobs.step_reported(id, step),
             EffectEvent::ChallengeOffered { domain, challenge } => {
                 self.certificates.step_reported(domain, OrderStep::Challenge(challenge))
@@ -350,6 +357,10 @@ impl ControlMachine {
             self.is_cluster_dirty = true;
         } else if let AppliedChange::Cluster { before, after } = change {
             self.is_cluster_dirty = true;
+            self.node_age.check(after.as_deref());
+            if after.as_ref().is_some_and(|cluster| cluster.node_replacement.is_some()) {
+                self.roles.check(); // the leader may have to step down
+            }
             let liveness = |cluster: &Cluster| cluster.spec.liveness;
             if before.as_deref().map(liveness) != after.as_deref().map(liveness) {
                 self.check_all_but_services(store); // scheduled checks used the old timeouts
@@ -365,5 +376,6 @@ impl ControlMachine {
         self.rollouts.check();
         self.volume_jobs.check();
         self.certificates.check();
+        self.node_age.check(store.snapshot().cluster().map(|cluster| &**cluster));
     }
 }

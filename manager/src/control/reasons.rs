@@ -22,6 +22,9 @@ pub fn log(reason: ControlReason) {
         },
         ControlReason::Upgrade => info!("finishing the upgrade of the cluster"),
         ControlReason::Service(why) => info!(%why, "decided"),
+        ControlReason::NodeReplacement { node, step } => {
+            info!(node.id = %node, ?step, "node replacement decided")
+        }
         ControlReason::VolumeJobEnded(stored) => log_volume_job(&stored),
         ControlReason::OrderEnded { domain, result } => match result {
             Ok(expires_at) => info!(domain, %expires_at, "stored a certificate"),

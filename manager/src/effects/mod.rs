@@ -4,14 +4,17 @@
 //!
 //! - `volumes`: sends the orders of volume jobs to the nodes. `acme`: orders certificates.
 //! - `prometheus`: sends PromQL queries. `path_check`: sends the requests of the gate `path`.
+//! - `admin_program`: runs a program of the admin, such as the one that replaces a node.
 
 pub mod acme;
+mod admin_program;
 mod path_check;
 mod prometheus;
 mod volumes;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
 use model::object::VolumeJobId;
@@ -27,6 +30,8 @@ use crate::control::{ControlEffect, EffectEvent};
 const EVENTS_MAX: usize = 64;
 /// Maximum number of queries, and of requests for paths, at the same time. Further ones wait.
 const REQUESTS_MAX: usize = 32;
+/// Maximum time of the program that replaces a node. It is then killed, and counts as failed.
+const REPLACE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
 
 /// The effects of one term.
 pub struct EffectRunner {
@@ -126,6 +131,14 @@ impl EffectRunner {
                     let advice = acme::renewal::advice(&domain, &account, &issued).await;
                     EffectEvent::RenewalQueried { domain, advice }
                 })
+            }
+            ControlEffect::ReplaceNode { program, replacement } => {
+                self.spawn(|steps| async move {
+                    let (id, role) = (replacement.node.to_string(), replacement.role.to_string());
+                    let arguments = [&*id, &replacement.name, &replacement.address, &role];
+                    let result = admin_program::run(&program, &arguments, REPLACE_TIME_MAX).await;
+                    steps.report(EffectEvent::ReplaceProgramEnded(result)).await;
+                });
             }
             ControlEffect::ContinueOrder(domain) => {
                 if let Some(order) = self.orders.get(&domain) {

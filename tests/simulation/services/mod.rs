@@ -5,11 +5,12 @@
 //! - `worker`: simulated worker. The image of a task determines its behaviour.
 //! - `traffic`: requests, and the gates of rollouts.
 //! - `random`: random operations and faults.
-//! - `script`: commands of scenarios. `show`: their output.
+//! - `script`: commands of scenarios. `show`: their output. `node_age`: replacements of old nodes.
 //! - `secrets`: secrets, their versions and their rotation. `networks`: networks and assigned addresses.
 
 pub mod cluster;
 pub mod networks;
+mod node_age;
 mod operations;
 pub mod random;
 pub mod script;

@@ -16,7 +16,7 @@ use model::policy::slot_order::ORDER_LABEL;
 
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;
-use super::{networks, secrets, show, traffic, volumes};
+use super::{networks, node_age, secrets, show, traffic, volumes};
 
 /// Runs a script and returns the output of its commands.
 pub fn run(script: &str) -> Result<String> {
@@ -114,6 +114,9 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "leave" => world.remove_node(name()?),
         "kill" => kill(world, name()?)?,
         "engine-dies" | "engine-returns" => world.set_engine_dead(name()?, verb == "engine-dies"),
+        "max-age" => node_age::set_max(world, name()?),
+        "program-exits" => node_age::end_program(world, name()?.parse()?),
+        "replacements" => return Ok(Some(node_age::show(world))),
         "leader" => world.new_leader(),
         "volumes" => return Ok(Some(show::volumes(world))),
         "move" | "clone" => return volumes::start(world, &rest),

@@ -1,0 +1,44 @@
+//! The maximum age of nodes in scenarios. The script takes the place of the admin's program.
+
+use manager::control::{AdminProgramError, ControlEffect, EffectEvent};
+use manager::store::{ObjectWrite, ProposedChange};
+use model::object::cluster::Authority;
+use model::object::sensitive::Sensitive;
+use model::object::{Cluster, ClusterId, NodeAvailability};
+use model::policy::node_age::{MAX_AGE_LABEL, REPLACE_PROGRAM_LABEL};
+
+use super::cluster::ServiceWorld;
+
+/// Runs `max-age DURATION` or `max-age off`.
+pub fn set_max(world: &mut ServiceWorld, age: &str) {
+    let stored = world.store.snapshot().cluster().map(|cluster| Cluster::clone(cluster));
+    let none = || Sensitive::new(String::new());
+    let new = Cluster::new(ClusterId(1), Authority::new(String::new(), none(), none(), none()));
+    let mut cluster = stored.clone().unwrap_or(new);
+    cluster.spec.labels =
+        [(MAX_AGE_LABEL.into(), age.into()), (REPLACE_PROGRAM_LABEL.into(), "/replace".into())].into();
+    let write = if stored.is_some() { ObjectWrite::update(cluster) } else { ObjectWrite::create(cluster) };
+    world.write(vec![ProposedChange::Cluster(write)]).expect("the cluster has not changed");
+}
+
+/// Runs `program-exits CODE`.
+pub fn end_program(world: &mut ServiceWorld, code: i32) {
+    let result = if code == 0 { Ok(()) } else { Err(AdminProgramError::Exited(code)) };
+    world.report(EffectEvent::ReplaceProgramEnded(result));
+}
+
+/// Runs `replacements`: lists the drained nodes, and the new calls of the program.
+pub fn show(world: &mut ServiceWorld) -> Vec<String> {
+    let tables = world.store.snapshot();
+    let drained = tables.nodes.iter().filter(|node| node.spec.availability == NodeAvailability::Drain);
+    let drained: Vec<_> = drained.map(|node| node.hostname()).collect();
+    let called = world.effects.drain(..).filter_map(|effect| match effect {
+        ControlEffect::ReplaceNode { replacement, .. } => Some(replacement.name),
+        _ => None,
+    });
+    vec![format!(
+        "drained [{}], program called for [{}]",
+        drained.join(" "),
+        Vec::from_iter(called).join(" ")
+    )]
+}
