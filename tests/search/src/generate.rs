@@ -109,6 +109,7 @@ const FEATURES: &[SearchFeature] = &[
         ],
     },
     SearchFeature { setup: "", actions: &["drain NODE; PAUSE; ACTION; {|ACTION}; {activate|activate|}"] },
+    SearchFeature { setup: "", actions: &["note; replace-oldest; {||check}"] },
     SearchFeature {
         setup: "",
         actions: &["prune NODE", "note; {replace-disk|reinstall} NODE; PAUSE; {|RECOVER}"],

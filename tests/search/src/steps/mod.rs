@@ -72,6 +72,7 @@ impl ScenarioRun {
             ),
             ["heal"] => (0..NODES).try_for_each(|node| self.end_fault(node)),
             ["reinstall", node] => self.reinstall(self.node(node)?),
+            ["replace-oldest"] => self.replace_oldest(user),
             ["backup-cluster"] => self.back_up_cluster(user),
             ["restore-cluster"] => self.restore_cluster(),
             ["vault"] => self.create_vault(user),

@@ -1,6 +1,7 @@
 //! Steps about the cluster and its machines.
 
 use std::os::fd::AsFd;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -14,6 +15,8 @@ use crate::run::ScenarioRun;
 /// How long an admin repeats a command that must succeed, and the pause between the attempts.
 const PATIENCE: Duration = Duration::from_secs(120);
 const ATTEMPT_PAUSE: Duration = Duration::from_secs(2);
+/// How long the cluster has a maximum age for its nodes.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 
 impl ScenarioRun {
     pub(super) fn create_cluster(&mut self, managers: usize, absent: &[&str]) -> anyhow::Result<()> {
@@ -74,6 +77,35 @@ impl ScenarioRun {
         self.end_fault(node)?;
         self.join(node, manager)?;
         self.swarm(manager, &format!("volume recover --all --node {name}")).map(drop)
+    }
+
+    /// Makes all nodes overdue for a while, and reinstalls the machine for which the leader calls the program. In contrast to
+    /// the drain of a user, this drain does not permit the loss of anonymous volumes.
+    pub(super) fn replace_oldest(&mut self, user: usize) -> anyhow::Result<()> {
+        if !self.checks.facts.faults.is_empty() {
+            return Ok(());
+        }
+        let program = self.machines.project().join("replace");
+        self.write_file("replace", "#!/bin/sh\necho \"$2\" >> \"$0.calls\"\n")?;
+        self.write_file("replace.calls", "")?;
+        std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))?;
+        self.insist(user, &format!("update --node-max-age 1s --node-replace-program {}", program.display()))?;
+        self.wait(REPLACEMENT_TIME)?;
+        self.insist(user, "update --node-max-age=")?;
+        self.wait(ATTEMPT_PAUSE)?;
+        let calls = std::fs::read_to_string(program.with_extension("calls"))?;
+        let Some(name) = calls.lines().next() else {
+            // A node stays drained if its replacement was cancelled just before the call.
+            let facts = &self.checks.facts;
+            let active: Vec<_> = facts.healthy_nodes().filter(|node| !facts.drained.contains(node)).collect();
+            return active.into_iter().try_for_each(|node| {
+                self.swarm(user, &format!("node update --availability active {}", hostname(node))).map(drop)
+            });
+        };
+        let node = self.node(name)?;
+        ensure!(calls.lines().all(|other| other == name), "several nodes are replaced at once: {calls}");
+        ensure!(self.checks.facts.programs.iter().all(|task| task.node != node), "{name} still runs a task");
+        self.reinstall(node)
     }
 
     pub(super) fn back_up_cluster(&mut self, user: usize) -> anyhow::Result<()> {
