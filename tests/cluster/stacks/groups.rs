@@ -121,9 +121,17 @@ async fn members_get_the_network_of_a_replaced_vpn_container() {
     }
 }
 
+/// The response of Redis has no length. With HTTP/1.0, nginx closes the connection after it.
 async fn page(machines: &Machines, port_and_path: &str) -> String {
     let host = machines.cluster.nodes[0].addr().ip();
-    machines.shell(0, &format!("curl -sS --noproxy '*' --max-time 60 http://{host}:{port_and_path}")).await
+    machines
+        .shell(
+            0,
+            &format!(
+                "curl -sS --http1.0 --http0.9 --noproxy '*' --max-time 60 http://{host}:{port_and_path}"
+            ),
+        )
+        .await
 }
 
 async fn wait_for_page(machines: &Machines, port_and_path: &str, part: &str) {

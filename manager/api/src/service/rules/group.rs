@@ -43,7 +43,9 @@ pub fn abort_members(
     now: Timestamp,
 ) -> Result<Vec<ProposedChange>, ApiError> {
     let is_updating = |service: &Service| {
-        let state = service.update.as_ref().map(|update| update.state);
+        // A rollback never undoes the rotation of a secret.
+        let state =
+            service.update.as_ref().filter(|update| !update.started_by_rotation).map(|update| update.state);
         service.previous.is_some() && matches!(state, Some(UpdateState::Updating | UpdateState::Paused))
     };
     let members =
