@@ -1,6 +1,6 @@
 //! The data on a node that is being drained: warns about the tasks that need it, or moves their volumes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use model::engine_api::node::Node;
 use model::engine_api::volume::{VolumeCopySummary, VolumeRequest};
@@ -13,13 +13,26 @@ pub async fn data_warning(client: &ApiClient, node: &str) -> Result<Option<Strin
     Ok(warning(&copies_on(client, node).await?))
 }
 
-/// Moves the volumes of all tasks that are bound to the node, one after the other. Stops at the first error.
+/// Moves the volumes of all tasks that are bound to the node, one after the other. Stops if a move fails.
 pub async fn move_volumes(client: &ApiClient, node: &str, quiet: bool) -> anyhow::Result<()> {
-    let mut moved = Vec::new();
-    for copy in copies_on(client, node).await? {
-        if copy.kind == "volume" && !copy.bound.is_empty() && !moved.contains(&copy.name) {
-            let request = VolumeRequest { name: copy.name, node: copy.node_id, ..VolumeRequest::default() };
-            moved.extend(job::wait(client, &job::start(client, "move", &request).await?, quiet).await?);
+    let mut left = VecDeque::from(copies_on(client, node).await?);
+    left.retain(|copy| copy.kind == "volume" && !copy.bound.is_empty());
+    let mut refusals = 0;
+    while let Some(copy) = left.pop_front() {
+        let request =
+            VolumeRequest { name: copy.name.clone(), node: copy.node_id.clone(), ..VolumeRequest::default() };
+        match job::start(client, "move", &request).await {
+            Ok(started) => {
+                let moved = job::wait(client, &started, quiet).await?;
+                left.retain(|copy| !moved.contains(&copy.name));
+                refusals = 0;
+            }
+            // A task with an affinity can only move after the service that it must be near to.
+            Err(_) if refusals < left.len() => {
+                refusals += 1;
+                left.push_back(copy);
+            }
+            Err(error) => return Err(error),
         }
     }
     Ok(())
