@@ -100,6 +100,8 @@ pub fn is_elsewhere(tables: &Tables, service: &Service, task: &Task, data: &Loca
     let is_own = |copy: &VolumeCopy| !copy.is_outdated && copy.is_used_by(service.name(), task.slot.number());
     match tables.copy_on(data, node) {
         Some(copy) => copy.is_outdated,
+        // All tasks of a global service have the same slot number, but each has the data of its own node.
+        None if service.spec().mode.is_global() => false,
         None => tables.copies_of(data).any(|copy| is_own(copy)),
     }
 }
