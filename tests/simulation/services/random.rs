@@ -18,6 +18,7 @@ use model::random::{Random, SeededRandom};
 
 use super::cluster::{ServiceWorld, serves};
 use super::networks;
+use super::show;
 use super::worker::TaskBehaviour;
 
 const NODES: usize = 4;
@@ -263,11 +264,22 @@ impl RandomOperations {
             let service = self.world.service(&name);
             let [first, second] = [1, 2].map(|slot| exclusive_data(&service, service.spec(), slot));
             let needs_node_per_replica = !first.is_disjoint(&second);
+            let tables = self.world.store.snapshot();
+            let is_ordered = tables
+                .main_service(service.spec())
+                .unwrap_or(&service)
+                .spec()
+                .labels
+                .contains_key(ORDER_LABEL);
             self.world.update_service(&name, |spec| {
                 if let ServiceMode::Replicated { replicas } = &mut spec.mode
                     && needs_node_per_replica
                 {
                     *replicas = 1;
+                }
+                // The repair of several slots with an order waits for longer than the deadline.
+                if is_ordered {
+                    spec.update.iter_mut().for_each(|update| update.progress_deadline = None);
                 }
                 spec.task.placement.constraints.clear();
                 if !spec.mode.is_job() {
@@ -279,7 +291,7 @@ impl RandomOperations {
 
     /// Checks that the cluster converges and that every service has the requested tasks.
     pub fn expect_converged(&mut self) {
-        assert!(self.world.settle(), "the cluster does not converge");
+        assert!(self.world.settle(), "the cluster does not converge:\n{}", self.describe());
         let tables = self.world.store.snapshot();
         assert_eq!(tables.services.len(), self.services.len(), "removed services must not exist");
         let (mut tasks, mut services) = self.world.control.planner().known();
@@ -312,7 +324,7 @@ impl RandomOperations {
                 }
                 ServiceMode::GlobalJob => (tasks.iter().filter(done).count(), NODES),
             };
-            assert_eq!(found, expected, "{}: {:#?}", service.name(), tasks);
+            assert_eq!(found, expected, "{}:\n{}", service.name(), self.describe());
             let under_way = service.update.as_ref().is_some_and(|update| update.state.is_in_progress());
             assert!(!under_way, "{} {:?}", service.name(), service.update);
             let is_rebalanced = service.rebalance_requests == service.rebalance_completed;
@@ -325,6 +337,14 @@ impl RandomOperations {
                 assert!(manager::decide::is_up_to_date(service, task, node), "{task:?}");
             }
         }
+    }
+
+    fn describe(&self) -> String {
+        let describe = |name: &String| {
+            let labels = vec![format!("{:?}", self.world.service(name).spec().labels)];
+            [show::service(&self.world, name), labels, show::tasks(&self.world, name, true)].concat()
+        };
+        Vec::from_iter(self.services.iter().flat_map(describe)).join("\n")
     }
 
     /// Checks that a full pass of this leader and of a new one results in no changes.

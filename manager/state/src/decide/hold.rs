@@ -103,7 +103,8 @@ fn previous_slot(tables: &Tables, order: SlotOrder, task: &Task, now: Timestamp)
     let TaskSlot::Number(number) = task.slot else { return None };
     let wanted = |slot| {
         let tasks = tables.tasks_of_slot(task.service, TaskSlot::Number(slot));
-        tasks.filter(|task| task.should_run()).max_by_key(|task| age(task))
+        // A prepared successor does not count, because it waits until all other slots are ready.
+        tasks.filter(|task| task.should_run()).max_by_key(|task| (task.desired, age(task)))
     };
     let previous = (1..number).rev().find_map(wanted)?;
     if is_restart(task) || is_restart(previous) {

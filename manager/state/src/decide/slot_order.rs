@@ -18,7 +18,7 @@ use model::time::Timestamp;
 use super::context::ServiceContext;
 use super::pass::{PlanningPass, WakeTarget};
 use super::phase::ServicePhase;
-use super::roll::{ReplacementProgress, is_restart};
+use super::roll::{Disruption, ReplacementProgress, is_restart};
 
 /// State of the task in one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,7 +55,15 @@ pub(super) fn next_replacement(
         MemberState::Ready | MemberState::Unknown => false,
     });
     let next = match not_ready.is_empty() {
-        true => candidates.last().copied().filter(|_| !is_busy),
+        true if !is_busy => candidates.last().copied(),
+        // Replacing an unfinished replacement again stops no further task.
+        true => roll
+            .outdated
+            .first()
+            .filter(|(disruption, slot)| {
+                *disruption == Disruption::AlreadyReplacing && candidates.contains(slot)
+            })
+            .map(|(_, slot)| *slot),
         false => repair.map(|(slot, _)| *slot),
     };
     let awaited =
@@ -94,8 +102,11 @@ fn show_awaited_slot(pass: &mut PlanningPass, context: &mut ServiceContext, slot
 /// can repeat forever.
 fn last_change(pass: &PlanningPass, context: &ServiceContext) -> Timestamp {
     let tasks = pass.tables().tasks_of_service(context.service.id);
-    let times =
-        tasks.filter(|task| task.should_run() && !is_restart(task)).map(|task| task.status.applied_at);
+    let times = tasks.filter(|task| task.should_run() && !is_restart(task)).map(|task| {
+        // Each restart of a member changes the readiness of its main task.
+        let has_restarts = pass.tables().member_tasks(task).any(|member| is_restart(member));
+        if has_restarts { task.meta.created_at } else { task.status.applied_at }
+    });
     times.chain(context.service.update.as_ref().map(|update| update.started_at)).max().unwrap_or_default()
 }
 
