@@ -23,6 +23,8 @@ pub struct RunFacts {
     pub had_wrong_clock: bool,
     /// `true` after anything that is a lasting reason for a task to wait, such as deleted data or a bad version.
     pub had_obstacle: bool,
+    /// Services that may find no node, because of a low priority or a required affinity rule.
+    pub optional_services: BTreeSet<String>,
     disturbed_until: Duration,
     /// The last time at which each service had a working program.
     worked_at: BTreeMap<String, Duration>,

@@ -16,7 +16,8 @@ pub(super) fn check(facts: &RunFacts, report: &ClusterReport) -> Result<(), Viol
         }
     }
     // A service that never starts would otherwise pass all checks.
-    let mut wanted = report.services.iter().filter(|service| service.replicas > 0 && !may_wait);
+    let wanted = report.services.iter().filter(|service| service.replicas > 0 && !may_wait);
+    let mut wanted = wanted.filter(|service| !facts.optional_services.contains(&service.name));
     match wanted.find(|service| facts.downtime(&service.name) > REPORT_TIME) {
         Some(service) => violated("G5: an accepted service does not start", &service.name),
         None => Ok(()),

@@ -41,7 +41,12 @@ impl ScenarioRun {
                 let is_bad = |quality: &str| !matches!(quality, "good" | "slow");
                 self.checks.facts.had_obstacle |=
                     options.iter().filter_map(|option| option.strip_prefix("quality=")).any(is_bad);
-                self.application.edit(role, options)
+                self.application.edit(role, options)?;
+                if options.iter().any(|option| can_leave_without_node(option)) {
+                    self.checks.facts.optional_services.insert(self.application.full_name(role));
+                    self.checks.facts.had_obstacle |= role == "db"; // other services wait for the database
+                }
+                Ok(())
             }
             ["deploy", ref options @ ..] => self.deploy(user, &options.join(" ")),
             ["rollback"] => self.roll_back(user),
@@ -176,4 +181,9 @@ impl ScenarioRun {
             configs: items(&configs).map(|config| text(&config["Spec"]["Name"]).into()).collect(),
         })
     }
+}
+
+fn can_leave_without_node(option: &str) -> bool {
+    let is_rule = option.starts_with("swarm.placement.") && !option.ends_with('=');
+    option.starts_with("swarm.priority=-") || is_rule && !option.ends_with(":prefer")
 }
