@@ -17,6 +17,8 @@ use super::safety::{MaintenanceView, NodeObstacle};
 use crate::problems::node_reference;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
+/// How long the moved tasks must run before their old machine is erased. A shorter maximum age also shortens this time.
+const PROBATION_TIME: Duration = Duration::from_secs(300);
 /// A drain that takes longer is undone.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(3600);
 const DRAIN_RETRY_PAUSE: Duration = Duration::from_secs(3600);
@@ -65,7 +67,9 @@ pub fn next_step(view: &MaintenanceView<'_>) -> Option<ReplacementStep> {
 /// Checks whether the program may erase the machine of a drained node.
 pub fn check_call(view: &MaintenanceView<'_>, node: &Node) -> Result<(), NodeObstacle> {
     check_erasable(view.tables, node)?;
-    view.check_drained(node)
+    view.check_drained(node)?;
+    let age_max = view.tables.cluster().and_then(|cluster| cluster.spec.labels.policy().node_age.max);
+    view.check_successors(node, age_max.map_or(PROBATION_TIME, |age| age.min(PROBATION_TIME)))
 }
 
 impl ReplacementStep {

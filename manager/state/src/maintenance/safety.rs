@@ -6,6 +6,8 @@
 //!
 //! Not here: data that would be lost with the disk of the node (`data`).
 
+use std::time::Duration;
+
 use model::engine_api::problem::ServiceState;
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, ServiceId, Task, TaskSlot,
@@ -42,6 +44,8 @@ pub enum NodeObstacle {
     Availability(NodeAvailability),
     #[error("it still runs a task of {0}")]
     RunningTask(String),
+    #[error("the new task of {0} has not run for long enough")]
+    YoungTask(String),
     #[error("it runs the last task of {0}")]
     LastTask(String),
     #[error("a task of {0} fits on no other node")]
@@ -95,6 +99,14 @@ impl MaintenanceView<'_> {
         self.check_nodes_except(Some(node.id))?;
         self.check_quorum(node)?;
         self.check_services(|state| state.has_converged(false))
+    }
+
+    /// Checks that the successors of the node's tasks have run for `time_min`. Between two crashes, a task seems to work.
+    pub fn check_successors(&self, node: &Node, time_min: Duration) -> Result<(), NodeObstacle> {
+        let ended = self.tables.tasks_on_node(node.id).filter(|task| task.job_iteration.is_none());
+        let mut in_slots = ended.flat_map(|old| self.tables.tasks_of_slot(old.service, old.slot));
+        let young = in_slots.find(|new| new.should_run() && self.now.since(new.status.applied_at) < time_min);
+        young.map_or(Ok(()), |task| Err(NodeObstacle::YoungTask(self.service_name(task.service))))
     }
 
     /// Checks that no service has a lasting fault. Such a service may need the node that is being drained.
