@@ -9,7 +9,7 @@ use harness::wait::wait_until;
 use super::machines::{Machines, NODES};
 
 const LATER: Duration = Duration::from_secs(180);
-const DEPLOY: &str = "stack deploy --resolve-image never -c - shop";
+const DEPLOY: &str = "stack deploy --detach --resolve-image never -c - shop";
 const NGINX: &str = "/usr/sbin/nginx";
 const REDIS: &str = "/usr/bin/redis-server";
 
@@ -72,12 +72,16 @@ async fn nginx_works_with_redis_and_with_a_sidecar() {
     machines.swarm(DEPLOY, SERVERS).await.unwrap();
     wait_for_page(&machines, "8080/count", "+OK").await;
     wait_for_page(&machines, "8081/", "news\nnews\nnews").await;
+    machines.cluster.wait_for_ready("shop_web", 1, LATER).await.unwrap();
+    machines.cluster.wait_for_ready("shop_cache", 1, LATER).await.unwrap();
     let table = machines.swarm("service ps shop_web", "").await.unwrap();
     assert!(table.contains("GROUP") && table.contains("2/2"), "{table}");
 
     let changes = async {
-        machines.swarm("service update --force shop_cache", "").await.unwrap();
-        machines.swarm("service scale shop_web=2", "").await.unwrap();
+        machines.swarm("service update --detach --force shop_cache", "").await.unwrap();
+        machines.cluster.wait_for_update_state("shop_cache", &["completed"], LATER).await.unwrap();
+        machines.swarm("service scale --detach shop_web=2", "").await.unwrap();
+        machines.cluster.wait_for_ready("shop_web", 2, LATER).await.unwrap();
     };
     let requests = async {
         loop {
