@@ -8,7 +8,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, events, exec, gossip,
-    help, http, image, info, init, job, join, join_token, leave, load, mesh, network, node, payload,
+    help, http, image, info, init, job, join, join_token, leave, load, mesh, network, node, notify, payload,
     port_forward, raft, registry, restore, rollout, run, service, stack, task, unlock, unlock_key, update,
     upgrade, version, volume,
 };
@@ -239,6 +239,13 @@ pub enum Command {
     },
 
     Doctor(doctor::Args),
+
+    /// Send problems to a chat or a phone
+    #[command(subcommand_required = true, arg_required_else_help = true)]
+    Notify {
+        #[command(subcommand)]
+        command: notify::Command,
+    },
 
     Dashboard(dashboard::Args),
 

@@ -174,6 +174,7 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
             ClusterCommand::Ca(args) => command::ca::run(args, client).await?,
         },
         Command::Doctor(args) => command::doctor::run(args, client).await?,
+        Command::Notify { command } => command::notify::run(command, client).await?,
         Command::Info(args) => command::info::run(args, client).await?,
         Command::Node { command } => command::node::run(command, client).await?,
         Command::Service { command } => command::service::run(command, client).await?,

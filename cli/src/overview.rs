@@ -8,21 +8,17 @@ use crate::output::fit;
 
 /// Groups of commands in `swarm --help`: title of the group, and names of its commands.
 const GROUPS: [(&str, &[&str]); 4] = [
-    (
-        "Run applications",
-        &["service", "stack", "task", "run", "exec", "image", "network", "secret", "config"],
-    ),
-    (
-        "Manage the cluster",
-        &["init", "join", "join-token", "leave", "node", "update", "upgrade", "backup", "restore"],
-    ),
-    ("Secure the cluster", &["client-cert", "audit"]),
-    ("Troubleshoot", &["doctor", "dashboard", "info", "top", "events", "lab"]),
+    ("Run applications", &["stack", "service", "rollout", "job", "run", "exec"]),
+    ("Connect and store", &["http", "network", "volume", "secret", "config", "image"]),
+    ("Manage the cluster", &["init", "join", "join-token", "node", "update", "upgrade", "backup", "restore"]),
+    ("Monitor and troubleshoot", &["doctor", "notify", "dashboard", "top", "events", "lab"]),
 ];
 
 /// Commands that `swarm --help` mentions without a description, because users rarely need them.
-const OTHER_COMMANDS: [&str; 20] = [
+const OTHER_COMMANDS: &[&str] = &[
+    "audit",
     "ca",
+    "client-cert",
     "completion",
     "context",
     "cp",
@@ -30,18 +26,17 @@ const OTHER_COMMANDS: [&str; 20] = [
     "debug",
     "gossip",
     "help",
-    "http",
-    "job",
+    "info",
+    "leave",
     "man",
     "mesh",
     "port-forward",
     "raft",
     "registry",
-    "rollout",
+    "task",
     "unlock",
     "unlock-key",
     "version",
-    "volume",
 ];
 
 /// Options that `swarm --help` describes. The manual page describes all options.
@@ -88,7 +83,7 @@ mod tests {
         let visible = program.get_subcommands().filter(|command| !command.is_hide_set());
         let mut visible: Vec<&str> = visible.map(|command| command.get_name()).collect();
         let mut listed: Vec<&str> = GROUPS.iter().flat_map(|(_, names)| names.iter().copied()).collect();
-        listed.extend(OTHER_COMMANDS);
+        listed.extend(OTHER_COMMANDS.iter().copied());
         visible.sort_unstable();
         listed.sort_unstable();
         assert_eq!(listed, visible, "add a new command to a group, or to the other commands");

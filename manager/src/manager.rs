@@ -7,6 +7,7 @@ mod blobs;
 mod control;
 mod images;
 mod leases;
+mod quorum_alarm;
 mod raft_status;
 
 use std::net::SocketAddr;
@@ -54,7 +55,7 @@ use crate::raft::{
     RaftHandle, RaftSettings, RaftStartError, RaftTiming, ResealError, SnapshotPolicy, StopReason,
 };
 use crate::secret_driver::SecretDrivers;
-use crate::store::{ClusterStore, FeedError, ObjectWrite, ProposedChange};
+use crate::store::{AppliedChange, ClusterStore, FeedError, ObjectWrite, ProposedChange};
 
 /// How long a stopping leader waits for another manager to take over the leadership.
 const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);
@@ -89,6 +90,7 @@ pub struct ManagerHandle {
     identity: watch::Receiver<NodeIdentity>,
     open_here: Arc<OnceLock<OpenLocalStream>>,
     at_rest: watch::Sender<EncryptionAtRest>,
+    has_notification_targets: watch::Sender<bool>,
     /// Version of the cluster's unlock key that this node currently uses. The daemon sets it, and the API displays it.
     unlock_key_version: Arc<AtomicU64>,
     join_tokens: Arc<Mutex<TokenCheck>>,
@@ -112,6 +114,7 @@ impl ManagerHandle {
             let tasks = parent.child();
             let store = ClusterStore::new();
             let members = gossip.clone();
+            let alarm_file = settings.raft_folder.join("quorum-alarm");
             let raft = RaftHandle::start(
                 RaftSettings {
                     folder: settings.raft_folder,
@@ -150,6 +153,7 @@ impl ManagerHandle {
                 identity: settings.identity,
                 open_here: Arc::default(),
                 at_rest: watch::Sender::default(),
+                has_notification_targets: watch::Sender::default(),
                 unlock_key_version: Arc::default(),
                 join_tokens: Arc::default(),
                 images: ImageDistributor::default(),
@@ -170,6 +174,7 @@ impl ManagerHandle {
             manager.tasks.spawn_until_stopped(manager.clone().follow_cluster());
             manager.tasks.spawn_until_stopped(manager.clone().follow_leadership());
             manager.tasks.spawn_until_stopped(manager.clone().follow_blobs());
+            manager.tasks.spawn_until_stopped(manager.clone().report_lost_quorum(alarm_file));
             Ok(manager)
         })
     }
@@ -478,11 +483,13 @@ impl ManagerHandle {
     }
 
     /// Applies the settings of the cluster object whenever it changes: snapshots, encryption at rest, timeouts, and the
-    /// removed nodes that gossip must announce to all nodes.
+    /// removed nodes that gossip must announce to all nodes. Also records whether there are targets for notifications.
     async fn follow_cluster(self) {
         let feed = self.forward.store.feed();
         let mut version = Version::default();
         loop {
+            self.has_notification_targets
+                .send_replace(!self.forward.store.snapshot().notification_targets.is_empty());
             if let Some(cluster) = self.forward.store.snapshot().cluster() {
                 let kept = usize::try_from(cluster.spec.snapshots_kept).unwrap_or(usize::MAX);
                 self.forward.raft.set_snapshot_policy(snapshot_policy(&cluster.spec), kept);
@@ -503,10 +510,12 @@ impl ManagerHandle {
                 match feed.wait_for_changes_after(version).await {
                     Ok((changes, next)) => {
                         version = next;
-                        if changes
-                            .iter()
-                            .any(|change| matches!(change, crate::store::AppliedChange::Cluster { .. }))
-                        {
+                        if changes.iter().any(|change| {
+                            matches!(
+                                change,
+                                AppliedChange::Cluster { .. } | AppliedChange::NotificationTarget { .. }
+                            )
+                        }) {
                             break;
                         }
                     }

@@ -188,6 +188,7 @@ pub fn count_placed_tasks(before: &Tables, changes: &[ProposedChange]) -> u64 {
         | ProposedChange::VolumeCopy(_)
         | ProposedChange::VolumeJob(_)
         | ProposedChange::ManagedCertificate(_)
+        | ProposedChange::NotificationTarget(_)
         | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => false,
     };

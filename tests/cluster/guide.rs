@@ -38,6 +38,7 @@ const PAGES: &[&str] = &[
     "secrets",
     "data",
     "backups",
+    "production",
     "operating",
     "security",
     "troubleshooting",
@@ -195,6 +196,11 @@ async fn secrets_commands_succeed() {
 #[tokio::test]
 async fn data_commands_succeed() {
     run_page("data").await;
+}
+
+#[tokio::test]
+async fn production_commands_succeed() {
+    run_page("production").await;
 }
 
 #[tokio::test]

@@ -36,6 +36,7 @@ mod mesh_view;
 mod moves;
 mod names;
 mod node_age;
+mod notifications;
 mod observe;
 mod one_off;
 mod partition;

@@ -22,11 +22,16 @@ use crate::output::{human, note, print};
 #[command(after_help = "\
 Examples:
   swarm doctor
+  swarm doctor --production
   swarm doctor --format '{{.Name}}: {{.Problem}}'
 
 Columns for --format:
   .Severity .Kind .Object .ID .Name .Problem .Effect .Since .Command")]
 pub struct Args {
+    /// Also check the list for production: three managers, backups, notifications and an entry address
+    #[arg(long)]
+    pub production: bool,
+
     #[command(flatten)]
     pub list: ListFlags,
 }
@@ -47,7 +52,8 @@ const LISTING: Listing<'_> = Listing {
 };
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let mut problems: Vec<Problem> = match client.get("/swarm/x/problems").await {
+    let path = if args.production { "/swarm/x/problems?production=true" } else { "/swarm/x/problems" };
+    let mut problems: Vec<Problem> = match client.get(path).await {
         Ok(problems) => problems,
         Err(error) => return Err(explain(error, client).await),
     };

@@ -54,6 +54,8 @@ pub enum Subject {
     Data,
     /// Back up and restore volumes
     Backups,
+    /// Prepare a cluster to run without attention
+    Production,
     /// Maintain, back up and monitor a cluster
     Operating,
     /// Control access, and protect disks and keys
@@ -83,6 +85,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Secrets) => page(include_str!("../../guide/secrets.md")),
         Some(Subject::Data) => page(include_str!("../../guide/data.md")),
         Some(Subject::Backups) => page(include_str!("../../guide/backups.md")),
+        Some(Subject::Production) => page(include_str!("../../guide/production.md")),
         Some(Subject::Operating) => page(include_str!("../../guide/operating.md")),
         Some(Subject::Security) => page(include_str!("../../guide/security.md")),
         Some(Subject::Troubleshooting) => page(include_str!("../../guide/troubleshooting.md")),

@@ -31,6 +31,7 @@ pub mod load;
 pub mod mesh;
 pub mod network;
 pub mod node;
+pub mod notify;
 pub mod payload;
 pub mod port_forward;
 pub mod raft;

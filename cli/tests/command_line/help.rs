@@ -8,12 +8,13 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/command_line/go
 
 /// Commands whose help is compared with the file. `daemon` and `lab` are not included.
 #[rustfmt::skip]
-const COMMANDS: [&str; 105] = [
+const COMMANDS: &[&str] = &[
     "", "init", "join", "join-token", "leave", "update", "swarm", "swarm init", "info", "node", "node ls", "node inspect", "node ps",
     "node update", "node promote", "node demote", "node rm", "raft status", "gossip members", "version", "completion", "man", "help",
     "service", "service create", "service update", "service scale", "service rollback", "service history", "service explain",
     "service rebalance", "service ls", "service ps", "service inspect", "service logs", "service rm", "service wait", "rollout", "rollout pause", "rollout resume", "stack", "stack config", "task",
     "task ls", "task inspect", "run", "cp", "port-forward", "registry", "registry login", "registry ls", "registry logout", "events", "client-cert", "client-cert create", "client-cert ls", "client-cert revoke", "audit", "debug", "debug bundle", "doctor",
+    "notify", "notify add", "notify ls", "notify test", "notify rm",
     "context", "context create", "context ls", "context inspect", "context use", "context rm",
     "secret", "secret create", "secret rotate", "secret history", "secret ls", "secret inspect", "secret rm",
     "mesh", "mesh ls", "mesh inspect", "mesh top", "service stats", "node stats", "top",

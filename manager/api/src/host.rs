@@ -24,6 +24,7 @@ use model::error_chain::Report;
 use model::identity::UnlockKey;
 use model::object::cluster::{Authority, ExternalAuthority};
 use model::object::http::AcmeAccount;
+use model::object::notification::{Notification, NotificationTarget};
 use model::object::project_blobs::BlobDigest;
 use model::object::sensitive::Sensitive;
 use model::object::{
@@ -163,7 +164,12 @@ pub trait ClusterControl: VolumeNodes + 'static {
 
     /// Returns the problems of the cluster according to the state of this manager. Requires no leader, and never waits.
     fn problems(&self) -> Vec<Problem> {
-        problems::find(&ProblemView {
+        self.find_problems(problems::find)
+    }
+
+    /// Like `problems`, with other rules.
+    fn find_problems(&self, rules: fn(&ProblemView<'_>) -> Vec<Problem>) -> Vec<Problem> {
+        rules(&ProblemView {
             tables: &self.observed_tables(),
             now: self.now(),
             raft: &self.raft_status(),
@@ -239,6 +245,15 @@ pub trait ClusterControl: VolumeNodes + 'static {
         _hmac_key: &'a Sensitive,
     ) -> BoxFuture<'a, Result<Sensitive, ApiError>> {
         Box::pin(std::future::ready(Err(ApiError::not_implemented("ACME is not supported"))))
+    }
+
+    /// Sends a message to a target from this manager, or a heartbeat if `message` is `None`.
+    fn send_notification<'a>(
+        &'a self,
+        _target: &'a NotificationTarget,
+        _message: Option<&'a Notification>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(std::future::ready(Err(ApiError::not_implemented("notifications are not supported"))))
     }
 
     /// Queries the running program of a manager for its highest feature level. Returns `None` if it does not respond.

@@ -12,7 +12,8 @@ use model::object::AccessRole;
 
 use super::access::caller::ApiCaller;
 use super::cluster::{
-    backup, client_certs, domains, load, membership, nodes, registries, status, system, upgrade,
+    backup, client_certs, domains, load, membership, nodes, notifications, registries, status, system,
+    upgrade,
 };
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
@@ -197,6 +198,10 @@ routes! {
     GET    "swarm/x/registries"            Viewer   Rejected Request registries::list;
     POST   "swarm/x/registries"            Operator Always   Request registries::login;
     DELETE "swarm/x/registries/*"          Operator Always   Request registries::logout;
+    GET    "swarm/x/notifications"         Admin    Rejected Request notifications::list;
+    POST   "swarm/x/notifications"         Admin    Always   Request notifications::create;
+    DELETE "swarm/x/notifications/*"       Admin    Always   Request notifications::remove;
+    POST   "swarm/x/notifications/*/test"  Admin    Always   Request notifications::test;
     GET    "swarm/x/http"                  Viewer   Rejected Request domains::status;
     POST   "swarm/x/http"                  Admin    Always   Request domains::update;
     GET    "swarm/x/backup"                Admin    Always   Request backup::take;
@@ -396,6 +401,7 @@ mod tests {
                 POST swarm/x/volumes/restore, POST swarm/x/volumes/restore/prepare, POST swarm/x/volumes/targets, \
                 DELETE swarm/x/volumes/targets/t, POST swarm/x/volumes/recover-all, \
                 GET swarm/x/volumes/backups/file, \
+                GET swarm/x/notifications, POST swarm/x/notifications, DELETE swarm/x/notifications/n, POST swarm/x/notifications/n/test, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };

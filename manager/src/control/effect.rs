@@ -2,11 +2,14 @@
 //!
 //! Pure. Not here: the code that carries out the effects (`effects`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::notify::notices::Notice;
+use model::engine_api::problem::Problem;
 use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
 use model::object::node_replacement::NodeReplacement;
-use model::object::{ServiceId, VolumeJobId};
+use model::object::{NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
 
 use crate::decide::volume_jobs::{JobStep, StoredJob};
 use crate::http::orders::{OrderFailure, RenewalAdvice};
@@ -16,6 +19,10 @@ use crate::scaling::QueryResult;
 /// Work in the background. An effect never writes to the store, and ends with the term of the leader.
 #[derive(Debug)]
 pub enum ControlEffect {
+    /// Reports `EffectEvent::ProblemsObserved`. This reads all objects, and would delay a failover in the loop itself.
+    ObserveProblems,
+    /// Sends the oldest message of the target, or a heartbeat. Reports `EffectEvent::Notified`.
+    Notify(Arc<NotificationTarget>),
     /// Reports `EffectEvent::ScaleQueried`.
     QueryScale { service: ServiceId, query: String },
     /// Reports `EffectEvent::GateQueried`.
@@ -48,6 +55,16 @@ pub struct CertificateRequest {
 
 #[derive(Clone, Debug)]
 pub enum EffectEvent {
+    ProblemsObserved {
+        problems: Vec<Problem>,
+        notices: Vec<Notice>,
+    },
+    Notified {
+        target: NotificationTargetId,
+        /// ID of the message, or `None` for a heartbeat.
+        message: Option<String>,
+        result: Result<(), DeliveryError>,
+    },
     ScaleQueried {
         service: ServiceId,
         result: QueryResult,
@@ -78,6 +95,11 @@ pub enum EffectEvent {
         result: Result<IssuedCertificate, OrderFailure>,
     },
     ReplaceProgramEnded(Result<(), AdminProgramError>),
+}
+
+model::message_error! {
+    /// Why a target has not accepted a notification.
+    pub struct DeliveryError;
 }
 
 /// Why a program of the admin has not succeeded.

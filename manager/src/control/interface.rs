@@ -40,7 +40,18 @@ impl ControlSettings {
         use ControlTopic::*;
         // Nodes come first, so that the tasks of a lost node are replaced in the same pass. The topics that can wait come
         // after the services.
-        let topics = &[Nodes, Roles, Cluster, Services, Scaling, Rollouts, VolumeJobs, Certificates, NodeAge];
+        let topics = &[
+            Nodes,
+            Roles,
+            Cluster,
+            Services,
+            Scaling,
+            Rollouts,
+            VolumeJobs,
+            Certificates,
+            NodeAge,
+            Notifications,
+        ];
         Self { me, topics, tasks_max: DECISION_TASKS_MAX, full_pass_period: FULL_PASS_PERIOD }
     }
 }
@@ -66,6 +77,8 @@ pub enum ControlTopic {
     Certificates,
     /// The replacement of nodes that have reached the maximum age.
     NodeAge,
+    /// Messages about problems and deployments.
+    Notifications,
 }
 
 /// An event that starts a pass. Changes in the store need no event, because the state machine reads the change feed.

@@ -20,6 +20,7 @@ use super::certificates::{CertificateControl, OrderStep};
 use super::cluster::decide_cluster;
 use super::node_age::NodeAgeControl;
 use super::nodes::NodeControl;
+use super::notifications::NotificationControl;
 use super::roles::RoleControl;
 use super::rollouts::RolloutControl;
 use super::scaling::ScalingControl;
@@ -54,6 +55,7 @@ pub struct ControlMachine {
     volume_jobs: VolumeJobControl,
     certificates: CertificateControl,
     node_age: NodeAgeControl,
+    notifications: NotificationControl,
     /// Session and number of the reports that the planner has received, but that may not be in the store yet.
     unwritten_reports: Vec<(SessionId, u64)>,
     written_reports: Vec<(SessionId, u64)>,
@@ -92,6 +94,7 @@ impl ControlMachine {
             volume_jobs: VolumeJobControl::new(),
             certificates: CertificateControl::new(),
             node_age: NodeAgeControl::default(),
+            notifications: NotificationControl::default(),
             unwritten_reports: Vec::new(),
             written_reports: Vec::new(),
         }
@@ -159,6 +162,7 @@ impl ControlMachine {
             ControlTopic::VolumeJobs => self.volume_jobs.decide(&tables, view, random),
             ControlTopic::Certificates => self.certificates.decide(&tables, view, random),
             ControlTopic::NodeAge => self.node_age.decide(&tables, view, self.settings.me.node),
+            ControlTopic::Notifications => self.notifications.decide(&tables, view, random),
         };
         self.writing = Some(PendingDecision { topic, proposals_left: decision.proposals.len(), has_failed });
         self.end_decision_if_written();
@@ -177,7 +181,10 @@ impl ControlMachine {
                 self.planner.proposal_failed(changes);
             }
             // These topics have their own pauses, so that their failures do not delay the next pass.
-            ControlTopic::Scaling | ControlTopic::Rollouts | ControlTopic::NodeAge => {}
+            ControlTopic::Scaling
+            | ControlTopic::Rollouts
+            | ControlTopic::NodeAge
+            | ControlTopic::Notifications => {}
             ControlTopic::VolumeJobs => self.volume_jobs.proposal_failed(changes),
             ControlTopic::Certificates => self.certificates.proposal_failed(),
         }
@@ -240,6 +247,7 @@ impl ControlMachine {
             ControlTopic::VolumeJobs => self.volume_jobs.next_at(now, wall),
             ControlTopic::Certificates => self.certificates.next_at(now, wall),
             ControlTopic::NodeAge => self.node_age.next_at(),
+            ControlTopic::Notifications => self.notifications.next_at(),
         };
         at.map(|at| at.max(now))
     }
@@ -256,7 +264,8 @@ impl ControlMachine {
             | ControlTopic::Rollouts
             | ControlTopic::VolumeJobs
             | ControlTopic::Certificates
-            | ControlTopic::NodeAge => {}
+            | ControlTopic::NodeAge
+            | ControlTopic::Notifications => {}
         }
         if let Some(pass) = &mut self.pass {
             pass.has_failed |= has_failed;
@@ -279,6 +288,12 @@ impl ControlMachine {
 
     fn handle_effect_event(&mut self, event: EffectEvent) {
         match event {
+            EffectEvent::ProblemsObserved { problems, notices } => {
+                self.notifications.observed(problems, notices)
+            }
+            EffectEvent::Notified { target, message, result } => {
+                self.notifications.delivery_ended(target, (message, result))
+            }
             EffectEvent::ScaleQueried { service, result } => self.scaling.query_ended(service, result),
             EffectEvent::GateQueried { service, results } => self.rollouts.query_ended(service, results),
             EffectEvent::PathChecked { check, is_good } => self.rollouts.path_checked(check, is_good),
@@ -350,6 +365,8 @@ impl ControlMachine {
         if let AppliedChange::Service { after, .. } = change {
             self.scaling.record_change(after.as_deref());
             self.rollouts.record_change(after.as_deref());
+        } else if let AppliedChange::NotificationTarget { .. } = change {
+            self.notifications.check(&store.snapshot());
         } else if let AppliedChange::Node { before, after } = change {
             let (before, after) = (before.as_deref(), after.as_deref());
             self.nodes.record_change(before, after);
@@ -376,6 +393,7 @@ impl ControlMachine {
         self.rollouts.check();
         self.volume_jobs.check();
         self.certificates.check();
+        self.notifications.check(&store.snapshot());
         self.node_age.check(store.snapshot().cluster().map(|cluster| &**cluster));
     }
 }

@@ -6,7 +6,7 @@
 //!   outputs. `effect`: the I/O that decisions request.
 //! - `nodes`, `roles`, `cluster`: the parts for node objects, the Raft group and the cluster object. The part for
 //!   services is `decide::Planner`.
-//! - `scaling`, `rollouts`, `volume_jobs`, `certificates`, `node_age`: the parts for these features.
+//! - `scaling`, `rollouts`, `volume_jobs`, `certificates`, `node_age`, `notifications`: the parts for these features.
 //! - `wake`: which nodes to check, and when. `paced`: limits how often events cause a check.
 //!
 //! The shell around it waits, writes and logs:
@@ -25,6 +25,7 @@ pub mod leader;
 mod machine;
 mod node_age;
 mod nodes;
+mod notifications;
 mod paced;
 mod reasons;
 mod roles;
@@ -36,7 +37,7 @@ mod traffic_probes;
 mod volume_jobs;
 mod wake;
 
-pub use effect::{AdminProgramError, CertificateRequest, ControlEffect, EffectEvent};
+pub use effect::{AdminProgramError, CertificateRequest, ControlEffect, DeliveryError, EffectEvent};
 pub use interface::{
     ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
 };

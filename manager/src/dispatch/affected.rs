@@ -99,6 +99,7 @@ pub fn for_each_affected_node(
         | AppliedChange::StackRevision { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::NotificationTarget { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
 }
@@ -142,6 +143,7 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
         | AppliedChange::VolumeCopy { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::NotificationTarget { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
 }

@@ -4,22 +4,25 @@
 //!
 //! - `volumes`: sends the orders of volume jobs to the nodes. `acme`: orders certificates.
 //! - `prometheus`: sends PromQL queries. `path_check`: sends the requests of the gate `path`.
-//! - `admin_program`: runs a program of the admin, such as the one that replaces a node.
+//! - `admin_program`: runs a program of the admin, such as the one that replaces a node. `webhook`: sends notifications.
 
 pub mod acme;
 mod admin_program;
 mod path_check;
 mod prometheus;
 mod volumes;
+pub mod webhook;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::notify::notices;
 use common::shutdown::BackgroundTasks;
 use model::object::VolumeJobId;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinHandle;
+use tracing::warn;
 
 use self::acme::CertificateOrder;
 use self::volumes::JobRunner;
@@ -95,6 +98,28 @@ impl EffectRunner {
     pub fn start(&mut self, effect: ControlEffect) {
         let control = self.control.clone();
         match effect {
+            ControlEffect::ObserveProblems => {
+                self.spawn(|steps| async move {
+                    let observing = tokio::task::spawn_blocking(move || EffectEvent::ProblemsObserved {
+                        problems: control.problems(),
+                        notices: notices::find(&control.local_tables(), control.now()),
+                    });
+                    if let Ok(event) = observing.await {
+                        steps.report(event).await;
+                    }
+                });
+            }
+            ControlEffect::Notify(target) => {
+                self.spawn(|steps| async move {
+                    let message = target.queue.first();
+                    let result = webhook::send(&*control, &target, message).await;
+                    if let Err(error) = &result {
+                        warn!(name = target.name, %error, "notification failed");
+                    }
+                    let message = message.map(|message| message.id.clone());
+                    steps.report(EffectEvent::Notified { target: target.id, message, result }).await;
+                });
+            }
             ControlEffect::QueryScale { service, query } => self.request(&self.queries, async move {
                 EffectEvent::ScaleQueried { service, result: prometheus::query(&*control, &query).await }
             }),

@@ -15,6 +15,7 @@ use model::identity::NodeKey;
 use model::identity::token::JoinToken;
 use model::object::cluster::{Authority, ExternalAuthority};
 use model::object::http::AcmeAccount;
+use model::object::notification::{Notification, NotificationTarget};
 use model::object::project_blobs::BlobDigest;
 use model::object::sensitive::Sensitive;
 use model::object::{FeatureLevel, Node, NodeId, NodeState, Version};
@@ -30,7 +31,7 @@ use crate::api::{ApiError, BlobCopies, ClusterControl, ControlError, LogsError};
 use crate::audit::select::AuditFilter;
 use crate::ca::sign::{self, CertificateSubject};
 use crate::decide::liveness;
-use crate::effects::acme;
+use crate::effects::{acme, webhook};
 use crate::forward::ForwardError;
 use crate::load::LoadQuery;
 use crate::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
@@ -205,6 +206,19 @@ impl ClusterControl for ManagerHandle {
         hmac_key: &'a Sensitive,
     ) -> BoxFuture<'a, Result<Sensitive, ApiError>> {
         Box::pin(acme::bind_external_account(account, key_id, hmac_key))
+    }
+
+    fn send_notification<'a>(
+        &'a self,
+        target: &'a NotificationTarget,
+        message: Option<&'a Notification>,
+    ) -> BoxFuture<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            let result = webhook::send(self, target, message).await;
+            result.map_err(|error| {
+                ApiError::internal(format!("cannot send to the target {}: {error}", target.name))
+            })
+        })
     }
 
     fn level_max_of(&self, manager: NodeId) -> BoxFuture<'_, Option<FeatureLevel>> {

@@ -5,7 +5,7 @@
 //! - `decide`: what the leader should change next.
 //! - `http`: the routes by domain that the labels of services request, and when certificates are ordered.
 //! - `maintenance`: whether the cluster can do without a node, and how old nodes are replaced.
-//! - `problems`: what is wrong with the cluster, since when, and which command helps.
+//! - `problems`: what is wrong with the cluster, since when, and which command helps. `notify`: the messages about it.
 //! - `load`: load of nodes, services and tasks, as the nodes report it to the leader. It is not replicated.
 //! - `rollout`: whether the new tasks of a canary or blue-green rollout pass their gates.
 //! - `scaling`: how many replicas the load of a service needs.
@@ -17,6 +17,7 @@ pub mod decide;
 pub mod http;
 pub mod load;
 pub mod maintenance;
+pub mod notify;
 pub mod problems;
 pub mod rollout;
 pub mod root_ca;

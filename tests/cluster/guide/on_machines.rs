@@ -125,6 +125,12 @@ async fn operating_commands_have_their_effects() {
 
 #[tokio::test]
 #[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+async fn production_commands_have_their_effects() {
+    run_page("production").await;
+}
+
+#[tokio::test]
+#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
 async fn quick_start_commands_have_their_effects() {
     run_page("quick-start").await;
 }

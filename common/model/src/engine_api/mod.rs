@@ -19,6 +19,7 @@ pub mod load;
 pub mod mesh;
 pub mod network;
 pub mod node;
+pub mod notification;
 pub mod overview;
 pub mod payload;
 pub mod problem;

@@ -56,7 +56,7 @@ document! {
 
     pub struct ProblemObject {
         always:
-        /// Kind of the object that has the problem: `cluster`, `node`, `service` or `volume`.
+        /// Kind of the object that has the problem: `cluster`, `node`, `service`, `volume`, `domain` or `target`.
         pub kind: String,
         #[serde(rename = "ID")]
         pub id: String,

@@ -141,6 +141,10 @@ id_type!(
     CertificateId
 );
 id_type!(
+    /// ID of a target for notifications.
+    NotificationTargetId
+);
+id_type!(
     /// ID of a service.
     ServiceId
 );

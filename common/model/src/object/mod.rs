@@ -22,6 +22,7 @@ pub mod mount_groups;
 pub mod network;
 pub mod node;
 pub mod node_replacement;
+pub mod notification;
 pub mod payload;
 pub mod payload_template;
 pub mod placement;
@@ -59,12 +60,13 @@ pub use client::{AccessRole, ClientRecord, ClientSerial};
 pub use cluster::{Cluster, ClusterSpec, LivenessPreset};
 pub use http::ManagedCertificate;
 pub use id::{
-    CertificateId, ClusterId, NetworkId, NodeId, PayloadId, ServiceId, StackRevisionId, TaskId, VolumeCopyId,
-    VolumeJobId,
+    CertificateId, ClusterId, NetworkId, NodeId, NotificationTargetId, PayloadId, ServiceId, StackRevisionId,
+    TaskId, VolumeCopyId, VolumeJobId,
 };
 pub use level::{Feature, FeatureLevel};
 pub use network::{Network, NetworkSpec};
 pub use node::{Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState};
+pub use notification::NotificationTarget;
 pub use payload::{Payload, PayloadKind};
 pub use service::{Service, ServiceMode, ServiceSpec, TaskSpec};
 pub use stack::StackRevision;
@@ -92,6 +94,7 @@ pub enum ObjectKind {
     VolumeCopy,
     VolumeJob,
     ManagedCertificate,
+    NotificationTarget,
     TrialRecord,
 }
 
@@ -109,6 +112,7 @@ impl std::fmt::Display for ObjectKind {
             ObjectKind::VolumeCopy => "volume copy",
             ObjectKind::VolumeJob => "volume job",
             ObjectKind::ManagedCertificate => "certificate",
+            ObjectKind::NotificationTarget => "notification target",
             ObjectKind::TrialRecord => "trial record",
         })
     }

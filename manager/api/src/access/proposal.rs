@@ -72,6 +72,7 @@ pub fn authorize(role: AccessRole, tables: &Tables, changes: &mut [ProposedChang
         | ProposedChange::StackRevision(_)
         | ProposedChange::Task(_)
         | ProposedChange::ManagedCertificate(_)
+        | ProposedChange::NotificationTarget(_)
         | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => Err(ApiError::needs_role("this change needs the role admin")),
     })

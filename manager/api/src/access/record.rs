@@ -145,6 +145,7 @@ fn action_and_object(method: &str, path: &[&str], tables: Option<&Tables>) -> (O
         "stacks" => Some("stack"),
         "client-certs" => Some("client-cert"),
         "registries" => Some("registry"),
+        "notifications" => Some("notify"),
         _ => None,
     };
     let none = AuditObject::default;
@@ -169,6 +170,7 @@ fn action_and_object(method: &str, path: &[&str], tables: Option<&Tables>) -> (O
     match (method, rest) {
         ("POST", ["stacks", name]) => of("stack", "deploy", Some(name)),
         ("POST", ["http"]) => of("http", "update", None),
+        ("POST", ["notifications"]) => of("notify", "add", None),
         ("POST", ["registries"]) => of("registry", "login", None),
         ("DELETE", ["registries", name]) => of("registry", "logout", Some(name)),
         ("POST", [collection, "create"]) | ("POST", [collection @ "client-certs"])

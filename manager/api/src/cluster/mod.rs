@@ -7,6 +7,7 @@ pub(crate) mod domains;
 pub(crate) mod load;
 pub(crate) mod membership;
 pub(crate) mod nodes;
+pub(crate) mod notifications;
 pub(crate) mod registries;
 mod requests;
 pub mod rules;

@@ -1,6 +1,7 @@
 //! Endpoints below `/swarm/x/` that show the state of this node, and that inject faults in a lab. Docker has no such
 //! endpoints.
 
+use cluster_state::problems::find_for_production;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use model::metrics;
 
@@ -24,10 +25,15 @@ pub(crate) async fn caller(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 /// Returns the problems of the cluster, as this manager knows them. Needs no leader, because the lack of a leader is one
-/// of these problems.
+/// of these problems. With `production=true`, the problems include what the cluster lacks for production.
 pub(crate) async fn problems(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
-    let mut problems = context.compute(move || control.problems()).await?;
+    let for_production = call.query().flag("production");
+    let finding = context.compute(move || {
+        let missing = for_production.then(|| control.find_problems(find_for_production));
+        [control.problems(), missing.unwrap_or_default()].concat()
+    });
+    let mut problems = finding.await?;
     problems.iter_mut().for_each(|problem| redact::problem(call.role(), problem));
     response::json(&problems)
 }

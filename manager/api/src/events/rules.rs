@@ -21,6 +21,7 @@ pub fn event_of(changed: &AppliedChange, tables: &Tables, at: Timestamp) -> Opti
         | AppliedChange::StackRevision { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::NotificationTarget { .. }
         | AppliedChange::TrialRecord { .. }
         | AppliedChange::Attachment { .. } => None,
         AppliedChange::VolumeCopy { before, after } => of_copy(before.as_deref()?, after.as_deref()?),

@@ -14,6 +14,7 @@ use model::engine_api::http::HttpSettingsRequest;
 use model::engine_api::job::JobSettingsRequest;
 use model::engine_api::network::{CreateRequest, UpdateRequest};
 use model::engine_api::node::NodeSpec;
+use model::engine_api::notification::NotificationTargetRequest;
 use model::engine_api::payload::{PayloadSpec, RotateRequest};
 use model::engine_api::registry::RegistryLoginRequest;
 use model::engine_api::secret_provider::SecretAnswer;
@@ -54,6 +55,7 @@ request_bodies!(
     JobSettingsRequest,
     JoinRequest,
     NodeSpec,
+    NotificationTargetRequest,
     PayloadSpec,
     RegistryLoginRequest,
     RotateRequest,

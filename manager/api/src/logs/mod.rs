@@ -207,6 +207,7 @@ impl LogResponse {
                 | AppliedChange::VolumeCopy { .. }
                 | AppliedChange::VolumeJob { .. }
                 | AppliedChange::ManagedCertificate { .. }
+                | AppliedChange::NotificationTarget { .. }
                 | AppliedChange::TrialRecord { .. }
                 | AppliedChange::Attachment { .. } => {}
             }

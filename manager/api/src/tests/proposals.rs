@@ -21,14 +21,14 @@ use crate::routes::{self, ROUTES};
 
 /// Endpoints that do not write to the store. Those with the method GET or HEAD are not listed.
 #[rustfmt::skip]
-const WITHOUT_PROPOSAL: [&str; 17] = [
+const WITHOUT_PROPOSAL: &[&str] = &[
     // the daemon of this node
     "swarm/init", "swarm/join", "swarm/leave", "swarm/unlock", "swarm/x/restore", "swarm/x/lab/cut", "swarm/x/lab/heal",
     // engines
     "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/**",
     // connections, files of managers, and queries
     "swarm/x/services/*/connect", "swarm/x/tasks/*/connect", "swarm/x/blobs", "swarm/x/blobs/missing",
-    "swarm/x/volumes/restore/prepare",
+    "swarm/x/volumes/restore/prepare", "swarm/x/notifications/*/test",
 ];
 
 /// Endpoints of admins that only propose after real nodes or storage have responded. `cargo tidy` checks that they, too, can
@@ -87,6 +87,8 @@ fn samples() -> Vec<(&'static str, Value, AccessRole)> {
         ("DELETE swarm/x/volumes/targets/default", none.clone(),                                       Admin),
         ("POST swarm/x/registries",                login,                                              Operator),
         ("DELETE swarm/x/registries/a.example",    none.clone(),                                       Operator),
+        ("POST swarm/x/notifications",             json!({"URL": "https://ntfy.sh/new"}),              Admin),
+        ("DELETE swarm/x/notifications/json",      none.clone(),                                       Admin),
         ("POST swarm/x/http",                      json!({"HttpPort": 8000}),                          Admin),
         ("POST swarm/x/rotate-data-keys",          none.clone(),                                       Admin),
         ("POST swarm/x/client-certs",              certificate,                                        Admin),
@@ -128,6 +130,7 @@ async fn fixture() -> RoleFixture {
         ("POST secrets/create", json!({"Name": "key", "Data": "eA=="})),
         ("POST configs/create", json!({"Name": "file", "Data": "eA=="})),
         ("POST networks/create", json!({"Name": "front", "Driver": "overlay"})),
+        ("POST swarm/x/notifications", json!({"URL": "https://a.example"})),
         ("POST swarm/x/stacks/shop", stack("a")),
         ("POST swarm/x/stacks/shop", stack("b")),
         ("POST swarm/x/registries", json!({"ServerAddress": "a.example", "Username": "a", "Password": "b"})),

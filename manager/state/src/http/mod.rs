@@ -95,6 +95,7 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
         | AppliedChange::Attachment { .. }
         | AppliedChange::VolumeCopy { .. }
         | AppliedChange::VolumeJob { .. }
+        | AppliedChange::NotificationTarget { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
 }

@@ -35,7 +35,7 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     [managers, mixed_versions(view), root_expires_soon(view)].into_iter().flatten().collect()
 }
 
-fn problem(view: &ProblemView<'_>, kind: &str, part: &str, since: Timestamp) -> Problem {
+pub(super) fn problem(view: &ProblemView<'_>, kind: &str, part: &str, since: Timestamp) -> Problem {
     let id = view.tables.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     Problem {
         kind: kind.into(),

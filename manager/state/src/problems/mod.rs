@@ -10,6 +10,7 @@
 //! - `writers`: services that write to the data of another service. `copies`: data that was deleted, or that a new node has.
 //! - `jobs`: failed and late runs of scheduled jobs. `listeners`: services whose tasks open no port.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling. `affinity`: rules that tasks do not meet.
+//! - `domains`: certificates that expire. `notifications`: targets that fail. `production`: the checklist for production.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
@@ -22,13 +23,16 @@ mod causes;
 mod cluster;
 mod copies;
 mod data;
+mod domains;
 mod faults;
 mod jobs;
 mod labels;
 mod listeners;
 mod node_age;
 mod nodes;
+mod notifications;
 mod ports;
+mod production;
 mod services;
 pub mod slots;
 #[cfg(test)]
@@ -83,8 +87,18 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         writers::problems,
         capacity::spare_capacity,
         capacity::failed_queries,
+        domains::problems,
+        notifications::problems,
     ];
-    let mut problems = parts.map(|part| part(view)).concat();
+    cleaned_and_sorted(parts.map(|part| part(view)).concat())
+}
+
+/// Returns what the cluster lacks for production. These are no problems for a cluster that is only used for tests.
+pub fn find_for_production(view: &ProblemView<'_>) -> Vec<Problem> {
+    cleaned_and_sorted(production::problems(view))
+}
+
+fn cleaned_and_sorted(mut problems: Vec<Problem>) -> Vec<Problem> {
     for Problem { object, summary, effect, .. } in &mut problems {
         [&mut object.name, summary, effect].into_iter().for_each(make_printable);
     }

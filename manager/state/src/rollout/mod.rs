@@ -27,7 +27,7 @@ use model::time::{Monotonic, Timestamp};
 
 pub use self::gate::{ComparedTraffic, EventSum, VersionTraffic};
 use self::gate::{GateVerdict, judge_nodes};
-pub use self::phase::promote;
+pub use self::phase::{promote, waits_for_user};
 pub use self::query::{QueryCheck, query_checks, record_query};
 use crate::http::is_routed;
 use crate::store::{ObjectWrite, ProposedChange, Tables};

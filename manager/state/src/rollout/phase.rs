@@ -1,10 +1,12 @@
 //! Moves a rollout to another phase. The planner, the gates and the requests of users all use these functions.
 
 use model::object::Service;
-use model::object::rollout::RolloutPhase;
+use model::object::rollout::{RolloutPhase, RolloutStatus};
 use model::object::service::{UpdateCause, UpdateState};
 use model::policy::rollout::{RolloutPolicy, duration_text};
 use model::time::Timestamp;
+
+use crate::decide::ServicePhase;
 
 /// Ends the current step, or the time in which the old tasks are kept. Returns `false` in all other phases.
 pub fn promote(service: &mut Service, reason: &str, now: Timestamp) -> bool {
@@ -25,6 +27,13 @@ pub fn promote(service: &mut Service, reason: &str, now: Timestamp) -> bool {
     };
     enter(service, &policy, next, reason, now);
     true
+}
+
+/// Returns the status of a rollout that only continues after `promote`. A paused rollout is a problem instead.
+pub fn waits_for_user(service: &Service) -> Option<&RolloutStatus> {
+    let status = service.rollout.as_deref().filter(|status| matches!(status.phase, RolloutPhase::Step(_)))?;
+    let is_held = ServicePhase::of(service).is_held();
+    (!is_held && RolloutPolicy::of(service.spec())?.hold.is_none()).then_some(status)
 }
 
 /// Begins a phase, and sets its share of the traffic. `reason` can be empty.

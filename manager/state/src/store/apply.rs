@@ -8,9 +8,10 @@ use std::sync::Arc;
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::container::FileReference;
 use model::object::{
-    Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, ObjectKind,
-    Payload, PayloadId, PayloadKind, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId,
-    TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob,
+    Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node,
+    NotificationTarget, NotificationTargetId, ObjectKind, Payload, PayloadId, PayloadKind, Service,
+    ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId,
+    VolumeJob,
 };
 use model::time::Timestamp;
 
@@ -120,6 +121,23 @@ impl StoredObject for ManagedCertificate {
                 read_at: tables.version,
                 found: other.meta.version,
             }),
+            None => Ok(()),
+        }
+    }
+}
+
+impl StoredObject for NotificationTarget {
+    fn check(
+        tables: &Tables,
+        id: NotificationTargetId,
+        _: Option<&Self>,
+        after: Option<&Self>,
+    ) -> Result<(), Rejection> {
+        let mut others = tables.notification_targets.iter().filter(|other| other.id != id);
+        match after.filter(|after| others.any(|other| other.name == after.name)) {
+            Some(after) => {
+                Err(Rejection::NameTaken { kind: ObjectKind::NotificationTarget, name: after.name.clone() })
+            }
             None => Ok(()),
         }
     }

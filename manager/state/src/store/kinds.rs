@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use model::object::{
     Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, NodeId,
-    ObjectKind, ObjectMeta, Payload, PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task,
-    TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
+    NotificationTarget, NotificationTargetId, ObjectKind, ObjectMeta, Payload, PayloadId, Service, ServiceId,
+    StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob,
+    VolumeJobId,
 };
 use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -143,5 +144,6 @@ object_kinds! {
     VolumeCopy: VolumeCopyId in volume_copies;
     VolumeJob: VolumeJobId in volume_jobs;
     ManagedCertificate: CertificateId in certificates;
+    NotificationTarget: NotificationTargetId in notification_targets;
     TrialRecord: ClusterId in trial_records;
 }

@@ -25,6 +25,7 @@ impl ProposedChange {
             | ProposedChange::Attachment(_)
             | ProposedChange::VolumeCopy(_)
             | ProposedChange::VolumeJob(_)
+            | ProposedChange::NotificationTarget(_)
             | ProposedChange::ManagedCertificate(_) => None,
         }
     }

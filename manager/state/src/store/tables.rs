@@ -5,8 +5,8 @@ use std::sync::Arc;
 use model::object::data_stamp::DataStamp;
 use model::object::{
     Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
-    NodeState, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot, TrialRecord, Version,
-    VolumeCopy, VolumeJob,
+    NodeState, NotificationTarget, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot,
+    TrialRecord, Version, VolumeCopy, VolumeJob,
 };
 use model::time::Timestamp;
 
@@ -33,6 +33,7 @@ pub struct Tables {
     pub volume_copies: ObjectTable<VolumeCopy>,
     pub volume_jobs: ObjectTable<VolumeJob>,
     pub certificates: ObjectTable<ManagedCertificate>,
+    pub notification_targets: ObjectTable<NotificationTarget>,
     pub trial_records: ObjectTable<TrialRecord>,
     pub(super) indexes: StoreIndexes,
 }

@@ -23,6 +23,7 @@ impl Planner {
             AppliedChange::Payload { .. }
             | AppliedChange::StackRevision { .. }
             | AppliedChange::ManagedCertificate { .. }
+            | AppliedChange::NotificationTarget { .. }
             | AppliedChange::TrialRecord { .. } => {}
             AppliedChange::Network { before, after } => {
                 let network = after.as_ref().or(before.as_ref());
@@ -56,6 +57,7 @@ impl Planner {
                 | ProposedChange::Payload(_)
                 | ProposedChange::Network(_)
                 | ProposedChange::ManagedCertificate(_)
+                | ProposedChange::NotificationTarget(_)
                 | ProposedChange::TrialRecord(_)
                 | ProposedChange::StackRevision(_) => {}
                 ProposedChange::VolumeCopy(_) | ProposedChange::VolumeJob(_) => self.check_all(),

@@ -45,6 +45,7 @@ pub fn can_make_due(change: &AppliedChange) -> bool {
         | AppliedChange::StackRevision { .. }
         | AppliedChange::Attachment { .. }
         | AppliedChange::ManagedCertificate { .. }
+        | AppliedChange::NotificationTarget { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
 }

@@ -1,0 +1,114 @@
+//! The checklist for production (`swarm doctor --production`): what a cluster lacks to run without attention.
+
+use model::engine_api::problem::Problem;
+use model::object::{Cluster, LocalData, VolumeCopy};
+use model::policy::data::LostDataPolicy;
+
+use super::advice::command;
+use super::{ProblemView, backups, cluster};
+use crate::decide::place::policy_of;
+use crate::decide::volume_jobs::backup;
+
+pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+    let Some(settings) = view.tables.cluster() else { return Vec::new() };
+    let of_cluster = [few_managers(view), no_notifications(view), no_entry_address(view, settings)];
+    let of_volumes = view.tables.volume_copies.iter().map(|copy| no_backup(view, copy));
+    of_cluster.into_iter().chain(of_volumes).flatten().collect()
+}
+
+/// These problems have no start time, because they describe something that was never set up.
+fn missing(view: &ProblemView<'_>, kind: &str, part: &str, topic: &str) -> Problem {
+    Problem {
+        since: String::new(),
+        command: command("Read", format!("swarm help {topic}")),
+        ..cluster::problem(view, kind, part, view.now)
+    }
+}
+
+fn few_managers(view: &ProblemView<'_>) -> Option<Problem> {
+    let count = view.tables.managers().count();
+    (count < 3).then(|| Problem {
+        summary: format!("The cluster has {count} of at least 3 managers"),
+        effect: "If a manager fails, the cluster refuses changes and replaces no tasks.".into(),
+        command: command("Add a manager", "swarm join-token manager".into()),
+        ..missing(view, "few-managers", "managers", "production")
+    })
+}
+
+fn no_notifications(view: &ProblemView<'_>) -> Option<Problem> {
+    let has_target = view.tables.notification_targets.iter().any(|target| target.gets_messages());
+    (!has_target).then(|| Problem {
+        summary: "No target gets notifications".into(),
+        effect: "Problems stay unnoticed until a user runs `swarm doctor`.".into(),
+        command: command("Fix", "swarm notify add URL".into()),
+        ..missing(view, "no-notifications", "notifications", "production")
+    })
+}
+
+/// Trusted proxies indicate an external load balancer, which replaces an entry address.
+fn no_entry_address(view: &ProblemView<'_>, settings: &Cluster) -> Option<Problem> {
+    let has_entry = !settings.http.settings.trusted_proxies.is_empty();
+    (!has_entry).then(|| Problem {
+        summary: "The cluster has neither an entry address nor an external load balancer".into(),
+        effect: "If the machine to which a domain points fails, visitors get no response.".into(),
+        ..missing(view, "no-entry-address", "entry", "production")
+    })
+}
+
+/// Ignores caches, and folders of nodes, which Swarm cannot back up.
+fn no_backup(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
+    let (service, policy) = backup::policy(view.tables, copy)?;
+    let is_cache = policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty;
+    if policy.schedule.is_some() || copy.is_outdated || is_cache || matches!(copy.data, LocalData::Folder(_))
+    {
+        return None;
+    }
+    Some(Problem {
+        object: backups::problem(copy, "", String::new(), view.now).object,
+        summary: format!("The data of {} on {} has no scheduled backup", service.name(), copy.hostname),
+        effect: "It is lost together with the disk. Set the label swarm.backup.".into(),
+        ..missing(view, "no-backup", "", "backups")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::object::container::Mount;
+    use model::object::notification::{NotificationFormat, NotificationTarget};
+    use model::object::sensitive::Sensitive;
+    use model::object::{NodeId, NotificationTargetId, Service, ServiceId, ServiceSpec, VolumeCopyId};
+
+    use super::super::testing::{NOW, TestView};
+    use super::*;
+
+    fn kinds(view: &TestView) -> Vec<String> {
+        view.problems(problems).into_iter().map(|problem| problem.kind).collect()
+    }
+
+    #[test]
+    fn checklist_names_what_is_missing() {
+        assert_eq!(kinds(&TestView::new(2, 1)), ["few-managers", "no-notifications", "no-entry-address"]);
+        let mut view = TestView::new(3, 0);
+        view.cluster(|cluster| cluster.http.settings.trusted_proxies = vec!["10.0.0.0/8".parse().unwrap()]);
+        for (format, missing) in [(NotificationFormat::Heartbeat, 1), (NotificationFormat::Slack, 0)] {
+            let url = Sensitive::new(String::new());
+            let target = NotificationTarget::new(NotificationTargetId(1), "a".into(), url, format);
+            view.tables.set(target.id, Some(Arc::new(target)));
+            assert_eq!(kinds(&view).len(), missing, "{format}");
+        }
+        let mut copy = VolumeCopy::new(VolumeCopyId(1), LocalData::Volume("data".into()), NodeId(1));
+        copy.users.insert("db".into(), [1].into());
+        view.tables.set(copy.id, Some(Arc::new(copy)));
+        for (label, value, missing) in
+            [("a", "b", 1), ("swarm.backup", "@daily", 0), ("swarm.volume.lost", "empty", 0)]
+        {
+            let labels = [(label.to_owned(), value.to_owned())].into_iter().collect();
+            let mut spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };
+            spec.task.container.mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
+            view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, NOW))));
+            assert_eq!(kinds(&view).len(), missing, "{label}");
+        }
+    }
+}
