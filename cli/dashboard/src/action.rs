@@ -10,9 +10,10 @@ use crate::part::Part;
 
 /// Commands that the browser may send to the dashboard. `NAME` stands for the name or ID of an object, and `NUMBER` for
 /// a number.
-const COMMANDS: [&str; 16] = [
+const COMMANDS: &[&str] = &[
     "service scale NAME=NUMBER",
     "service update --force NAME",
+    "service update NAME --label-add swarm.scale=RANGE",
     "service rollback NAME",
     "service rollback --to NUMBER NAME",
     "service rebalance NAME",
@@ -27,7 +28,12 @@ const COMMANDS: [&str; 16] = [
     "node demote NAME",
     "stack rollback NAME",
     "stack rollback --to NUMBER NAME",
+    "volume backup --node NAME NAME",
+    "job run NAME",
 ];
+
+pub(crate) const PROMOTE_EFFECT: &str = "Ends the current step of the rollout, whatever the gates report.";
+pub(crate) const ABORT_EFFECT: &str = "Sends all traffic to the old tasks, and stops the new ones.";
 
 /// Splits a command line into the arguments for `swarm`. Returns `None` if `COMMANDS` does not contain the command.
 ///
@@ -55,6 +61,10 @@ fn matches(expected: &str, word: &str) -> bool {
         "NUMBER" => is_number(word),
         "NAME=NUMBER" => {
             word.split_once('=').is_some_and(|(name, count)| is_safe_in_shell(name) && is_number(count))
+        }
+        "swarm.scale=RANGE" => {
+            let range = word.strip_prefix("swarm.scale=").and_then(|range| range.split_once(".."));
+            range.is_some_and(|(min, max)| is_number(min) && is_number(max))
         }
         _ => expected == word,
     }
@@ -102,6 +112,7 @@ mod tests {
             ("swarm node update --availability drain n1.eu", Some("node update --availability drain n1.eu")),
             ("swarm node demote 9k2",                        Some("node demote 9k2")),
             ("swarm stack rollback --to 7 shop",             Some("stack rollback --to 7 shop --detach")),
+            ("swarm service update a --label-add swarm.x=1..2", None),
             ("swarm service update --force --image x web",   None),
             ("swarm service update --image=x web",           None),
             ("swarm service update web",                     None),

@@ -3,7 +3,7 @@
 //! - `page`: a page, which consists of parts. `part`: finds the parts that have changed since the last update.
 //! - `component`: small elements that several pages use, such as command lines and state marks. `graph`: SVG graphs.
 //! - `action`: the commands that buttons can run. `cluster_options`: options in the commands that pages show.
-//! - `heading`: the top of the page of an object.
+//! - `heading`: the top of the page of an object. `application`: domains, volumes, schedules and scaling on several pages.
 //! - `name`: names, versions and colours of objects.
 //! - `no_leader`: warns about old data.
 //! - `task`: names, states, errors and reservations of tasks. `verdict`: states of services.
@@ -15,6 +15,7 @@
 //! serves the pages. This is a separate crate because a change of a page then compiles in seconds.
 
 pub mod action;
+pub mod application;
 pub mod cluster_options;
 pub mod component;
 pub mod events;

@@ -1,6 +1,6 @@
 //! The state of a service as a mark and a short text. The managers determine the state.
 
-use model::engine_api::problem::ServiceState;
+use model::engine_api::problem::{Problem, ServiceState};
 use model::object::service::UpdateState;
 
 use crate::component::{Mark, Shape, Tone};
@@ -20,10 +20,17 @@ pub fn state(state: ServiceState, update: Option<UpdateState>, version: Option<&
         ServiceState::Works => (Shape::Circle, Tone::Plain, "Works"),
         ServiceState::Finished => (Shape::Check, Tone::Plain, "Finished"),
         ServiceState::Stopped => (Shape::Bars, Tone::Plain, "Stopped"),
-        ServiceState::Scheduled => (Shape::Check, Tone::Plain, "Scheduled"),
+        ServiceState::Scheduled => (Shape::DashedRing, Tone::Plain, "Scheduled"),
     };
     let version = version.filter(|_| state == ServiceState::Updating);
     (Mark::new(shape, tone), version.map_or(text.into(), |version| format!("{text} to {version}")))
+}
+
+/// Returns the state of a scheduled job whose last run has failed. For the managers, such a job is still scheduled.
+pub fn failed_job(service_id: &str, problems: &[Problem]) -> Option<(Mark, String)> {
+    let has_failed =
+        problems.iter().any(|problem| problem.kind == "job-failed" && problem.object.id == service_id);
+    has_failed.then(|| (Mark::new(Shape::CrossedSquare, Tone::Bad), "Last run failed".into()))
 }
 
 #[cfg(test)]

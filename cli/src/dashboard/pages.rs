@@ -73,7 +73,8 @@ impl Dashboard {
                 let path = format!("/swarm/x/overview?filter={}", escape(filter));
                 let data: ClusterOverview = self.client.get(&path).await?;
                 let context = self.context(&data.time);
-                Ok((dashboard::overview::page(&data, &self.changes.events(), filter, &context), context))
+                let page = dashboard::overview::page(&data, &self.changes.events(), filter, &context);
+                self.with_application(page, context, "filter", filter).await
             }
             PageAddress::Events(filter) => {
                 // The events are already in memory, and the page needs no other data. This request only detects a lost
@@ -90,12 +91,13 @@ impl Dashboard {
             PageAddress::Stack(name) => {
                 let data = self.stack(name).await?;
                 let context = self.context(&data.overview.time);
-                Ok((dashboard::stack::page(&data, &context), context))
+                self.with_application(dashboard::stack::page(&data, &context), context, "stack", name).await
             }
             PageAddress::Service(name) => match service::request(&self.client, name).await? {
                 Some(data) => {
                     let context = self.context(&data.explanation.time);
-                    Ok((dashboard::service::page(&data, &context), context))
+                    let page = dashboard::service::page(&data, &context);
+                    self.with_application(page, context, "service", &data.service.spec.name).await
                 }
                 None => {
                     let context = self.context(&SystemClock.now().to_rfc3339());
@@ -103,6 +105,19 @@ impl Dashboard {
                 }
             },
         }
+    }
+
+    /// Adds the domains, volumes and schedules of the services that the parameter `key` selects.
+    async fn with_application(
+        &self,
+        mut page: Page,
+        context: PageContext,
+        key: &str,
+        value: &str,
+    ) -> Result<(Page, PageContext), ClientError> {
+        let parts = self.client.get(&format!("/swarm/x/application?{key}={}", escape(value))).await?;
+        dashboard::application::insert(&mut page, &parts, &context);
+        Ok((page, context))
     }
 
     /// Requests the data for the page of a node. Uses the state that the connected manager has stored, so that the page

@@ -8,7 +8,8 @@
 //! - `server`: listeners on the Unix socket and on TCP, and their limits
 //! - `router`: handles one request; `routes`: the table of all endpoints
 //! - `cluster_view`: containers, images and volumes of all nodes, on a second socket
-//! - `cluster`, `service`, `network`, `payload`, `image`, `stack`, `events`, `logs`, `overview`, `volume`: one folder
+//! - `overview`: combines several resources for the dashboard
+//! - `cluster`, `service`, `network`, `payload`, `image`, `stack`, `events`, `logs`, `volume`: one folder
 //!   or file per resource, with handlers and pure rules; `port_forward`: forwards connections to ports of tasks
 //! - `blobs`: uploads of large project files
 //! - `container`: forwards requests to the Docker Engine that runs the container, and handles such requests of managers

@@ -145,6 +145,7 @@ routes! {
     GET    "swarm/x/mesh"                  Viewer   Rejected Request status::mesh;
     GET    "swarm/x/metrics"               Viewer   Rejected Request status::metrics;
     GET    "swarm/x/overview"              Viewer   Rejected Request overview::overview;
+    GET    "swarm/x/application"           Viewer   Rejected Request overview::application::parts;
     GET    "swarm/x/load"                  Viewer   Rejected Request load::cluster;
     GET    "swarm/x/load/services/*"       Viewer   Rejected Request load::service;
     GET    "swarm/x/load/nodes/*"          Viewer   Rejected Request load::node;
@@ -373,7 +374,7 @@ mod tests {
                 GET services, GET services/s, GET services/s/logs, GET tasks, GET tasks/t, GET tasks/t/logs, \
                 GET secrets, GET secrets/s, GET configs, GET configs/c, GET networks, GET networks/n, \
                 GET swarm/x/events, GET swarm/x/raft, GET swarm/x/problems, GET swarm/x/gossip, GET swarm/x/mesh, GET swarm/x/metrics, \
-                GET swarm/x/overview, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
+                GET swarm/x/overview, GET swarm/x/application, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, GET swarm/x/jobs, GET swarm/x/jobs/j, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
                 GET swarm/x/http, GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use model::engine_api::overview::{ClusterOverview, ServiceOverview, StackOverview};
-use model::engine_api::problem::ServiceState;
+use model::engine_api::problem::{Problem, ServiceState};
 use model::limits::LOAD_POINT_TIME;
 use model::object::service::UpdateState;
 use model::time::Timestamp;
@@ -88,7 +88,7 @@ pub fn part(data: &ClusterOverview, filter: &str, now: Timestamp) -> Part {
         data.stacks.iter().map(|stack| (&*stack.name, stack)).collect();
     let mut groups: BTreeMap<&str, Vec<Part>> = BTreeMap::new();
     for service in &data.services {
-        let row = row(service, now);
+        let row = row(service, &data.problems, now);
         groups.entry(&service.stack).or_default().push(Part::new(row.id.clone(), &row));
     }
     let groups = groups.into_iter().zip(0..).map(|((name, rows), index)| {
@@ -127,7 +127,7 @@ fn scale_max(values: &[f64]) -> f64 {
     [1.0, 2.0, 5.0, 10.0].into_iter().map(|step| step * base).find(|step| *step >= max).unwrap_or(max)
 }
 
-fn row(service: &ServiceOverview, now: Timestamp) -> Row<'_> {
+fn row<'a>(service: &'a ServiceOverview, problems: &[Problem], now: Timestamp) -> Row<'a> {
     let load = service.load.as_ref();
     let state = service.update_state.parse::<UpdateState>();
     let is_updating = state.is_ok_and(UpdateState::is_unfinished);
@@ -142,8 +142,10 @@ fn row(service: &ServiceOverview, now: Timestamp) -> Row<'_> {
         name: Name::new(name::without_stack(&service.name, &service.stack)),
         link: link::service(&service.name),
         hue: name::hue(&service.name, service.mode.starts_with("global")),
-        job_state: matches!(service.state, ServiceState::Finished | ServiceState::Scheduled)
-            .then(|| verdict::state(service.state, None, None)),
+        job_state: matches!(service.state, ServiceState::Finished | ServiceState::Scheduled).then(|| {
+            verdict::failed_job(&service.id, problems)
+                .unwrap_or_else(|| verdict::state(service.state, None, None))
+        }),
         is_degraded: matches!(service.state, ServiceState::Degraded | ServiceState::Failing),
         pips: pips(service, is_updating),
         version: version(service, is_updating),

@@ -133,7 +133,8 @@ fn usage(used: Option<String>, reserved: Option<String>) -> String {
 fn actions(data: &ServiceData) -> Vec<Action> {
     let (name, status) = (data.name(), &data.explanation.service_status);
     let replicated = data.service.spec.mode.replicated.as_ref().map(|mode| mode.replicas.unwrap_or(1));
-    let scale = replicated.map(|replicas| Action {
+    // The table about automatic scaling has its own button.
+    let scale = replicated.filter(|_| data.explanation.scaling.is_empty()).map(|replicas| Action {
         key: 's',
         title: "Scale".into(),
         line: format!("swarm service scale {name}={replicas}"),
@@ -182,8 +183,8 @@ fn promote_and_abort(data: &ServiceData) -> Vec<Action> {
         effect: effect.into(),
         number: None,
     };
-    let promote = action('m', "Promote", "Ends the current step of the rollout, whatever the gates report.");
-    let abort = action('b', "Abort", "Sends all traffic to the old tasks, and stops the new ones.");
+    let promote = action('m', "Promote", action::PROMOTE_EFFECT);
+    let abort = action('b', "Abort", action::ABORT_EFFECT);
     rollout.can_promote.then_some(promote).into_iter().chain([abort]).collect()
 }
 

@@ -124,7 +124,10 @@ impl ServiceData {
     }
 
     fn state(&self) -> (Mark, String) {
-        verdict::state(self.explanation.verdict.state, self.update_state(), self.new_version().as_deref())
+        let found = &self.explanation.verdict;
+        verdict::failed_job(&self.service.id, &found.causes).unwrap_or_else(|| {
+            verdict::state(found.state, self.update_state(), self.new_version().as_deref())
+        })
     }
 
     fn update_state(&self) -> Option<UpdateState> {

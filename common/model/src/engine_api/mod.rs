@@ -5,6 +5,7 @@
 //! Docker's own client sends such members.
 
 pub mod access;
+pub mod application;
 pub mod container;
 pub mod convert;
 mod document;

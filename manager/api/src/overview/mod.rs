@@ -7,7 +7,9 @@
 //! - `counts`: numbers of tasks by node and service.
 //! - `services`: which services the response contains, and their state.
 //! - `nodes`, `tasks`: nodes with their tasks, and tasks without a node.
+//! - `application`: a second endpoint, with the domains, volumes and schedules of the services.
 
+pub(crate) mod application;
 mod counts;
 mod nodes;
 mod services;
@@ -32,6 +34,7 @@ use self::services::ServiceQuery;
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext};
 use crate::host::ClusterControl;
+use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
 /// How long `/swarm/x/overview` waits for the leader, which knows the load. After this time, the response contains no
@@ -51,12 +54,7 @@ struct OverviewView<'a> {
 /// and `stack` by the name of their stack. If more than `OVERVIEW_SERVICES_MAX` services match, `offset` returns
 /// further ones.
 pub(crate) async fn overview(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let query = ServiceQuery {
-        filter: call.query().get("filter").to_lowercase(),
-        stack: call.query().get("stack").into(),
-        offset: call.query().number("offset")?.unwrap_or_default(),
-        count_max: OVERVIEW_SERVICES_MAX,
-    };
+    let query = ServiceQuery::of(&call)?;
     let control = context.control()?;
     let describing = context.compute({
         let control = control.clone();
@@ -70,6 +68,17 @@ pub(crate) async fn overview(context: &ApiContext, call: ApiCall) -> ApiResult {
     let load = load(&*control, &shown).await;
     add_load(&mut shown, &load);
     response::json(&shown)
+}
+
+impl ServiceQuery {
+    fn of(call: &ApiCall) -> Result<Self, ApiError> {
+        Ok(Self {
+            filter: call.query().get("filter").to_lowercase(),
+            stack: call.query().get("stack").into(),
+            offset: call.query().number("offset")?.unwrap_or_default(),
+            count_max: OVERVIEW_SERVICES_MAX,
+        })
+    }
 }
 
 /// Requests the load of all nodes and of the services in the response from the leader. Returns no load if the leader does

@@ -90,7 +90,7 @@ pub fn select(
     }
 }
 
-fn matches(service: &Service, ServiceQuery { filter, stack, .. }: &ServiceQuery) -> bool {
+pub fn matches(service: &Service, ServiceQuery { filter, stack, .. }: &ServiceQuery) -> bool {
     let spec = service.spec();
     if !stack.is_empty() && spec.labels.get(STACK_LABEL) != Some(stack) {
         return false;

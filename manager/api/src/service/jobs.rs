@@ -98,7 +98,7 @@ fn start(tables: &Tables, service: &mut Service, user: &str, now: Timestamp) -> 
 }
 
 /// Returns `None` if the service has neither a schedule nor labels of another scheduler.
-fn describe(tables: &Tables, service: &Service) -> Option<ScheduledJob> {
+pub(crate) fn describe(tables: &Tables, service: &Service) -> Option<ScheduledJob> {
     let foreign = foreign_job(service.spec());
     let source = foreign.as_ref().map_or("swarm".into(), |job| job.tool.to_string());
     let job = ScheduledJob {

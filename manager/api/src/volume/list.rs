@@ -70,7 +70,7 @@ async fn measure(
     sizes
 }
 
-pub(super) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
+pub(crate) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
     let node = tables.nodes.get(copy.node);
     let slots = copy.users.iter().flat_map(|(name, slots)| slots.iter().map(move |slot| (name, *slot)));
     // A removed service stays in the list, because it finds the data again when it is deployed again.

@@ -28,7 +28,7 @@ use model::object::{LocalData, Node, NodeId, Task, VolumeCopy, VolumeCopyId, clo
 use model::random::SystemRandom;
 
 pub(crate) use self::jobs::{cancel, inspect_job, start_clone, start_move};
-pub(crate) use self::list::list;
+pub(crate) use self::list::{list, summary};
 pub(crate) use self::recover::{accept, recover, release};
 pub(crate) use self::rejoin::recover_all;
 pub(crate) use self::remove::remove;
