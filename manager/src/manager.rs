@@ -264,6 +264,9 @@ impl ManagerHandle {
                 (StreamKind::ImageRequest, Some(from)) => {
                     self.serve_image_request(from.node, addr, &mut stream).await
                 }
+                (StreamKind::ImagePlan, Some(from)) => {
+                    crate::images::serve_plan(self, from.node, &mut stream).await
+                }
                 (_, None) => Ok(()), // the transport requires a certificate, except for joining
             };
             if let Err(error) = result {
@@ -288,6 +291,7 @@ impl ManagerHandle {
             | StreamKind::Mesh
             | StreamKind::Engine
             | StreamKind::ImageRequest
+            | StreamKind::ImagePlan
             | StreamKind::ImageSend
             | StreamKind::ImageTransfer
             | StreamKind::VolumeBackup

@@ -641,6 +641,7 @@ async fn worker_certificate_opens_only_streams_for_workers() {
                 | StreamKind::Lease
                 | StreamKind::Blob
                 | StreamKind::ImageRequest
+                | StreamKind::ImagePlan
                 | StreamKind::ImageTransfer
                 | StreamKind::VolumeTransfer
                 | StreamKind::Api

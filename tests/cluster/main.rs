@@ -25,6 +25,7 @@ mod engine_lost;
 mod etcd;
 mod guide;
 mod https;
+mod image_cleanup;
 mod images;
 mod jobs;
 mod lab;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use model::object::node::{NodeProblem, NodeProblemKind};
 use nix::sys::statvfs::statvfs;
+use worker::runtime::docker::DiskLevel;
 
 /// Percentage of free space below which a disk is nearly full, unless at least `DISK_FREE_BYTES_ENOUGH` are free.
 const DISK_FREE_PERCENT_MIN: u64 = 10;
@@ -13,11 +14,11 @@ const DISK_FREE_PERCENT_MIN: u64 = 10;
 const DISK_FREE_BYTES_ENOUGH: u64 = 5 << 30;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct DiskSpace {
+pub struct DiskSpace {
     /// ID of the file system.
     disk: u64,
-    free_bytes: u64,
-    total_bytes: u64,
+    pub free_bytes: u64,
+    pub total_bytes: u64,
 }
 
 /// Returns a problem for each nearly full disk that contains at least one of `folders`. `reported` contains the
@@ -28,7 +29,18 @@ pub fn problems(folders: impl Iterator<Item = PathBuf>, reported: &[NodeProblem]
     nearly_full(folders.filter_map(|folder| Some((measure(&folder)?, folder))), reported)
 }
 
-fn measure(folder: &Path) -> Option<DiskSpace> {
+/// Returns the level of the fullest disk. A disk is low with twice the free space at which it is nearly full, so that the
+/// node cleans up before it has a problem.
+pub fn level(folders: impl Iterator<Item = PathBuf>) -> DiskLevel {
+    let level = |space: DiskSpace| match space.free_bytes {
+        free if free < free_bytes_min(space) => DiskLevel::NearlyFull,
+        free if free < 2 * free_bytes_min(space) => DiskLevel::Low,
+        _ => DiskLevel::Sufficient,
+    };
+    folders.filter_map(|folder| measure(&folder)).map(level).max().unwrap_or(DiskLevel::Sufficient)
+}
+
+pub fn measure(folder: &Path) -> Option<DiskSpace> {
     let stat = statvfs(folder).ok()?;
     let block = stat.fragment_size();
     Some(DiskSpace {
@@ -57,13 +69,17 @@ fn nearly_full(
 /// Returns `true` if a disk has too little free space. If the disk was nearly full before, it must have clearly more
 /// free space than the usual limit. Otherwise, the result could change all the time.
 fn is_nearly_full(space: DiskSpace, was_nearly_full: bool) -> bool {
-    let least = (space.total_bytes / 100 * DISK_FREE_PERCENT_MIN).min(DISK_FREE_BYTES_ENOUGH);
+    let least = free_bytes_min(space);
     space.free_bytes < if was_nearly_full { least + least / 5 } else { least }
+}
+
+fn free_bytes_min(space: DiskSpace) -> u64 {
+    (space.total_bytes / 100 * DISK_FREE_PERCENT_MIN).min(DISK_FREE_BYTES_ENOUGH)
 }
 
 fn text(folder: &Path) -> String {
     format!(
-        "the disk with {} is nearly full. Delete files, or remove unused images with `docker image prune`",
+        "the disk with {} is nearly full, so new tasks avoid this node. `swarm node df` shows what uses the space",
         folder.display()
     )
 }

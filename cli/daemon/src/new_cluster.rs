@@ -132,6 +132,7 @@ fn demote_other_managers(tables: &Tables, me: NodeId, raft_id: u64, addr: &str) 
     if let Some(cluster) = tables.cluster() {
         let mut cluster = Cluster::clone(cluster);
         cluster.next_raft_id = cluster.next_raft_id.max(raft_id.saturating_add(1));
+        cluster.restored_by = raft_id;
         cluster.at_rest.data_key_version += 1; // requests a new data key, because managers were removed
         changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));
     }

@@ -121,6 +121,7 @@ fn changes_for_restored_cluster(
     if let Some(cluster) = tables.cluster() {
         let mut cluster = Cluster::clone(cluster);
         cluster.next_raft_id = record.raft_id.saturating_add(1);
+        cluster.restored_by = record.raft_id;
         // The machine may have been replaced since the backup, and must not be erased again.
         cluster.node_replacement = None;
         changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));

@@ -4,9 +4,10 @@
 //! A node always starts from its files on disk. The start is therefore the same after `init`, after `join` and after a
 //! crash.
 //!
-//! - `streams`: connects the streams between nodes with these parts.
+//! - `streams`: connects the streams between nodes with these parts. `storage`: cleans up the disk.
 
 mod inventory;
+mod storage;
 mod streams;
 
 use std::path::PathBuf;
@@ -41,6 +42,7 @@ use worker::runtime::files::TaskFiles;
 use worker::session::{LeaderSession, NodeAnnouncement, SessionState};
 use worker::volume::VolumeExchange;
 
+use self::storage::LocalStorage;
 use super::describe::Describer;
 use super::disk_space;
 use super::images::{image_fetcher, image_nodes};
@@ -93,6 +95,7 @@ pub struct RunningNode {
     pub images: Option<Arc<ImageExchange>>,
     volumes: Option<Arc<VolumeExchange>>,
     inventory: watch::Sender<DataInventory>,
+    storage: Arc<LocalStorage>,
     /// Forwards connections to published ports and to services.
     pub mesh: Mesh,
     /// Gives managers access to the containers of this node's tasks.
@@ -190,8 +193,10 @@ impl RunningNode {
         };
         let mesh = super::mesh::start(&setup, (identity.node, &file), parts, tasks);
         let processes = ProcessTaskServer::new(Arc::new(agent.clone()), tasks.clone());
-        let mut containers =
-            task_container_server(&setup, &agent, tasks).with_process_tasks(processes.clone());
+        let storage = LocalStorage::new(&setup, images.clone());
+        let mut containers = task_container_server(&setup, &agent, tasks)
+            .with_process_tasks(processes.clone())
+            .with_storage(storage.clone());
         if let Some(images) = &images {
             containers = containers.with_image_fetcher(image_fetcher(images.clone()));
         }
@@ -208,6 +213,7 @@ impl RunningNode {
             images,
             volumes,
             inventory: watch::Sender::default(),
+            storage,
             mesh,
             containers,
             processes,
@@ -238,6 +244,7 @@ impl RunningNode {
         });
         running.setup.describer.wait_for_engine().await;
         running.start_inventory().await;
+        running.start_image_cleanup();
         running.describe();
         let known = Arc::downgrade(&running);
         let (load, load_reader) = watch::channel(None);
@@ -334,6 +341,7 @@ impl RunningNode {
         let file = self.file();
         let mut description = self.setup.describer.describe(&self.identity(), file.level);
         description.problems = self.problems();
+        description.problems.extend(self.storage.image_problems());
         description.inventory = self.inventory.borrow().clone();
         let failure = self.failure.borrow().as_ref().map(ToString::to_string);
         description.problems.extend(failure.map(|text| NodeProblem { kind: NodeProblemKind::Manager, text }));
@@ -348,10 +356,7 @@ impl RunningNode {
         let describer = &self.setup.describer;
         let engine =
             describer.engine_problem().map(|text| NodeProblem { kind: NodeProblemKind::Engine, text });
-        let engine_data = describer.engine_state().borrow().data_folder.clone();
-        let folders = [Some(self.setup.folder.path().to_owned()), engine_data];
-        let disks =
-            disk_space::problems(folders.into_iter().flatten(), &self.about.borrow().description.problems);
+        let disks = disk_space::problems(self.storage.folders(), &self.about.borrow().description.problems);
         // Without root privileges, the programs would not help.
         let programs = worker::mesh::missing_network_programs(&std::env::var_os("PATH").unwrap_or_default())
             .filter(|_| nix::unistd::geteuid().is_root());

@@ -63,6 +63,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                     names: attached.containers.clone(),
                     api_sockets: setup.task_sockets.clone(),
                     foreign_ports: setup.folder.path().join("foreign-host-ports"),
+                    image_records: Some(setup.folder.path().join("image-records")),
                 };
                 let docker = DockerRuntime::new(settings, tasks);
                 attached.bridge = docker.bridge();

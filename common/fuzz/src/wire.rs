@@ -22,6 +22,7 @@ use model::time::Timestamp;
 use model::wire::assignment::{AssignedPayload, AssignedTask, AssignmentUpdate, TaskReport};
 use model::wire::blobs::{BlobRequest, BlobResponse};
 use model::wire::codec;
+use model::wire::images::{ImagePlan, ImagePlanRequest};
 use model::wire::join::{
     CertificateRequest, IssuedCertificate, KnownManager, NodeJoinRequest, NodeJoinResponse, RenewRequest,
 };
@@ -34,7 +35,7 @@ use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const READERS: [fn(&[u8]); 23] = [
+const READERS: [fn(&[u8]); 25] = [
     read::<NodeJoinRequest>,
     read::<NodeJoinResponse>,
     read::<RenewRequest>,
@@ -58,6 +59,8 @@ const READERS: [fn(&[u8]); 23] = [
     read::<BlobResponse>,
     read_project_archive,
     read::<VolumeTransferStart>,
+    read::<ImagePlanRequest>,
+    read::<ImagePlan>,
 ];
 
 pub fn run(mut data: &[u8]) {

@@ -42,6 +42,8 @@ pub enum StreamKind {
     ImageTransfer = 14,
     /// Stream on which a node forwards one API request of a user to a manager.
     Api = 15,
+    /// Stream on which a node asks a manager which images it must keep.
+    ImagePlan = 16,
     /// Stream on which a manager tells a node to send, receive, measure or remove volumes.
     VolumeOrder = 20,
     /// Stream on which a node sends volumes to the node that a manager has told to receive them.
@@ -63,7 +65,7 @@ pub enum Lane {
 }
 
 impl StreamKind {
-    pub const ALL: [StreamKind; 20] = [
+    pub const ALL: [StreamKind; 21] = [
         StreamKind::Join,
         StreamKind::Raft,
         StreamKind::RaftAppend,
@@ -77,6 +79,7 @@ impl StreamKind {
         StreamKind::Lease,
         StreamKind::Engine,
         StreamKind::ImageRequest,
+        StreamKind::ImagePlan,
         StreamKind::ImageSend,
         StreamKind::ImageTransfer,
         StreamKind::Api,
@@ -112,6 +115,7 @@ impl StreamKind {
             | StreamKind::Attach
             | StreamKind::Lease
             | StreamKind::ImageRequest
+            | StreamKind::ImagePlan
             | StreamKind::VolumeOrder
             | StreamKind::ImageSend => Lane::Control,
         }
@@ -128,6 +132,7 @@ impl StreamKind {
             | StreamKind::Attach
             | StreamKind::Lease
             | StreamKind::ImageRequest
+            | StreamKind::ImagePlan
             | StreamKind::VolumeTransfer
             | StreamKind::ImageTransfer
             | StreamKind::Blob
@@ -169,6 +174,7 @@ impl StreamKind {
             | StreamKind::Attach
             | StreamKind::Lease
             | StreamKind::ImageRequest
+            | StreamKind::ImagePlan
             | StreamKind::Blob
             | StreamKind::Api => role == NodeRole::Manager,
         }
@@ -192,6 +198,7 @@ impl StreamKind {
             | StreamKind::Attach
             | StreamKind::Lease
             | StreamKind::ImageRequest
+            | StreamKind::ImagePlan
             | StreamKind::VolumeOrder
             | StreamKind::ImageSend => 1,
             StreamKind::Join

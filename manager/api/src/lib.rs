@@ -69,6 +69,7 @@ pub use engine::fetch::{ImageFetch, ImageFetchFailure, ImageFetcher};
 pub use engine::image_content::{ImageLookupError, image_content};
 pub use engine::proxy::EngineSettings;
 pub use engine::remote as node_engine;
+pub use engine::storage::NodeStorage;
 pub use host::{
     ApiHost, BlobCopies, ClusterControl, ContainerAttachment, ControlError, HostStatus, InitOptions,
     JoinOptions, LabFault, LocalState, LogsError, NodeFailure, RestoreOptions,

@@ -12,7 +12,7 @@ use model::object::AccessRole;
 
 use super::access::caller::ApiCaller;
 use super::cluster::{
-    backup, client_certs, domains, load, membership, nodes, notifications, registries, status, system,
+    backup, client_certs, disks, domains, load, membership, nodes, notifications, registries, status, system,
     upgrade,
 };
 use super::container::commit::commit;
@@ -177,7 +177,9 @@ routes! {
     GET    "swarm/x/stacks/*/history"      Viewer   Rejected Request stacks::history;
     GET    "swarm/x/images"                Admin    Rejected Request images::list;
     POST   "swarm/x/images/push"           Admin    Always   Stream  images::push;
+    POST   "swarm/x/images/built"          Admin    Always   Request images::record_build;
     DELETE "swarm/x/images/**"             Admin    Always   Handler images::remove;
+    GET    "swarm/x/disks"                 Admin    Rejected Handler disks::list;
     GET    "swarm/x/volumes"               Viewer   Rejected Request volume::list;
     POST   "swarm/x/volumes/release"       Operator Always   Request volume::release;
     POST   "swarm/x/volumes/recover"       Operator Always   Request volume::recover;
@@ -396,6 +398,7 @@ mod tests {
                 POST swarm/x/jobs, POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
                 POST swarm/x/rotate-data-keys, GET swarm/x/client-certs, POST swarm/x/client-certs, \
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
+                POST swarm/x/images/built, GET swarm/x/disks, \
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \

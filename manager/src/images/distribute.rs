@@ -171,7 +171,7 @@ impl ImageDistributor {
         }
         let tables = nodes.tables();
         let stored =
-            senders::task_with_image(&tables, from, &request.image).and_then(|task| task.image_content);
+            senders::spec_with_image(&tables, from, &request.image).and_then(|task| task.image_content);
         let failure = match engines::find(nodes, &request.image, stored, &self.contents).await {
             Ok(found) => self.provide(nodes, from, request, &found, stream).await?,
             Err(error) => Some(error.to_string()),
@@ -182,17 +182,17 @@ impl ImageDistributor {
         Ok(None)
     }
 
-    /// Returns `true` if a task of the node needs the image, or if an admin has ordered the node to fetch it. Returns
-    /// `None` if this manager knows no such task, but its state may be outdated.
+    /// Returns `true` if the node needs the image for a task or as a copy, or if an admin has ordered it to fetch the
+    /// image. Returns `None` if this manager knows no such task, but its state may be outdated.
     async fn may_receive(&self, nodes: &dyn ImageNodes, node: NodeId, image: &str) -> Option<bool> {
         if self.state().fetches.contains_key(&(node, image.to_owned()))
-            || senders::task_with_image(&nodes.tables(), node, image).is_some()
+            || senders::spec_with_image(&nodes.tables(), node, image).is_some()
         {
             return Some(true);
         }
         // The task can be so new that this manager does not know it yet.
         let is_current = nodes.catch_up().await;
-        let is_needed = senders::task_with_image(&nodes.tables(), node, image).is_some();
+        let is_needed = senders::spec_with_image(&nodes.tables(), node, image).is_some();
         (is_needed || is_current).then_some(is_needed)
     }
 
@@ -316,6 +316,7 @@ impl ImageDistributor {
     ) -> Result<Transfer, NextSender> {
         let mut nodes: BTreeSet<NodeId> = senders::nodes_with_task(tables, &request.image);
         nodes.extend(&image.managers);
+        nodes.extend(senders::keeping_workers(tables, &request.image));
         let mut state = self.state();
         let of_receiver = state.transfers.range((receiver, [0; 32])..=(receiver, [u8::MAX; 32]));
         if state.transfers.contains_key(&(receiver, image.content.config))

@@ -6,11 +6,14 @@
 //! - `distribute`: handles the request of a node.
 //! - `senders`: which nodes may receive an image, which nodes have it, and which one sends it next.
 //! - `engines`: finds the ID of an image in the engines of the managers.
+//! - `plan`: tells a node which images it must keep.
 
 mod distribute;
 #[cfg(test)]
 mod distribute_test;
 mod engines;
+mod plan;
 mod senders;
 
 pub(crate) use distribute::{ImageDistributor, ImageNodes, RefusedImageRequest};
+pub(crate) use plan::serve_plan;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use cluster_state::images::kept_image;
 use model::limits::IMAGE_SENDS_PER_NODE_MAX;
 use model::object::image::digest_of;
 use model::object::node::image_architecture;
-use model::object::{Node, NodeId, NodeState, Service, TaskSpec, TaskState};
+use model::object::{Node, NodeId, NodeRole, NodeState, Service, TaskSpec, TaskState};
 
 use crate::store::Tables;
 
@@ -62,8 +63,20 @@ pub fn is_reachable(tables: &Tables, node: NodeId) -> bool {
     tables.nodes.get(node).is_some_and(|node| node.status.state != NodeState::Down)
 }
 
+/// Returns the spec for which a node needs an image: that of one of its tasks, or one for which it keeps a copy.
+pub fn spec_with_image<'t>(tables: &'t Tables, node: NodeId, image: &str) -> Option<&'t TaskSpec> {
+    let kept = || kept_image(tables, image).filter(|kept| kept.is_kept_by(node)).map(|kept| &kept.spec.task);
+    task_with_image(tables, node, image).or_else(|| kept().filter(|spec| spec.image_reference() == image))
+}
+
+/// Returns the workers that keep a copy of the image. The engines of managers are inspected instead.
+pub fn keeping_workers(tables: &Tables, image: &str) -> impl Iterator<Item = NodeId> {
+    let keepers = kept_image(tables, image).into_iter().flat_map(|kept| kept.keepers);
+    keepers.filter(|node| node.role == NodeRole::Worker).map(|node| node.id)
+}
+
 /// Returns the spec of an unfinished task that needs the image with exactly this reference on the node.
-pub fn task_with_image<'t>(tables: &'t Tables, node: NodeId, image: &str) -> Option<&'t TaskSpec> {
+fn task_with_image<'t>(tables: &'t Tables, node: NodeId, image: &str) -> Option<&'t TaskSpec> {
     tables.tasks_on_node(node).filter(|task| !task.status.state.is_final()).find_map(|task| {
         let spec = &tables.services.get(task.service)?.spec_at(task.spec)?.task;
         (spec.image_reference() == image).then_some(spec)

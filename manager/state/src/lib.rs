@@ -4,6 +4,7 @@
 //! - `store`: tables of objects, their versions, and a change feed.
 //! - `decide`: what the leader should change next.
 //! - `http`: the routes by domain that the labels of services request, and when certificates are ordered.
+//! - `images`: which images the cluster needs, and which nodes keep copies of them.
 //! - `maintenance`: whether the cluster can do without a node, and how old nodes are replaced.
 //! - `problems`: what is wrong with the cluster, since when, and which command helps. `notify`: the messages about it.
 //! - `load`: load of nodes, services and tasks, as the nodes report it to the leader. It is not replicated.
@@ -15,6 +16,7 @@
 mod cost_test;
 pub mod decide;
 pub mod http;
+pub mod images;
 pub mod load;
 pub mod maintenance;
 pub mod notify;

@@ -33,6 +33,7 @@ struct Fault {
     script: &'static str,
     /// Placement constraint. Only one fault uses the worker, because its disk is full.
     constraint: &'static str,
+    mode: &'static str,
     kind: &'static str,
     /// Part of the description of the problem.
     cause: &'static str,
@@ -46,6 +47,7 @@ const WORKING: Fault = Fault {
     compose: "image: $image",
     script: "sleep 100000",
     constraint: "node.role==manager",
+    mode: "replicated",
     kind: "",
     cause: "",
     command: "",
@@ -130,6 +132,8 @@ const FAULTS: [Fault; 9] = [
         options: "--env LARGE=$large $image",
         compose: "image: $image, environment: [LARGE=$large]",
         constraint: "node.role==worker",
+        // Other tasks avoid the node as soon as it has reported its disk.
+        mode: "global",
         kind: "disk-full",
         cause: "No space left on device",
         command: "node inspect --pretty w1",
@@ -304,9 +308,13 @@ impl UserSession {
         text
     }
 
-    async fn create(&self, Fault { name, options, script, constraint, .. }: &Fault, code: i32) -> String {
+    async fn create(
+        &self,
+        Fault { name, options, script, constraint, mode, .. }: &Fault,
+        code: i32,
+    ) -> String {
         let line = format!(
-            "swarm service create --name {name} --constraint {constraint} --restart-delay 1s --stop-signal KILL \
+            "swarm service create --name {name} --mode {mode} --constraint {constraint} --restart-delay 1s --stop-signal KILL \
              --update-monitor 60s --container-label $label --no-resolve-image {options} sh -c '{script}'"
         );
         self.run(&line, code).await
@@ -317,13 +325,13 @@ impl UserSession {
     }
 
     async fn stack(&self, cluster: &TestCluster, command: &[&str], fault: &Fault, code: i32) -> String {
-        let Fault { name, compose, script, constraint, .. } = fault;
+        let Fault { name, compose, script, constraint, mode, .. } = fault;
         // On a busy machine, a program can run for longer than the default time before it fails.
         let monitor = if code == 0 { "0s" } else { "60s" };
         let file = format!(
             "secrets: {{key: {{external: true}}}}\n\
              services: {{app: {{{compose}, command: [sh, -c, '{script}'], stop_signal: KILL, labels: [$label], deploy: {{\
-             restart_policy: {{delay: 1s}}, update_config: {{failure_action: rollback, monitor: {monitor}}}, placement: {{constraints: [{constraint}]}}}}}}}}"
+             mode: {mode}, restart_policy: {{delay: 1s}}, update_config: {{failure_action: rollback, monitor: {monitor}}}, placement: {{constraints: [{constraint}]}}}}}}}}"
         );
         let arguments = [&["stack"], command, &["--resolve-image", "never", "-c", "-", name]].concat();
         let ran = run_swarm(&cluster.nodes[0], &arguments, &self.complete(&file)).await.unwrap();

@@ -31,7 +31,10 @@ use model::wire::attach::{AttachRequest, AttachResponse};
 use model::wire::blobs::{BlobRequest, BlobResponse};
 use model::wire::codec;
 use model::wire::http::HttpTable;
-use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult, ImageTransferStart};
+use model::wire::images::{
+    ImagePlan, ImagePlanRequest, ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult,
+    ImageTransferStart,
+};
 use model::wire::join::{NodeJoinRequest, NodeJoinResponse, RenewRequest};
 use model::wire::lease::{LeaseRequest, LeaseResponse};
 use model::wire::logs::{LogMessage, LogRequest};
@@ -82,6 +85,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
         VolumeOrder VolumeReport VolumeTransferStart VolumeRecord BaseRecord
         ProjectArchive BlobRequest BlobResponse
         HttpTable
+        ImagePlanRequest ImagePlan
     }
     let types = SOURCES.iter().flat_map(|path| encodable_types(&folder().join("../..").join(path)));
     let unlisted = types.filter(|name| !check.covered.contains(name));

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use model::object::container::{ContainerSpec, Mount, MountKind, VolumeOptions};
 use model::object::lifecycle::{Ratio, RestartPolicy, UpdateConfig};
+use model::object::node::{NodeProblem, NodeProblemKind};
 use model::object::ports::{EndpointSpec, PortConfig, PublishMode};
 use model::object::service::{NetworkAttachment, UpdateState, UpdateStatus};
 use model::object::stack::STACK_LABEL;
@@ -108,6 +109,11 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "unreported" => world.edit_node(name()?, |node| {
             node.status.state = NodeState::Down;
             node.status.has_unknown_volumes = true;
+        }),
+        "disk-fills" | "disk-empties" => world.edit_node(name()?, |node| {
+            let problem = NodeProblem { kind: NodeProblemKind::Disk, text: String::new() };
+            node.description.get_or_insert_default().problems =
+                Vec::from_iter((verb == "disk-fills").then_some(problem));
         }),
         "away" => world.edit_node(name()?, |node| node.status.state = NodeState::Disconnected),
         "up" => world.edit_node(name()?, |node| node.status.state = NodeState::Ready),

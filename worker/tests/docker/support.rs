@@ -72,6 +72,7 @@ impl DockerTestNode {
             names: names.clone(),
             api_sockets: Arc::new(NoApi),
             foreign_ports: "/nonexistent/ports".into(),
+            image_records: None,
         };
         let runtime = Arc::new(DockerRuntime::new(settings, &tasks));
         let (bridge, images) = (runtime.bridge(), runtime.image_exchange());

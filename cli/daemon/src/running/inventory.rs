@@ -27,6 +27,7 @@ impl RunningNode {
                 sleep(INVENTORY_PERIOD).await;
                 let Some(inventory) = volumes.inventory().await else { continue };
                 let Some(running) = running.upgrade() else { return };
+                running.storage.tick.notify_one();
                 if running.inventory.send_replace(inventory.clone()) != inventory {
                     running.describe();
                 }

@@ -1,5 +1,6 @@
 //! `swarm node`: manages the nodes of the cluster.
 
+mod df;
 mod drain;
 mod inspect;
 mod ls;
@@ -23,6 +24,7 @@ pub enum Command {
     Inspect(inspect::Args),
     Ps(ps::Args),
     Stats(stats::NodeArgs),
+    Df(df::Args),
     Update(update::Args),
     /// Promote one or more nodes to manager
     Promote(roles::Args),
@@ -38,6 +40,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::Inspect(args) => inspect::run(args, client).await,
         Command::Ps(args) => ps::run(args, client).await,
         Command::Stats(args) => stats::run_nodes(args, client).await,
+        Command::Df(args) => df::run(args, client).await,
         Command::Update(args) => update::run(args, client).await,
         Command::Promote(args) => roles::run(args, roles::RoleChange::Promote, client).await,
         Command::Demote(args) => roles::run(args, roles::RoleChange::Demote, client).await,

@@ -150,6 +150,7 @@ async fn pinned(
     }
     let built: EngineImage = found
         .with_context(|| format!("the Docker Engine of the manager does not have the new image {name}"))?;
+    record_build(client, &built.id, &arguments(mode, build)).await;
     let reference = image::parse(name).with_context(|| format!("invalid image name: {name}"))?;
     let tagged = reference.tagged();
     let reference = image::parse(&tagged).with_context(|| format!("invalid image name: {name}"))?;
@@ -160,6 +161,17 @@ async fn pinned(
         platform["Architecture"] = built.architecture.into();
     }
     Ok(PinnedImage { image: reference.pinned(&built.id), platforms: vec![platform] })
+}
+
+/// Tells the node that Swarm has built this image, so that the node removes it when the cluster no longer needs it.
+async fn record_build(client: &ApiClient, id: &str, arguments: &[String]) {
+    let names = arguments.iter().filter_map(|argument| argument.strip_prefix("--tag="));
+    let names: String = names.map(|name| format!("&name={}", escape(name))).collect();
+    if let Err(error) = client.post_empty(&format!("/swarm/x/images/built?id={}{names}", escape(id))).await {
+        note(&format!(
+            "warning: the node will not remove the image {id} when it is no longer needed: {error}"
+        ));
+    }
 }
 
 /// A directory that only this user can access. It is deleted with its contents when this value is dropped.

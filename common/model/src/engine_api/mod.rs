@@ -8,6 +8,7 @@ pub mod access;
 pub mod application;
 pub mod container;
 pub mod convert;
+pub mod disk;
 mod document;
 mod error;
 pub mod event;

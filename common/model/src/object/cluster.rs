@@ -57,6 +57,9 @@ pub struct Cluster {
     /// The node that is being replaced because of its age.
     #[serde(default, skip_serializing_if = "is_default")]
     pub node_replacement: Option<NodeReplacement>,
+    /// Raft ID of the manager that has last returned the cluster to an earlier state, or 0 if this has never happened.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restored_by: u64,
 }
 
 impl Cluster {
@@ -83,6 +86,7 @@ impl Cluster {
             job_labels: JobLabelSettings::default(),
             volume_owners: VolumeOwners::new(),
             node_replacement: None,
+            restored_by: 0,
         }
     }
 }

@@ -8,11 +8,15 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use super::TaskSpec;
+use super::registry::{DOCKER_HUB, split_registry, without_tag};
 use crate::identity::token::to_hex;
 
 /// SHA-256 digest without the prefix `sha256:`. Identifies an image, or a layer together with all layers below it (its
 /// *chain ID*).
 pub type ImageDigest = [u8; 32];
+
+/// Repository of the tags with which nodes protect images without a name from `docker image prune`.
+pub const PROTECTED_REPOSITORY: &str = "swarm-keep";
 
 /// What an image contains, as the Docker Engine of a manager has reported it. Nodes check images from other nodes
 /// against this value.
@@ -48,6 +52,19 @@ impl TaskSpec {
     }
 }
 
+/// Returns the text by which nodes and managers compare references to images: the digest if the reference has one, and
+/// otherwise the name as the engine lists it, such as `nginx:latest`.
+pub fn image_key(reference: &str) -> String {
+    if let Some(digest) = digest_of(reference).or(parse_digest(reference)).or(parse_hex(reference)) {
+        return format_digest(&digest);
+    }
+    let name = match split_registry(reference) {
+        (DOCKER_HUB, path) => path.strip_prefix("library/").unwrap_or(path),
+        _ => reference,
+    };
+    if without_tag(name) == name { format!("{name}:latest") } else { name.into() }
+}
+
 /// Formats a digest as the engine does: `sha256:` and 64 digits.
 pub fn format_digest(digest: &ImageDigest) -> String {
     format!("sha256:{}", to_hex(digest))
@@ -79,6 +96,24 @@ pub fn digest_of(image: &str) -> Option<ImageDigest> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn spellings_of_a_reference_have_the_same_key() {
+        let (digits, digest) = ("ab".repeat(32), format_digest(&[0xab; 32]));
+        #[rustfmt::skip]
+        let cases = [
+            ("nginx",                        "nginx:latest"),
+            ("docker.io/library/nginx:1",    "nginx:1"),
+            ("index.docker.io/team/shop",    "team/shop:latest"),
+            ("registry:5000/library/shop",   "registry:5000/library/shop:latest"),
+            (&format!("shop:1@{digest}"),    &digest),
+            (&digest,                        &digest),
+            (&digits,                        &digest),
+        ];
+        for (reference, key) in cases {
+            assert_eq!(image_key(reference), key);
+        }
+    }
 
     #[test]
     fn digests_are_parsed() {

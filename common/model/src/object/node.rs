@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::data_stamp::DataInventory;
+use super::image::ImageDigest;
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
 use super::words::words;
@@ -70,6 +71,11 @@ impl Node {
     /// Returns the feature level that the node has reported to use.
     pub fn level(&self) -> FeatureLevel {
         self.description.as_ref().map_or(FeatureLevel::FIRST, |description| description.level)
+    }
+
+    /// Returns the problem of this kind, if the node reports it.
+    pub fn problem(&self, kind: NodeProblemKind) -> Option<&NodeProblem> {
+        self.description.as_ref()?.problems.iter().find(|problem| problem.kind == kind)
     }
 
     /// Returns the hostname, or an empty string until the node has sent its description.
@@ -249,6 +255,8 @@ pub enum NodeProblemKind {
     NetworkPrograms,
     /// A firewall of the node blocks a published port.
     ClosedPort(PortProtocol, u16),
+    /// The node should keep a copy of this image for rollbacks, but cannot get it.
+    ImageCopy(ImageDigest),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

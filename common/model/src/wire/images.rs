@@ -8,10 +8,17 @@
 //! The manager checks that the node has a task with this image. The ticket proves to the receiving node that a manager
 //! has ordered the transfer. The receiving node then compares the archive with the content that the manager has sent.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
-use crate::object::NodeId;
 use crate::object::image::{ImageContent, ImageDigest};
+use crate::object::{ClusterId, NodeId};
+
+/// Maximum size of an `ImagePlanRequest`, which is sufficient for about 10,000 images. Managers do not respond to a larger
+/// request, so its node removes no images.
+pub const IMAGE_PLAN_REQUEST_BYTES_MAX: usize = 2 << 20;
 
 /// Request from a node to a manager for an image that one of the node's tasks needs, or that an admin is copying to the
 /// node.
@@ -81,4 +88,30 @@ pub struct ImageTransferStart {
     /// Operating system of the image, such as `linux`. `architecture` is its CPU architecture, such as `amd64`.
     pub os: String,
     pub architecture: String,
+}
+
+/// Asks a manager which images of a node the cluster needs. A manager whose state may be outdated does not respond.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImagePlanRequest {
+    /// The `image_key` of each ID, name and digest of the node's images.
+    pub keys: BTreeSet<String>,
+}
+
+/// Which images a node must keep.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImagePlan {
+    pub history: StoreHistory,
+    /// The keys of the request to which a stored spec or revision refers.
+    pub needed: BTreeSet<String>,
+    /// References of the images of which the node must have a copy, even without a task.
+    pub copies: Vec<String>,
+    /// Time until the next request, unless the node gets a new image or has little free space.
+    pub pause: Duration,
+}
+
+/// Changes if the managers may have forgotten deployments: after a restore, and in another cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoreHistory {
+    pub cluster: ClusterId,
+    pub restored_by: u64,
 }

@@ -440,6 +440,7 @@ fn is_open_to_key_only(kind: StreamKind) -> bool {
         | StreamKind::Lease
         | StreamKind::Engine
         | StreamKind::ImageRequest
+        | StreamKind::ImagePlan
         | StreamKind::ImageSend
         | StreamKind::ImageTransfer
         | StreamKind::VolumeBackup

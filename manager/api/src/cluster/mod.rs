@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod backup_blobs;
 pub(crate) mod client_certs;
+pub(crate) mod disks;
 pub(crate) mod domains;
 pub(crate) mod load;
 pub(crate) mod membership;

@@ -29,6 +29,7 @@ use transport::TransportStream;
 
 use crate::engine::fetch::{self, FETCH_PATH, ImageFetcher};
 use crate::engine::proxy::{EngineError, EngineProxy, EngineSettings};
+use crate::engine::storage::{self, BUILT_PATH, DISK_PATH, NodeStorage};
 use crate::http::connection::ApiClientConnection;
 use crate::http::error::ApiError;
 use crate::http::request::RequestTarget;
@@ -52,6 +53,7 @@ pub struct TaskContainerServer {
     is_task_container: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// Receives images from other nodes. `None` if this node cannot do this.
     fetcher: Option<ImageFetcher>,
+    storage: Option<Arc<dyn NodeStorage>>,
     /// Answers the requests for tasks that run as processes.
     processes: Option<ProcessTaskServer>,
     tasks: BackgroundTasks,
@@ -78,6 +80,7 @@ impl TaskContainerServer {
             engine: Arc::new(EngineProxy::new(engine, tasks.clone())),
             is_task_container,
             fetcher: None,
+            storage: None,
             processes: None,
             tasks,
             permits: Arc::new(Semaphore::new(ENGINE_STREAMS_MAX)),
@@ -87,6 +90,11 @@ impl TaskContainerServer {
     /// Sets the function that receives images from other nodes.
     pub fn with_image_fetcher(self, fetcher: ImageFetcher) -> Self {
         Self { fetcher: Some(fetcher), ..self }
+    }
+
+    /// Also answers the requests about the disk of this node.
+    pub fn with_storage(self, storage: Arc<dyn NodeStorage>) -> Self {
+        Self { storage: Some(storage), ..self }
     }
 
     /// Also gives managers access to the tasks of this node that run as processes.
@@ -125,6 +133,15 @@ impl TaskContainerServer {
         let target = RequestTarget::parse(request.uri())?;
         if target.segments == FETCH_PATH && request.method() == Method::POST {
             return fetch::serve(self.fetcher.as_ref(), &target.query, &self.tasks);
+        }
+        if let Some(storage) = &self.storage {
+            if target.segments == DISK_PATH && request.method() == Method::GET {
+                return response::json(&storage::usage(&**storage, &self.engine).await);
+            }
+            if target.segments == BUILT_PATH && request.method() == Method::POST {
+                storage.record_build(target.query.get("id"), &Vec::from_iter(target.query.all("name")));
+                return response::json(&());
+            }
         }
         let request = request.map(|body| body.map_err(Into::into).boxed());
         if let Some(processes) = &self.processes

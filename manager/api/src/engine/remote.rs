@@ -52,14 +52,25 @@ pub async fn call<T: DeserializeOwned>(
     path: &str,
     tasks: &BackgroundTasks,
 ) -> Result<T, NodeEngineError> {
+    call_within(IMAGE_CALL_TIME_MAX, opening, method, path, tasks).await
+}
+
+/// Like `call`, with another time limit.
+pub async fn call_within<T: DeserializeOwned>(
+    time_max: Duration,
+    opening: impl Future<Output = OpenedStream>,
+    method: Method,
+    path: &str,
+    tasks: &BackgroundTasks,
+) -> Result<T, NodeEngineError> {
     let calling = async {
         let response = open(opening, method, path, tasks).await?;
         let body = Limited::new(response.into_body(), IMAGE_LIST_BYTES_MAX).collect().await;
         let body = body.map_err(|error| failed(Report(&*error).to_string()))?.to_bytes();
         serde_json::from_slice(&body).map_err(|error| failed(format!("invalid response: {error}")))
     };
-    let late = || failed(format!("the node did not respond within {} s", IMAGE_CALL_TIME_MAX.as_secs()));
-    timeout(IMAGE_CALL_TIME_MAX, calling).await.unwrap_or_else(|_| Err(late()))
+    let late = || failed(format!("the node did not respond within {} s", time_max.as_secs()));
+    timeout(time_max, calling).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// Like `call`, but returns the response as soon as it begins, and accepts any content. Returns an error unless the

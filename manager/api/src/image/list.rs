@@ -9,6 +9,8 @@ use futures_util::{FutureExt, StreamExt, stream};
 use hyper::{Method, StatusCode};
 use model::engine_api::image::{ClusterImage, ClusterImages, EngineImage, UnavailableNode};
 use model::limits::IMAGE_CALLS_MAX;
+use model::object::image::PROTECTED_REPOSITORY;
+use model::object::registry::without_tag;
 use model::object::{NodeId, NodeState};
 
 use crate::context::{ApiCall, ApiContext};
@@ -68,9 +70,12 @@ async fn images_of(
 }
 
 /// Returns the names of an image with their tags. Omits `<none>:<none>`, which older engines list for an image without
-/// a name.
+/// a name, and the tags that only protect such an image.
 pub(super) fn names(image: &EngineImage) -> impl Iterator<Item = &String> {
-    image.repo_tags.iter().filter(|name| !name.starts_with("<none>"))
+    image
+        .repo_tags
+        .iter()
+        .filter(|name| !name.starts_with("<none>") && without_tag(name) != PROTECTED_REPOSITORY)
 }
 
 /// Combines the images with the same ID, and sorts them by name. Images without a name come last.

@@ -1,16 +1,18 @@
 //! Images of the cluster's nodes.
 //!
 //! - `list`: `GET /swarm/x/images`, and the requests to all nodes. `remove`: removes an image from all nodes.
-//! - `push`: sends an image of this manager to other nodes.
+//! - `push`: sends an image of this manager to other nodes. `built`: records an image that Swarm has built.
 //! - `distribution`: pins images that exist on this manager.
 //! - `name`: the parts of an image reference.
 
+mod built;
 mod distribution;
 mod list;
 mod name;
 mod push;
 mod remove;
 
+pub(crate) use built::record_build;
 pub(crate) use distribution::{distribution, find_content};
 pub(crate) use list::list;
 pub(crate) use push::push;

@@ -25,7 +25,7 @@ const WITHOUT_PROPOSAL: &[&str] = &[
     // the daemon of this node
     "swarm/init", "swarm/join", "swarm/leave", "swarm/unlock", "swarm/x/restore", "swarm/x/lab/cut", "swarm/x/lab/heal",
     // engines
-    "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/**",
+    "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/built", "swarm/x/images/**",
     // connections, files of managers, and queries
     "swarm/x/services/*/connect", "swarm/x/tasks/*/connect", "swarm/x/blobs", "swarm/x/blobs/missing",
     "swarm/x/volumes/restore/prepare", "swarm/x/notifications/*/test",

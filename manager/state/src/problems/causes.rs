@@ -158,7 +158,7 @@ impl<'a> CauseFinder<'a> {
                 found.effect.push_str(" Check the name and the tag of the image.")
             }
             Some(TaskCause::DiskFull) => {
-                found.effect.push_str(" Delete files on the node, or run `docker image prune` there.");
+                found.effect.push_str(" `swarm node df` shows what uses the space.");
             }
             Some(TaskCause::OutOfMemory) => found.effect.push_str(&words::memory_limit(service)),
             None if fault == TaskFault::CrashLoop && has_completed && may_be_meant_as_job(service) => {

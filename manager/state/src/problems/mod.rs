@@ -2,7 +2,7 @@
 //! This folder is pure.
 //!
 //! - `cluster`: quorum, managers, versions and certificates. `nodes`: nodes that are down or nearly full.
-//! - `node_age`: nodes that are older than the maximum age.
+//! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has.
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
@@ -25,6 +25,7 @@ mod copies;
 mod data;
 mod domains;
 mod faults;
+mod images;
 mod jobs;
 mod labels;
 mod listeners;
@@ -74,6 +75,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         cluster::problems,
         nodes::problems,
         node_age::problems,
+        images::single_copies,
         services::problems,
         listeners::problems,
         data::failed_standby_copies,

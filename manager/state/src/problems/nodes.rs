@@ -216,13 +216,13 @@ fn lagging_manager(view: &ProblemView<'_>, node: &Node) -> Option<Problem> {
     })
 }
 
-/// Returns the problems that a node has reported about itself. Omits problems with published ports. Also omits mesh
-/// problems if no task or container on the node needs the mesh (see `uses_networks`).
+/// Returns the problems that a node has reported about itself. Omits those with published ports and images. Also omits
+/// mesh problems if no task or container on the node needs the mesh (see `uses_networks`).
 fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Problem> + 'a {
     let reported = node.description.iter().flat_map(|description| &description.problems);
     reported.take(NODE_PROBLEMS_MAX).filter_map(|reported| {
         let (kind, severity) = match reported.kind {
-            NodeProblemKind::Port(..) => return None,
+            NodeProblemKind::Port(..) | NodeProblemKind::ImageCopy(_) => return None,
             NodeProblemKind::Mesh if !uses_networks(tables, node) => return None,
             NodeProblemKind::Mesh => ("mesh-failing", ProblemSeverity::Error),
             NodeProblemKind::Traffic => ("mesh-failing", ProblemSeverity::Error),

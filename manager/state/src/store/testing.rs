@@ -151,6 +151,7 @@ prop_compose! {
             denied: denied.into_iter().map(|(node, until)| (NodeId(node), Timestamp(until))).collect(),
             next_raft_id,
             managers_changed_at: Timestamp(next_raft_id),
+            restored_by: next_raft_id,
             address_pools,
             subnet_size: 24,
             data_path_port: 4789,

@@ -106,13 +106,38 @@ impl ModelEngine {
     }
 
     pub fn image(&self, reference: &str) -> Result<Value, EngineRefusal> {
-        let name = self.images.get(repository(reference)).ok_or_else(|| missing("image", reference))?;
+        let name = self.image_name(reference)?;
         let volumes = if name == "app-with-volume" { json!({ "/data": {} }) } else { json!({}) };
         Ok(json!({
-            "Id": format!("sha256:{:064}", name.len()),
+            "Id": image_id(name),
             "RepoDigests": [format!("{name}@sha256:{:064}", 0)],
             "Config": { "Volumes": volumes },
         }))
+    }
+
+    pub fn list_images(&self) -> Value {
+        let summary = |name: &String| {
+            json!({
+                "Id": image_id(name), "ParentId": "", "RepoTags": [], "RepoDigests": [format!("{name}@sha256:{:064}", 0)],
+                "Created": 0, "Size": 0, "SharedSize": 0, "Labels": {}, "Containers": 0,
+            })
+        };
+        self.images.iter().map(summary).collect()
+    }
+
+    pub fn remove_image(&mut self, reference: &str) -> Result<Value, EngineRefusal> {
+        let name = self.image_name(reference)?.clone();
+        if self.containers.iter().any(|container| container.description["Image"] == image_id(&name)) {
+            return Err(EngineRefusal(409, format!("a container uses the image {name}")));
+        }
+        self.images.remove(&name);
+        Ok(json!([]))
+    }
+
+    fn image_name(&self, reference: &str) -> Result<&String, EngineRefusal> {
+        let mut images = self.images.iter();
+        let found = images.find(|name| *name == repository(reference) || image_id(name) == reference);
+        found.ok_or_else(|| missing("image", reference))
     }
 
     pub fn create(&mut self, name: &str, config: Value) -> Result<Value, EngineRefusal> {
@@ -257,4 +282,8 @@ pub fn repository(reference: &str) -> &str {
 
 pub fn missing(kind: &str, name: &str) -> EngineRefusal {
     EngineRefusal(404, format!("No such {kind}: {name}"))
+}
+
+fn image_id(name: &str) -> String {
+    format!("sha256:{:064x}", SeededRandom::new(0, name).next_u64())
 }

@@ -49,7 +49,8 @@ use self::containers::TaskContainers;
 pub use self::engine::EngineCallError;
 use self::engine::EngineClient;
 pub use self::images::{
-    FetchError, ImageExchange, ImageNodes, ImageProgress, write_metrics as write_image_metrics,
+    DiskLevel, FetchError, ImageCleaner, ImageExchange, ImageNodes, ImageProgress,
+    write_metrics as write_image_metrics,
 };
 use self::images::{ImagePuller, LocalImage};
 pub use self::leftovers::{LeftoverScope, remove_leftovers, remove_volumes};
@@ -120,6 +121,8 @@ pub struct DockerSettings {
     pub api_sockets: Arc<dyn TaskApiSockets>,
     /// File that records the ports in host mode that other programs had.
     pub foreign_ports: PathBuf,
+    /// File that records which images Swarm has fetched or built. Without it, they are only known until a restart.
+    pub image_records: Option<PathBuf>,
 }
 
 /// Returns the value of `DockerSettings::prefer_offline` according to the environment variable [`PREFER_OFFLINE`].
@@ -151,7 +154,7 @@ impl DockerRuntime {
         let (followed, returned) = (network.clone(), known.reconnected());
         tasks.spawn_until_stopped(async move { followed.follow(returned).await });
         tasks.spawn_until_stopped(watch::follow(engine.clone(), known.clone()));
-        let exchange = Arc::new(ImageExchange::new(engine.clone()));
+        let exchange = Arc::new(ImageExchange::new(engine.clone(), settings.image_records));
         Self {
             images: ImagePuller::new(exchange.clone(), tasks.clone(), settings.prefer_offline),
             exchange,

@@ -29,9 +29,11 @@ impl PlacementState {
             DataLocation::Split { .. } | DataLocation::Excluded { .. } => None,
             DataLocation::OnNodes { nodes, .. } => {
                 let indexes = nodes.iter().filter_map(|node| self.nodes.number(*node));
-                let ranked =
-                    indexes.filter_map(|node| Some((ranking.rank(self.nodes.entry(node).position)?, node)));
-                ranked.min().map(|(_, node)| node)
+                let position = |node: NodeIndex| self.nodes.entry(node).position;
+                let ranked = indexes.clone().filter_map(|node| Some((ranking.rank(position(node))?, node)));
+                let nearly_full =
+                    || indexes.clone().find(|node| ranking.only_lacks_disk_space(position(*node)));
+                ranked.min().map(|(_, node)| node).or_else(nearly_full)
             }
             DataLocation::Anywhere { excluded } => {
                 let excluded: Vec<_> = excluded.keys().filter_map(|node| self.nodes.number(*node)).collect();

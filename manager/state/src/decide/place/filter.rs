@@ -29,10 +29,12 @@ pub enum NodeFilter {
     Volumes,
     /// Checked by `affinity`.
     Affinity,
+    /// Does not apply to tasks that cannot run on another node: global tasks, and tasks whose data is on the node.
+    Disk,
 }
 
 impl NodeFilter {
-    pub const ALL: [NodeFilter; 12] = [
+    pub const ALL: [NodeFilter; 13] = [
         NodeFilter::Ready,
         NodeFilter::Runtime,
         NodeFilter::Level,
@@ -45,6 +47,7 @@ impl NodeFilter {
         NodeFilter::ReplicasPerNode,
         NodeFilter::Volumes,
         NodeFilter::Affinity,
+        NodeFilter::Disk,
     ];
 
     /// Returns the name of the filter in the API.
@@ -62,6 +65,7 @@ impl NodeFilter {
             NodeFilter::ReplicasPerNode => "replicas-per-node",
             NodeFilter::Volumes => "cluster-volumes",
             NodeFilter::Affinity => "affinity",
+            NodeFilter::Disk => "disk",
         }
     }
 }
@@ -88,6 +92,7 @@ impl fmt::Display for FilterFailure {
             NodeFilter::ReplicasPerNode => "max replicas per node limit exceed",
             NodeFilter::Volumes => "cannot fulfill requested CSI volume mounts",
             NodeFilter::Affinity => "affinity rule not satisfied",
+            NodeFilter::Disk => "insufficient disk space",
         };
         write!(f, "{what}: {}", self.detail)
     }
@@ -154,13 +159,14 @@ fn is_ready(node: &Node) -> bool {
 }
 
 fn missing_packages(node: &Node) -> Option<&str> {
-    let mut problems = node.description.iter().flat_map(|described| &described.problems);
-    problems
-        .find(|problem| problem.kind == NodeProblemKind::NetworkPrograms)
-        .map(|problem| problem.text.as_str())
+    node.problem(NodeProblemKind::NetworkPrograms).map(|problem| problem.text.as_str())
 }
 
-fn has_runtime(runtime: RuntimeKind, node: &Node) -> bool {
+pub fn is_nearly_full(node: &Node) -> bool {
+    node.problem(NodeProblemKind::Disk).is_some()
+}
+
+pub fn has_runtime(runtime: RuntimeKind, node: &Node) -> bool {
     let offered = node.description.iter().flat_map(|described| &described.runtimes);
     offered.into_iter().any(|offered| offered == runtime.node_runtime())
 }
@@ -204,6 +210,7 @@ pub fn explain_failure(
         | NodeFilter::Constraints
         | NodeFilter::Platform
         | NodeFilter::Affinity
+        | NodeFilter::Disk
         | NodeFilter::Volumes => failure_detail(filter, needs, node),
     };
     Some(FilterFailure { filter, detail })
@@ -238,6 +245,7 @@ pub fn failure_detail(filter: NodeFilter, needs: &Needs, node: &Node) -> String 
             let platform = node.description.as_ref().map(|described| &described.platform);
             platform.map_or("unknown".into(), |found| format!("{}/{}", found.os, found.architecture))
         }
+        NodeFilter::Disk => "nearly full, see `swarm node df`".into(),
         NodeFilter::Volumes => "cluster volumes are not supported".into(),
         NodeFilter::Resources
         | NodeFilter::HostPorts

@@ -12,6 +12,11 @@ pub fn fits(node: &Node, spec: &ServiceSpec) -> Result<(), FilterFailure> {
     fits_needs(node, &Needs::of(spec))
 }
 
+/// Returns `true` if a node has one of the platforms of a spec, whatever the constraints are.
+pub fn has_platform(node: &Node, spec: &ServiceSpec) -> bool {
+    unfit(&Needs { constraints: Vec::new(), admin_access: false, ..Needs::of(spec) }, node).is_none()
+}
+
 /// Returns the tasks that a node cannot keep, with the reasons: the node no longer meets the constraints or the
 /// platform of the service's current spec, or no longer has the resources that the tasks have reserved. If resources
 /// are missing, the newest tasks must leave. Only active nodes are checked, because other nodes keep or lose all of

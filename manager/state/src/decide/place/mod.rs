@@ -59,7 +59,7 @@ use crate::store::Tables;
 pub use bound::{awaited_data_text, split_groups};
 pub use explain::{NodeSuitability, explain};
 pub use filter::{FilterFailure, NodeFilter};
-pub use fits::{fits, unsuitable_tasks};
+pub use fits::{fits, has_platform, unsuitable_tasks};
 pub use forecast::could_run;
 pub use in_place::{in_place_of, waits_for_place};
 pub use packing::default_strategy;

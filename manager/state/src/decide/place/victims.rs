@@ -4,7 +4,7 @@ use model::object::volume::local_data;
 use model::object::writers::mounted_for_writing;
 use model::object::{Task, TaskId, TaskSlot};
 
-use super::filter::{first_failure, static_failure};
+use super::filter::{first_failure, is_nearly_full, static_failure};
 use super::needs::Needs;
 use super::nodes::{NodeEntry, NodeIndex};
 use super::preempt::VictimsByNode;
@@ -124,7 +124,8 @@ impl<'a> VictimSearch<'a> {
 
     fn suitable_entry(&self, node: NodeIndex) -> Option<NodeEntry> {
         let entry = self.placement.nodes.entry(node);
-        static_failure(&self.turn.needs, entry.node.as_ref()?).is_none().then(|| entry.clone())
+        let node = entry.node.as_ref()?;
+        (static_failure(&self.turn.needs, node).is_none() && !is_nearly_full(node)).then(|| entry.clone())
     }
 
     fn fits(&self, entry: &NodeEntry, node: NodeIndex) -> bool {

@@ -15,14 +15,18 @@
 //!   engine already has.
 //! - `archive`: decides which parts of an image archive are sent and accepted. `layers`: names of layers in archives.
 //!   `check`, `unpacked`: compare a received archive with the requested image. `copy`: applies these rules to a stream.
+//! - `cleanup`: protects the images that the cluster needs, and removes others. `retention`: its rules. `records`: which
+//!   images Swarm has fetched or built.
 //!
 //! Engines with different image stores have different IDs for the same image. Nodes therefore identify an image by its
 //! `ImageContent`, and remember under which ID their own engine has the image.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use common::keyed_locks::KeyedLocks;
 use common::permits::PermitPool;
 use model::limits::IMAGE_SENDS_PER_NODE_MAX;
 use model::object::NodeId;
@@ -31,8 +35,10 @@ use model::time::Monotonic;
 use tokio::sync::{Semaphore, mpsc};
 use transport::{Peer, PeerLookup, StreamOpener};
 
+pub use self::cleanup::{DiskLevel, ImageCleaner};
 pub use self::load::write_metrics;
 pub use self::pull::ImagePuller;
+use self::records::{ImagePurpose, ImageRecords};
 pub use self::reference::LocalImage;
 use self::reference::find_image;
 pub use self::request::FetchError;
@@ -48,16 +54,19 @@ const IMAGE_ARRIVALS_PER_NODE_MAX: usize = 4;
 
 mod archive;
 mod check;
+mod cleanup;
 mod copy;
 mod known;
 mod layers;
 mod load;
 mod pull;
+mod records;
 mod reference;
 mod registry;
 mod request;
 #[cfg(test)]
 mod request_test;
+mod retention;
 mod send;
 #[cfg(test)]
 mod test_archive;
@@ -81,6 +90,9 @@ pub struct ImageExchange {
     /// Limits the number of incoming transfers that have not sent their ticket yet.
     arriving: Arc<PermitPool<NodeId>>,
     uploads: Semaphore,
+    /// Held while this node receives an image, which a task and the cleanup can need at the same time.
+    receiving: KeyedLocks<ImageDigest>,
+    records: ImageRecords,
 }
 
 /// Access to the other nodes of the cluster.
@@ -121,7 +133,7 @@ impl fmt::Display for ImageProgress {
 }
 
 impl ImageExchange {
-    pub(super) fn new(engine: Arc<EngineClient>) -> Self {
+    pub(super) fn new(engine: Arc<EngineClient>, records: Option<PathBuf>) -> Self {
         Self {
             engine,
             nodes: OnceLock::new(),
@@ -131,7 +143,19 @@ impl ImageExchange {
             disk_full: Mutex::default(),
             arriving: PermitPool::new(IMAGE_ARRIVALS_MAX, IMAGE_ARRIVALS_PER_NODE_MAX),
             uploads: Semaphore::new(IMAGE_SENDS_PER_NODE_MAX),
+            receiving: KeyedLocks::default(),
+            records: ImageRecords::load(records),
         }
+    }
+
+    /// Records that Swarm has built the image `id` with these names, so that this node removes it when it is not needed.
+    pub fn record_build(&self, id: &str, names: &[&str]) {
+        self.records.add(id, true, names, ImagePurpose::LaterDeployment);
+    }
+
+    /// Waits until Swarm has fetched or built an image on this node. Only one task may wait.
+    pub async fn wait_for_new_image(&self) {
+        self.records.added.notified().await;
     }
 
     /// Returns `None` until this node can open streams to other nodes.

@@ -17,7 +17,7 @@ use tracing::warn;
 
 use super::reference::{PinnedImage, find_image};
 use super::request::DISK_FULL;
-use super::{FetchError, ImageExchange, registry};
+use super::{FetchError, ImageExchange, ImagePurpose, cleanup, registry};
 use crate::runtime::docker::engine::{EngineCallError, EngineClient, NOT_FOUND};
 use crate::runtime::{ProgressCallback, RunError};
 
@@ -206,7 +206,7 @@ async fn provide(exchange: &ImageExchange, pull: &ImagePull) -> Result<String, E
         });
     };
     let image = &pull.image;
-    let from_registry = async || registry::pull(&exchange.engine, image, pull.auth.as_ref(), &report).await;
+    let from_registry = async || pull_and_record(exchange, pull, &report).await;
     let Some(pinned) = PinnedImage::parse(image) else {
         return from_registry().await.map(|()| image.clone());
     };
@@ -222,7 +222,7 @@ async fn provide(exchange: &ImageExchange, pull: &ImagePull) -> Result<String, E
         Err(FetchError::Engine(error @ EngineCallError::Unavailable(_))) => return Err(error),
         Err(FetchError::Engine(EngineCallError::Refused { message, .. })) if message.contains(DISK_FULL) => {
             let message = format!(
-                "cannot store image {image}: {message}. Free disk space, for example with `docker system prune`"
+                "cannot store image {image}: {message}. Free disk space. `swarm node df` shows what uses it"
             );
             let error = EngineCallError::Refused { status: 507, message };
             let mut full = exchange.disk_full.lock().expect("no holder panics");
@@ -259,6 +259,23 @@ async fn provide(exchange: &ImageExchange, pull: &ImagePull) -> Result<String, E
     })
 }
 
+/// Pulls an image from its registry, and records it as an image of Swarm unless the engine already had it.
+async fn pull_and_record(
+    exchange: &ImageExchange,
+    ImagePull { image, auth, .. }: &ImagePull,
+    report: ProgressCallback<'_>,
+) -> Result<(), EngineCallError> {
+    let before = cleanup::list(&exchange.engine, "").await;
+    registry::pull(&exchange.engine, image, auth.as_ref(), report).await?;
+    if let Ok(Some(id)) =
+        find_image(&exchange.engine, image).await.map(|found| found.and_then(|found| found.id))
+    {
+        let is_new = before.is_ok_and(|images| images.iter().all(|other| other.id != id));
+        exchange.records.add(&id, is_new, &[image], ImagePurpose::StoredSpec);
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use model::limits::ENGINE_REGISTRY_SILENCE_MAX;
@@ -269,7 +286,7 @@ mod tests {
     use super::*;
 
     fn puller(socket: &std::path::Path, tasks: &BackgroundTasks, prefer_offline: bool) -> ImagePuller {
-        let exchange = Arc::new(ImageExchange::new(Arc::new(EngineClient::at(socket))));
+        let exchange = Arc::new(ImageExchange::new(Arc::new(EngineClient::at(socket)), None));
         ImagePuller::new(exchange, tasks.clone(), prefer_offline)
     }
 

@@ -25,7 +25,7 @@ use transport::{StreamKind, TransportStream};
 use super::known::known_layers;
 use super::load::{IncomingTransfer, load, name_image};
 use super::reference::{FoundImage, PinnedImage, find_image};
-use super::{ImageExchange, ImageProgress};
+use super::{ImageExchange, ImageProgress, ImagePurpose};
 use crate::runtime::docker::engine::EngineCallError;
 
 /// How long a node waits until another node sends a requested image. Managers wait up to 15 minutes for a node that can
@@ -94,14 +94,17 @@ impl ImageExchange {
         let Some(pinned) = PinnedImage::parse(image) else {
             return Err(FetchError::Unavailable("its reference contains no digest".into()));
         };
-        let name = match self.find(image, &[pinned.digest]).await? {
-            Some(found) => found.name,
-            None => self.receive(image, &pinned, manager, report).await?,
+        let lock = self.receiving.get(pinned.digest);
+        let _turn = lock.lock().await;
+        let (name, id) = match self.find(image, &[pinned.digest]).await? {
+            Some(found) => (found.name, found.image.id.unwrap_or_default()),
+            None => self.receive(image, &pinned, manager, report).await.map(|id| (id.clone(), id))?,
         };
-        if manager.is_some()
-            && let Err(error) = name_image(&self.engine, &pinned, &name).await
-        {
-            warn!(image, error = %error, "could not tag received image");
+        if manager.is_some() {
+            self.records.add(&id, false, &[&pinned.name], ImagePurpose::LaterDeployment);
+            if let Err(error) = name_image(&self.engine, &pinned, &name).await {
+                warn!(image, error = %error, "could not tag received image");
+            }
         }
         Ok(name)
     }
@@ -180,11 +183,12 @@ impl ImageExchange {
         report(ImageProgress::Waiting);
         let mut managers = (nodes.managers)();
         managers.sort_by_key(|manager| Some(manager.node) != first);
+        let purpose = if first.is_some() { ImagePurpose::LaterDeployment } else { ImagePurpose::StoredSpec };
         let mut reason = "no manager is known".to_owned();
         for manager in managers {
             let opened = timeout(IMAGE_MESSAGE_WAIT, (nodes.open)(manager, StreamKind::ImageRequest)).await;
             let requested = match opened {
-                Ok(Ok(stream)) => self.request_on(stream, request.clone(), pinned, report).await,
+                Ok(Ok(stream)) => self.request_on(stream, request.clone(), (pinned, purpose), report).await,
                 Ok(Err(error)) => Err(RequestError::Manager(Report(&error).to_string())),
                 Err(_) => Err(RequestError::Manager(format!("{} did not respond", manager.addr))),
             };
@@ -201,7 +205,7 @@ impl ImageExchange {
         &self,
         mut stream: TransportStream,
         mut request: ImageRequest,
-        pinned: &PinnedImage,
+        (pinned, purpose): (&PinnedImage, ImagePurpose),
         report: &(dyn Fn(ImageProgress) + Send + Sync),
     ) -> Result<(ImageContent, String), RequestError> {
         let mut awaited = self.await_transfers();
@@ -237,7 +241,12 @@ impl ImageExchange {
                     }
                 };
                 match loaded {
-                    Ok(id) => return Ok((*content, id)),
+                    Ok(id) => {
+                        let digests =
+                            [pinned.digest, content.config, content.id()].map(|it| format_digest(&it));
+                        self.records.add(&id, true, &digests.each_ref().map(String::as_str), purpose);
+                        return Ok((*content, id));
+                    }
                     Err(FetchError::Engine(error)) if is_caused_here(&error) => return Err(error.into()),
                     // The sender may have caused this error. Continue, because the manager can still name another
                     // sender.

@@ -92,7 +92,7 @@ impl TestExchange {
                 });
             }
         });
-        let exchange = Arc::new(ImageExchange::new(Arc::new(EngineClient::at(&socket))));
+        let exchange = Arc::new(ImageExchange::new(Arc::new(EngineClient::at(&socket)), None));
         let requests: Arc<Mutex<Vec<ImageRequest>>> = Arc::default();
         let (receiver, received, spawner) = (Arc::downgrade(&exchange), requests.clone(), tasks.clone());
         let archive: Arc<[u8]> = archive.into();

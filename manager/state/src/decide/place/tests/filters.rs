@@ -30,7 +30,9 @@ type SpecChange = fn(&mut ServiceSpec);
 type NodeChange = fn(&mut Node);
 
 #[rustfmt::skip]
-const CASES: [(&str, SpecChange, NodeChange, &str); 22] = [
+const CASES: [(&str, SpecChange, NodeChange, &str); 23] = [
+    ("a nearly full disk", |_| {}, |node| described(node).problems = vec![NodeProblem { kind: NodeProblemKind::Disk, text: String::new() }],
+        "disk nearly full on 1 node"),
     ("a missing package", |spec| { spec.task.runtime = RuntimeKind::Container; spec.task.networks = vec![on_network()]; },
         |node| described(node).problems = vec![NodeProblem { kind: NodeProblemKind::NetworkPrograms, text: String::new() }],
         "nftables, iproute2 or util-linux is not installed on 1 node"),
