@@ -7,7 +7,7 @@
 //!   that are copied to other nodes. `data_check`: whether the node has the data of a task. `project`: project files of
 //!   stacks. `api_sockets`: sockets on which tasks use the API.
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
-//!   `logs`, `frames`: read logs.
+//!   `logs`, `frames`: read logs. `log_rotation`: limits their size.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
 //! - `group`: containers that use the namespaces of another one.
 //! - `leftovers`: removes the containers of a node whose daemon will not start again.
@@ -54,6 +54,7 @@ pub use self::images::{
 };
 use self::images::{ImagePuller, LocalImage};
 pub use self::leftovers::{LeftoverScope, remove_leftovers, remove_volumes};
+use self::log_rotation::LogRotation;
 pub use self::named_volumes::{EngineVolume, NamedVolumes};
 use self::watch::KnownContainers;
 use super::files::{FileConsumer, FileMount, TaskFiles};
@@ -87,6 +88,7 @@ mod images;
 pub(crate) mod inspected_data;
 mod isolation;
 mod leftovers;
+mod log_rotation;
 mod logs;
 mod mounts;
 mod named_volumes;
@@ -135,6 +137,7 @@ pub struct DockerRuntime {
     containers: TaskContainers,
     images: ImagePuller,
     exchange: Arc<ImageExchange>,
+    log_rotation: Arc<LogRotation>,
     network: Arc<NodeNetwork>,
     files: Arc<TaskFiles>,
     projects: Arc<ProjectFolders>,
@@ -155,10 +158,12 @@ impl DockerRuntime {
         tasks.spawn_until_stopped(async move { followed.follow(returned).await });
         tasks.spawn_until_stopped(watch::follow(engine.clone(), known.clone()));
         let exchange = Arc::new(ImageExchange::new(engine.clone(), settings.image_records));
+        let containers = TaskContainers { engine, known };
         Self {
             images: ImagePuller::new(exchange.clone(), tasks.clone(), settings.prefer_offline),
             exchange,
-            containers: TaskContainers { engine, known },
+            log_rotation: Arc::new(LogRotation::new(containers.clone())),
+            containers,
             network,
             files: settings.files,
             projects: ProjectFolders::new(settings.projects),
@@ -225,19 +230,21 @@ impl DockerRuntime {
     ) -> Result<(), RunError> {
         let (containers, network, names) =
             (self.containers.clone(), self.network.clone(), self.names.clone());
-        let (files, setup) = (self.files.clone(), setup.clone());
+        let (files, log_rotation, setup) = (self.files.clone(), self.log_rotation.clone(), setup.clone());
         self.steps
             .run(setup.task, async move {
                 files.write_files(&setup, FileConsumer::Engine).await?;
                 if !sandbox::joins_node_network(&setup) {
-                    let container = container::container(&setup, &mounts, None)?;
+                    let mut container = container::container(&setup, &mounts, None)?;
+                    log_rotation.limit(&mut container, &image.name).await;
                     return containers.create_from(&setup, container, image).await;
                 }
                 let made = async {
                     let held = network.hold().await?;
                     let has_services = setup.spec.cluster_networks().next().is_some();
                     let resolver = names.resolver(held.address).await?.filter(|_| has_services);
-                    let container = container::container(&setup, &mounts, resolver)?;
+                    let mut container = container::container(&setup, &mounts, resolver)?;
+                    log_rotation.limit(&mut container, &image.name).await;
                     containers.create_from(&setup, container, image).await
                 };
                 let made = made.await;
