@@ -24,6 +24,7 @@ mod doctor;
 mod engine_lost;
 mod etcd;
 mod guide;
+mod health;
 mod https;
 mod image_cleanup;
 mod images;

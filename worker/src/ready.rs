@@ -2,7 +2,7 @@
 //! connection.
 //!
 //! Readiness is separate from health: a task that is not ready is neither stopped nor restarted. The task runner
-//! decides when to check.
+//! decides when to check. It also uses these checks for the health of a task with the labels `swarm.health.*`.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use model::error_chain::Report;
 use model::object::TaskId;
 use model::object::container::{ReadyCheck, ReadyProbe};
 use tokio::net::TcpStream;
-use traffic::task_port;
+use traffic::task_port::{self, TaskAddresses};
 
 use crate::machine::port_owner::PortOwners;
 use crate::runtime::TaskRuntime;
@@ -46,8 +46,19 @@ pub async fn check(
     task: TaskId,
     check: &ReadyCheck,
 ) -> Result<(), ReadyCheckError> {
+    check_at(runtime, owners, task, None, check).await
+}
+
+/// Like `check`, but does not ask the runtime for the addresses of the task if the caller has them.
+pub async fn check_at(
+    runtime: &dyn TaskRuntime,
+    owners: &PortOwners,
+    task: TaskId,
+    addresses: Option<&TaskAddresses>,
+    check: &ReadyCheck,
+) -> Result<(), ReadyCheckError> {
     let limit = or_default(check.timeout);
-    match tokio::time::timeout(limit, probe(runtime, owners, task, &check.probe, limit)).await {
+    match tokio::time::timeout(limit, probe(runtime, owners, task, addresses, &check.probe, limit)).await {
         Ok(result) => result,
         Err(_) => Err(format!("no response within {} ms", limit.as_millis()).into()),
     }
@@ -61,31 +72,27 @@ async fn probe(
     runtime: &dyn TaskRuntime,
     owners: &PortOwners,
     task: TaskId,
+    addresses: Option<&TaskAddresses>,
     probe: &ReadyProbe,
     limit: Duration,
 ) -> Result<(), ReadyCheckError> {
+    let connect = async |port| {
+        let addresses = match addresses {
+            Some(known) => known,
+            None => &runtime.addresses(task).await.map_err(|error| error.to_string())?,
+        };
+        let connected = task_port::connect(owners, task, addresses, port).await;
+        connected.map_err(|error| ReadyCheckError::from(Report(&error).to_string()))
+    };
     match probe {
         ReadyProbe::Command(command) => match runtime.exec(task, command, limit).await {
             Ok(result) if result.code == 0 => Ok(()),
             Ok(result) => Err(format!("the check exited with code {}", result.code).into()),
             Err(error) => Err(error.to_string().into()),
         },
-        ReadyProbe::Tcp { port } => connect(runtime, owners, task, *port).await.map(drop),
-        ReadyProbe::Http { port, path } => {
-            http(connect(runtime, owners, task, *port).await?, *port, path).await
-        }
+        ReadyProbe::Tcp { port } => connect(*port).await.map(drop),
+        ReadyProbe::Http { port, path } => http(connect(*port).await?, *port, path).await,
     }
-}
-
-async fn connect(
-    runtime: &dyn TaskRuntime,
-    owners: &PortOwners,
-    task: TaskId,
-    port: u16,
-) -> Result<TcpStream, ReadyCheckError> {
-    let addresses = runtime.addresses(task).await.map_err(|error| error.to_string())?;
-    let connected = task_port::connect(owners, task, &addresses, port).await;
-    connected.map_err(|error| Report(&error).to_string().into())
 }
 
 async fn http(stream: TcpStream, port: u16, path: &str) -> Result<(), ReadyCheckError> {
@@ -120,7 +127,6 @@ mod tests {
     use std::sync::Arc;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
-    use traffic::task_port::TaskAddresses;
 
     #[test]
     fn a_task_is_checked_more_often_until_its_first_success() {

@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use model::object::container::HealthCheck;
 use model::object::node::Platform;
 use model::object::ports::PublishMode;
 use model::object::template::{SpecTemplateError, TemplateValues, expand_templates, has_templates};
@@ -54,6 +55,11 @@ pub fn task_setup(
     // `make_mut` copies a spec that several tasks share in memory, so only call it if the spec contains templates.
     if has_templates(&filled.container) {
         expand_templates(&mut Arc::make_mut(&mut filled).container, &values)?;
+    }
+    if spec.service_labels.policy().health.probe().is_some() {
+        // The agent checks the health, so the runtime must not run the command of the spec or of the image.
+        let disabled = HealthCheck { test: vec!["NONE".into()], ..HealthCheck::default() };
+        Arc::make_mut(&mut filled).container.health = Some(disabled);
     }
     let (files, problem) = match payloads.files(&filled.container, values) {
         Ok(files) => (files, None),

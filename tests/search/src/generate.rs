@@ -82,6 +82,7 @@ const FEATURES: &[SearchFeature] = &[
         setup: "service web replicas=3 quality=uneven",
         actions: &["service web quality={good|uneven} swarm.exclude-failing={|true|false}; DEPLOY"],
     },
+    SearchFeature { setup: "", actions: &["service web swarm.health.tcp={|80}; DEPLOY"] },
     SearchFeature { setup: "service {db|web} secret=key", actions: &["USER rotate", "check"] },
     SearchFeature {
         setup: "",
@@ -94,7 +95,9 @@ const FEATURES: &[SearchFeature] = &[
     SearchFeature { setup: "", actions: &["service reader share=SHARE; DEPLOY; {||check}"] },
     SearchFeature {
         setup: "",
-        actions: &["service job swarm.schedule.overlap={forbid|allow|replace}; deploy"],
+        actions: &[
+            "service job swarm.schedule.overlap={forbid|allow|replace} swarm.schedule.timeout={|1s}; deploy",
+        ],
     },
     SearchFeature {
         setup: "service db {|copy=10s|copy=10s|copy=10s swarm.volume.writers=one}",

@@ -8,6 +8,7 @@
 
 mod data;
 mod group;
+mod health;
 mod listener;
 mod project_files;
 mod writers;
@@ -27,6 +28,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span, warn};
 
+use self::health::ProbedHealth;
 use crate::agent::AgentState;
 use crate::machine::port_owner::PortOwners;
 use crate::payloads::{PayloadProblem, TaskPayloads, has_files, has_refreshing_files};
@@ -81,6 +83,7 @@ pub struct TaskRunner {
     was_ready: bool,
     /// Time at which this runner has observed for the first time that the task is running.
     running_since: Instant,
+    health: Option<ProbedHealth>,
 }
 
 /// Steps that can fail. The metrics count the failures of each kind.
@@ -119,6 +122,7 @@ impl TaskRunner {
             problem: None,
             are_files_current: false,
             are_files_deleted: false,
+            health: ProbedHealth::of(&order, status.state),
             desired_updates: orders,
             desired: order,
             status,
@@ -267,6 +271,7 @@ impl TaskRunner {
             missing_payload: missing,
             refresh_due: !self.are_files_current && missing.is_none() && has_refreshing_files(container),
             has_ready_check: container.extra.ready.is_some(),
+            probed_health: self.health.as_ref().map(|health| &health.current),
         }
     }
 
@@ -482,6 +487,7 @@ impl TaskRunner {
         let mut compared = self.watch_files(&*runtime);
         let (mut engine, was_impaired) = (self.shared.is_engine_dead.subscribe(), self.status.is_impaired);
         let mut listening = std::pin::pin!(self.wait_for_listener());
+        let mut checked = self.wait_for_health();
         loop {
             tokio::select! {
                 biased;
@@ -492,6 +498,12 @@ impl TaskRunner {
                         // The runtime may be unavailable. Counts as a failed `Look` step, so that the next query
                         // follows after a pause.
                         Err(error) => self.failed(&TaskStep::Look, Some(FallibleStep::Look), error).await,
+                    }
+                    return;
+                }
+                current = &mut checked => {
+                    if let Some(health) = &mut self.health {
+                        health.current = current;
                     }
                     return;
                 }

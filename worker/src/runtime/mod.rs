@@ -3,7 +3,8 @@
 //! - `docker`: runs tasks as containers of the node's Docker Engine. `process`: runs tasks as processes of this node.
 //!   `fake`: simulates tasks for tests.
 //! - `files`: provides secrets and configs to tasks as files in memory. `steps`: runs steps that must not be
-//!   interrupted. `port_conflict`: finds the program that uses a port which a task needs.
+//!   interrupted. `port_conflict`: finds the program that uses a port which a task needs. `health`: evaluates
+//!   the health checks that the engine does not run.
 //!
 //! A runtime performs single steps and keeps no state that it cannot recover: after a restart of the daemon, `look` and
 //! `existing_tasks` return what exists. `task::next_step` decides which step follows.
@@ -14,6 +15,7 @@ pub mod docker;
 pub mod fake;
 pub mod files;
 pub(crate) mod first_checks;
+pub(crate) mod health;
 mod port_conflict;
 pub mod process;
 mod steps;

@@ -47,6 +47,8 @@ pub struct StepInput<'a> {
     pub refresh_due: bool,
     /// The spec defines a readiness check. A task without a readiness check is ready as soon as it is running.
     pub has_ready_check: bool,
+    /// Result of the health check over HTTP or TCP, which the runtime does not know. `None` without such a check.
+    pub probed_health: Option<&'a TaskHealth>,
 }
 
 /// Why this node is stopping a task.
@@ -250,6 +252,7 @@ fn running(
             ..StatusChange::to_state(state)
         })
     };
+    let health = facts.probed_health.filter(|_| *health == TaskHealth::Unchecked).unwrap_or(health);
     match health {
         TaskHealth::Exited if facts.status.ready => {
             TaskStep::report(StatusChange::to_state(facts.status.state))

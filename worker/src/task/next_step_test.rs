@@ -37,6 +37,7 @@ fn facts<'a>(desired: TaskState, status: &'a TaskStatus, seen: Option<&'a Observ
         missing_payload: None,
         refresh_due: false,
         has_ready_check: false,
+        probed_health: None,
     }
 }
 
@@ -323,6 +324,7 @@ proptest! {
         let facts = StepInput {
             desired, is_unassigned: leaving, status: &status, observed: seen.as_ref(), stopping: stopping.as_ref(), needs_drain: drain, needs_pre_stop: pre_stop,
             refusal, no_runtime, lacks_credentials: incomplete, missing_payload: missing.as_ref(), refresh_due, has_ready_check,
+            probed_health: None,
         };
         if let TaskStep::Report(change) = next_step(&facts) {
             prop_assert!(state.advance(change.state).is_ok(), "{state} to {}", change.state);

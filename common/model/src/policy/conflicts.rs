@@ -19,6 +19,8 @@ const ONE_TASK: &str = "a fixed address belongs to one task. Use one replica, or
 const CONFLICTS: &[(SpecProperty, SpecProperty, &str)] = &[
     (Backup,           NoVolumeForBackup,     "the label swarm.backup needs a named volume with the driver local, in a service that is not global"),
 
+    (HttpHealthCheck,  TcpHealthCheck,        "a service has one health check. Remove the label swarm.health.http or swarm.health.tcp"),
+
     (ScheduleOption,   NoSchedule,            "the label {} needs the label swarm.schedule"),
     (Schedule,         NotJob,                "only jobs can have the label swarm.schedule: create the service with the mode replicated-job or global-job"),
     (Schedule,         TooManyCompletions,    "too many tasks for a scheduled job: {} are allowed"),
@@ -141,6 +143,7 @@ mod tests {
         #[rustfmt::skip]
         let cases: [(&str, &str); CONFLICTS.len()] = [ // settings in the order of the rows, part of the message
             ("backup=@daily",                                          "needs a named volume"),
+            ("health.http=80 | health.tcp=80",                         "one health check"),
             ("schedule.overlap=allow",                                 "label swarm.schedule.overlap needs"),
             ("schedule=@daily",                                        "only jobs"),
             ("schedule=@daily | large job",                            "job: 1001, at most 1000 are allowed"),

@@ -20,6 +20,7 @@ pub mod data;
 pub mod dependency;
 pub mod fixed_address;
 pub mod group;
+pub mod health;
 pub mod http;
 pub mod http_syntax;
 pub mod ineffective;
@@ -54,6 +55,7 @@ pub struct Policy {
     pub http: http::HttpLabels,
     pub fixed_addresses: Vec<IpAddr>,
     pub dependencies: Vec<dependency::ServiceDependency>,
+    pub health: health::HealthLabels,
     pub order: slot_order::OrderLabels,
     pub group: group::GroupLabels,
     pub placement: placement::PlacementLabels,

@@ -24,6 +24,8 @@ pub enum SpecProperty {
     Dnsrr,
     HostPort,
     FixedAddress,
+    HttpHealthCheck,
+    TcpHealthCheck,
     DataOnNode,
     SingleWriter,
     /// The service or one of its volumes has a schedule for backups.
@@ -78,6 +80,8 @@ impl SpecProperty {
                 ports.any(|port| port.mode == PublishMode::Host)
             }
             Self::FixedAddress => !policy.fixed_addresses.is_empty(),
+            Self::HttpHealthCheck => policy.health.http.is_some(),
+            Self::TcpHealthCheck => policy.health.tcp.is_some(),
             Self::DataOnNode => return local_data(&spec.task.container).first().map(ToString::to_string),
             Self::SingleWriter => has_single_writer(spec),
             Self::Backup => policy.backup.schedule.is_some() || mounts.any(requests_backups),

@@ -1,7 +1,7 @@
 //! The table of all `swarm.*` labels. Parsing, validation, the check of roles and levels, and the help come from it.
 
 use super::{
-    Policy, access, backup, connections, data, dependency, fixed_address, group, http, job, node_age,
+    Policy, access, backup, connections, data, dependency, fixed_address, group, health, http, job, node_age,
     placement, rollout, scaling, slot_order, stack,
 };
 use crate::object::{AccessRole, FeatureLevel};
@@ -9,11 +9,12 @@ use crate::object::{AccessRole, FeatureLevel};
 pub const RESERVED_PREFIX: &str = "swarm.";
 
 /// The labels of each feature, with the heading in the help. The order has no other effect.
-pub const SECTIONS: [(&str, &[Label]); 15] = [
+pub const SECTIONS: [(&str, &[Label]); 16] = [
     ("Connections", connections::LABELS),
     ("Fixed addresses", fixed_address::LABELS),
     ("Domains and HTTPS", http::LABELS),
     ("Dependencies", dependency::LABELS),
+    ("Health checks", health::LABELS),
     ("Order of tasks", slot_order::LABELS),
     ("Groups of containers", group::LABELS),
     ("Placement", placement::LABELS),

@@ -61,6 +61,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && a.resources == b.resources
         && a.networks == b.networks
         && earlier.policy().fixed_addresses == current.policy().fixed_addresses
+        && earlier.policy().health.probe() == current.policy().health.probe()
         && earlier.policy().group == current.policy().group
         && earlier.policy().placement.required_rules().eq(current.policy().placement.required_rules())
         && a.log_driver == b.log_driver

@@ -13,8 +13,8 @@ use tokio::net::unix::pipe::Receiver;
 use tokio::sync::watch;
 
 use super::folder::{HealthRecord, ProcessLaunch, RunningRecord, TaskFolder};
-use super::health::{self, HealthCheckResult, HealthChecks};
 use super::{ProcessRuntimeState, command, task_state};
+use crate::runtime::health::{self, HealthCheckResult, HealthChecks};
 use crate::runtime::{CommandResult, RunError, TaskHealth, blocking};
 
 pub struct LiveTask {

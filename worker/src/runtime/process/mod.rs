@@ -19,7 +19,7 @@
 //!   async runtime nor threads.
 //! - `access`, `usage`: what clients of the API can do with a running task: run commands (`session`, `terminal`), list its
 //!   processes, measure its resources.
-//! - `log`, `log_stream`: output of tasks. `health`: evaluates health checks.
+//! - `log`, `log_stream`: output of tasks.
 //! - `attached`: reports the tasks on cluster networks to the routing mesh of this node.
 //!
 //! Long because it implements all steps of the runtime.
@@ -29,7 +29,6 @@ mod attached;
 pub(crate) mod cgroup;
 mod command;
 mod folder;
-mod health;
 mod live;
 mod log;
 mod log_stream;

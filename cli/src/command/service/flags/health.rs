@@ -3,6 +3,7 @@
 
 use model::engine_api::container::{ContainerSpec, HealthCheck, HttpProbe, ReadyCheck, TcpProbe};
 use model::engine_api::service::ServiceSpec;
+use model::policy::health::{HEALTH_HTTP_LABEL, HEALTH_TCP_LABEL};
 
 use super::set;
 use crate::parse::duration::Nanoseconds;
@@ -15,8 +16,16 @@ use crate::service_spec::{self, setting_error};
 #[command(next_help_heading = "Health and readiness")]
 pub struct HealthFlags {
     /// Command to run to check health
-    #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
+    #[arg(long, value_name = "COMMAND", allow_hyphen_values = true, group = "health")]
     pub health_cmd: Option<String>,
+
+    /// HTTP endpoint to check health, without a command in the task (healthy if the status is below 400)
+    #[arg(long, value_name = "PORT/PATH", value_parser = ready::http, group = "health")]
+    pub health_http: Option<ready::HttpCheck>,
+
+    /// TCP port to check health, without a command in the task
+    #[arg(long, value_name = "PORT", value_parser = ready::port, group = "health")]
+    pub health_tcp: Option<u16>,
 
     /// Time between running the check (ms|s|m|h) [default: 30s]
     #[arg(long, value_name = "DURATION", value_parser = non_negative_duration)]
@@ -76,11 +85,23 @@ pub fn non_negative_duration(text: &str) -> anyhow::Result<Nanoseconds> {
 
 impl HealthFlags {
     pub fn apply(&self, spec: &mut ServiceSpec) -> anyhow::Result<()> {
+        self.apply_health_labels(spec);
         let container = service_spec::container(spec);
         self.apply_health(container)?;
         self.apply_ready(container)?;
         set(&mut container.pre_stop, self.pre_stop.clone().map(|ShellWords(words)| words));
         Ok(())
+    }
+
+    /// Each kind of health check replaces the others.
+    fn apply_health_labels(&self, spec: &mut ServiceSpec) {
+        let http =
+            self.health_http.as_ref().map(|http| (HEALTH_HTTP_LABEL, format!("{}{}", http.port, http.path)));
+        let label = http.or(self.health_tcp.map(|port| (HEALTH_TCP_LABEL, port.to_string())));
+        if label.is_some() || self.health_cmd.is_some() || self.no_healthcheck == Some(true) {
+            spec.labels.retain(|name, _| name != HEALTH_HTTP_LABEL && name != HEALTH_TCP_LABEL);
+            spec.labels.extend(label.map(|(name, value)| (name.into(), value)));
+        }
     }
 
     fn apply_health(&self, container: &mut ContainerSpec) -> anyhow::Result<()> {
@@ -89,7 +110,7 @@ impl HealthFlags {
         let any =
             self.health_cmd.is_some() || self.health_retries.is_some() || times.iter().any(Option::is_some);
         if self.no_healthcheck == Some(true) {
-            if any {
+            if any || self.health_http.is_some() || self.health_tcp.is_some() {
                 return Err(setting_error("--no-healthcheck conflicts with --health-* options"));
             }
             container.health_check =

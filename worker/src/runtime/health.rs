@@ -1,6 +1,6 @@
-//! Decides when to run the health check of a process task, and how its results change the task's health.
+//! Decides when to run the health check of a task, and how its results change the task's health.
 //!
-//! `HealthChecks` is pure. `live` runs the commands.
+//! `HealthChecks` is pure. `process::live` runs the commands of processes, and the agent the checks over HTTP and TCP.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const RETRIES: u32 = 3;
 pub type HealthCheckResult = Result<(), HealthCheckError>;
 
 model::message_error! {
-    /// Why a process task has failed a health check.
+    /// Why a task has failed a health check.
     pub struct HealthCheckError;
 }
 
