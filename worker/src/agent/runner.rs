@@ -9,6 +9,7 @@
 mod data;
 mod group;
 mod health;
+mod last_output;
 mod listener;
 mod project_files;
 mod writers;
@@ -173,6 +174,7 @@ impl TaskRunner {
                 TaskStep::Report(change) => {
                     if change.state.is_final() {
                         self.compare_files_of_ended_task().await;
+                        self.keep_last_output(change).await;
                     }
                     self.report(change);
                     continue;

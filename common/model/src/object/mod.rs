@@ -15,6 +15,7 @@ pub mod http;
 pub mod id;
 pub mod image;
 pub mod job_run;
+pub mod last_output;
 pub mod lease;
 pub mod level;
 pub mod lifecycle;

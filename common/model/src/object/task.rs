@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::data_stamp::TaskData;
 use super::group::GroupRole;
+use super::last_output::LastOutput;
 use super::ports::PortConfig;
 use super::project::ChangedFiles;
 use super::resources::GenericGrant;
@@ -231,6 +232,9 @@ pub struct TaskStatus {
     /// The data with which the task starts. `None` until its node has checked the data, and for tasks without data.
     #[serde(default, skip_serializing_if = "is_default")]
     pub data: Option<Box<TaskData>>,
+    /// Set if the task has failed, or if it has ended and belongs to a job.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub last_output: Option<Box<LastOutput>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -25,6 +25,20 @@ pub struct LogRequest {
     pub tail: Option<u64>,
 }
 
+impl LogRequest {
+    /// Returns `true` if this line of `task` is requested, apart from `tail`, and was not received yet.
+    pub fn selects(&self, task: TaskId, line: &LogLine) -> bool {
+        let has_stream = match line.stream {
+            LogStream::Stdout => self.stdout,
+            LogStream::Stderr => self.stderr,
+        };
+        has_stream
+            && self.tasks.get(&task).copied().flatten().is_none_or(|received| line.at > received)
+            && self.since.is_none_or(|since| line.at >= since)
+            && self.until.is_none_or(|until| line.at <= until)
+    }
+}
+
 /// Message from a node to a manager that reads logs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogMessage {

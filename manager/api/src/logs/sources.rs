@@ -212,6 +212,14 @@ async fn read_node_log(
             Ok(()) => return,
             Err(reason) => reason,
         };
+        for task in Vec::from_iter(request.tasks.keys().copied()) {
+            if send_stored_output(task, &request, control, items).await {
+                request.tasks.remove(&task);
+            }
+        }
+        if request.tasks.is_empty() {
+            return;
+        }
         let tables = control.store().snapshot();
         let may_write =
             |task: TaskId| tables.tasks.get(task).is_some_and(|task| !task.status.state.is_final());
@@ -222,6 +230,28 @@ async fn read_node_log(
         }
         tokio::time::sleep(LOG_RETRY).await;
     }
+}
+
+/// Sends the last output of a task from the store, because its node cannot provide the log. Returns `false` if the store
+/// has none.
+async fn send_stored_output(
+    task: TaskId,
+    request: &LogRequest,
+    control: &dyn ClusterControl,
+    items: &mpsc::Sender<NodeLogItem>,
+) -> bool {
+    let stored = control.store().snapshot().tasks.get(task).cloned();
+    let Some(output) = stored.as_ref().and_then(|task| task.status.last_output.as_ref()) else {
+        return false;
+    };
+    let (lines, is_complete) = output.select(task, request);
+    let missing = (!is_complete).then(|| format!("only the last lines of task {task} are still available"));
+    for item in
+        Vec::from_iter(lines.into_iter().map(NodeLogItem::Line).chain(missing.map(NodeLogItem::Missing)))
+    {
+        let _ = items.send(item).await; // the caller notices a closed channel
+    }
+    true
 }
 
 /// Reads the log stream of one node once. If the stream breaks, returns the reason. `request` is changed while lines
@@ -253,8 +283,11 @@ async fn read_log_stream(
                 }
             }
             Ok(Some(LogMessage::Ended { task, error })) => {
+                let is_replaced = error.is_some()
+                    && request.tasks.contains_key(&task)
+                    && send_stored_output(task, request, control, items).await;
                 request.tasks.remove(&task);
-                let Some(error) = error else { continue };
+                let Some(error) = error.filter(|_| !is_replaced) else { continue };
                 if items.send(NodeLogItem::Missing(format!("task {task}: {error}"))).await.is_err() {
                     return Ok(());
                 }

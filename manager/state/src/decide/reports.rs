@@ -167,6 +167,7 @@ fn bounded(mut status: TaskStatus) -> TaskStatus {
         *ports = kept.into();
     }
     status.changed_files = status.changed_files.map(|changes| Box::new(changes.bounded()));
+    status.last_output = status.last_output.map(|output| Box::new(output.bounded()));
     status.data = status.data.filter(|data| codec::encoded_bytes(data) <= TASK_DATA_BYTES_MAX);
     status
 }

@@ -70,6 +70,9 @@ async fn respond(
         });
         return Ok(Response::new(StreamBody::new(events).boxed_unsync()));
     }
+    if head.uri.path().ends_with("/logs") {
+        return Ok(Response::default()); // the programs write no output
+    }
     let request = ModelRequest {
         method: head.method.to_string(),
         path: head.uri.path().replace("%3A", ":"),
