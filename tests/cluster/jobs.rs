@@ -43,3 +43,41 @@ async fn job_runs_on_its_schedule_and_on_request_and_its_failure_is_reported() {
     let (_, verdict) = swarm(&["service", "explain", "check"]).await;
     assert!(verdict.starts_with("check: scheduled") && !verdict.contains("failed"), "{verdict}");
 }
+
+#[tokio::test]
+async fn run_is_stopped_at_its_time_limit_and_output_survives_its_node() {
+    let mut cluster = TestCluster::new(1, 1).await.unwrap();
+    let swarm = async |cluster: &TestCluster, line: &str, last: &[&str]| {
+        let arguments = Vec::from_iter(line.split(' ').chain(last.iter().copied()));
+        let output = run_swarm(&cluster.nodes[0], &arguments, "").await.unwrap();
+        (output.code.unwrap_or(-1), output.stdout + &output.stderr)
+    };
+    let create = "service create --detach --runtime=process --constraint=node.role==worker";
+    let counter = run::folder().join("runs");
+    let script = format!("echo >>{0}; echo run $(wc -l <{0})", counter.display());
+    for (options, script) in [
+        ("--name=crash --restart-condition=none", "echo last words; exit 3"),
+        ("--name=count --schedule=off", &script),
+        ("--name=hang --schedule=off --schedule-timeout=1s", "exec sleep 100000"),
+    ] {
+        assert_eq!(swarm(&cluster, &format!("{create} {options} sh -c"), &[script]).await.0, 0);
+    }
+    let (code, text) = swarm(&cluster, "job run hang", &[]).await;
+    assert!(code == 1 && text.contains("stopped at the time limit of 1 s"), "{text}");
+    for _ in 0..2 {
+        assert_eq!(swarm(&cluster, "job run count", &[]).await.0, 0);
+    }
+    for (service, state) in [("hang", "Shutdown"), ("crash", "Failed")] {
+        let has_ended = async || {
+            let (_, states) = swarm(&cluster, "service ps --format={{.CurrentState}}", &[service]).await;
+            if states.starts_with(state) { Ok(()) } else { Err(states) }
+        };
+        wait_until("the task has ended", SOON, has_ended).await.unwrap();
+    }
+    let events = "events --since=1h --until=0s --filter=type=job --format={{.Actor.Attributes.run}}:{{.Action}} --filter";
+    assert_eq!(swarm(&cluster, events, &["service=hang"]).await.1, "1:start\n1:failed\n");
+
+    cluster.nodes[1].kill();
+    assert_eq!(swarm(&cluster, "job logs --raw count", &[]).await, (0, "run 2\n".into()));
+    assert_eq!(swarm(&cluster, "service logs --raw crash", &[]).await, (0, "last words\n".into()));
+}

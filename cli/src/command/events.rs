@@ -21,7 +21,7 @@ use crate::parse::moment;
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Filters:
-  type (node|service|task|…), event (create|update|remove|…), scope (swarm|local), service, node, …
+  type (node|service|task|job|…), event (create|update|remove|…), scope (swarm|local), service, node, …
 
 Examples:
   swarm events --filter type=service

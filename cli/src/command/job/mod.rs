@@ -1,6 +1,7 @@
 //! `swarm job`: lists and runs scheduled jobs, and selects the labels of other schedulers.
 
 mod lists;
+mod logs;
 mod run;
 
 use std::process::ExitCode;
@@ -36,6 +37,7 @@ pub enum Command {
     #[command(visible_alias = "list")]
     Ls(lists::ListJobsArgs),
     History(lists::JobHistoryArgs),
+    Logs(logs::Args),
     Run(run::Args),
 }
 
@@ -48,6 +50,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<ExitCode> {
     match args.command {
         Some(Command::Ls(args)) => lists::jobs(args, client).await?,
         Some(Command::History(args)) => lists::history(args, client).await?,
+        Some(Command::Logs(args)) => logs::run(args, client).await?,
         Some(Command::Run(args)) => return run::run(args, client).await,
         None => {
             let list: JobList = client.get(PATH).await?;

@@ -26,6 +26,8 @@ pub struct LogTarget {
     pub tty: bool,
     /// `true` for the logs of a single task, which are complete when the task has ended.
     is_task: bool,
+    /// Selects the tasks of one run of a job.
+    pub run: Option<u64>,
     /// Number of digits of the largest slot number. Prefixes with shorter slot numbers are padded with spaces to align
     /// the log lines.
     slot_digits: usize,
@@ -39,6 +41,7 @@ impl LogTarget {
             path: format!("/services/{}/logs", escape(&service.id)),
             tty: container.is_some_and(|container| container.tty == Some(true)),
             is_task: false,
+            run: None,
             slot_digits: replicas.map_or(1, digits),
         }
     }
@@ -49,6 +52,7 @@ impl LogTarget {
             path: format!("/tasks/{}/logs", escape(&task.id)),
             tty: container.is_some_and(|container| container.tty == Some(true)),
             is_task: true,
+            run: None,
             slot_digits: digits(task.slot),
         }
     }
@@ -189,6 +193,7 @@ impl<'a> ServiceLogReader<'a> {
         if self.flags.follow {
             path.push_str("&follow=1");
         }
+        path.extend(self.target.run.map(|run| format!("&run={run}")));
         // Users who want the last lines do not expect the last lines of every task that has ever run.
         if !self.target.is_task && tail != "all" {
             path.push_str("&latest=1");

@@ -16,6 +16,7 @@ pub const SCHEDULE_LABEL: &str = "swarm.schedule";
 pub const TIME_ZONE_LABEL: &str = "swarm.schedule.timezone";
 pub const OVERLAP_LABEL: &str = "swarm.schedule.overlap";
 pub const MISSED_LABEL: &str = "swarm.schedule.missed";
+pub const TIMEOUT_LABEL: &str = "swarm.schedule.timeout";
 /// Value of `swarm.schedule` for a job that only runs when a user requests it.
 pub const SCHEDULE_OFF: &str = "off";
 
@@ -61,6 +62,17 @@ pub(super) const LABELS: &[Label] = &[
         help: "determines whether a job still runs if its time has passed without a leader",
         read: LabelReader::Whole(|policy, text| set(&mut policy.job.missed, text.parse().ok())),
     },
+    Label {
+        name: TIMEOUT_LABEL,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "a duration, such as 30m",
+        help: "stops a run that has not ended after this time, and counts it as failed",
+        read: LabelReader::Whole(|policy, text| {
+            set(&mut policy.job.timeout, crate::time::parse_duration(text).filter(|time| time.as_secs() > 0))
+        }),
+    },
 ];
 
 /// The schedule and its time zone stay texts, because the service stores them with its runs.
@@ -70,6 +82,8 @@ pub struct JobLabels {
     time_zone: Option<String>,
     overlap: Option<OverlapPolicy>,
     missed: Option<MissedPolicy>,
+    /// Includes the time in which the tasks of a run wait for a node or an image.
+    pub timeout: Option<Duration>,
 }
 
 impl JobLabels {

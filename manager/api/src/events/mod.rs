@@ -22,7 +22,7 @@ use tracing::debug;
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};
 use crate::events::all_nodes::EventsOfAllNodes;
-use crate::events::rules::event_of;
+use crate::events::rules::{event_of, events_of_runs};
 use crate::host::ClusterControl;
 use crate::http::body::{BoxError, HttpBody};
 use crate::http::connection::SocketScope;
@@ -159,9 +159,10 @@ async fn send_cluster_events(
             // A removal has no timestamp. Use the newest timestamp of the earlier changes, so that time never runs
             // backwards.
             let at = if newest.0 == 0 { control.now() } else { newest };
-            let Some(event) = event_of(changed, &tables, at) else { continue };
-            if wanted.includes(&event) && lines.send(Ok(line(&event))).await.is_err() {
-                return;
+            for event in event_of(changed, &tables, at).into_iter().chain(events_of_runs(changed)) {
+                if wanted.includes(&event) && lines.send(Ok(line(&event))).await.is_err() {
+                    return;
+                }
             }
         }
     }
@@ -176,7 +177,8 @@ impl EventFilter {
         // As in Docker, a filter such as `network=front` matches the start of a network's ID or name, and excludes
         // events of other types.
         let is = |key: &str| {
-            filters.any(key, |start| kind == key && (actor.id.starts_with(start) || name.starts_with(start)))
+            let has_type = kind == key || (kind == "job" && key == "service");
+            filters.any(key, |start| has_type && (actor.id.starts_with(start) || name.starts_with(start)))
         };
         let attribute = |name: &str| actor.attributes.get(name).map_or("", String::as_str);
         // The filters `service` and `node` also match events of the tasks of this service or node.

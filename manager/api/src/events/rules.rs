@@ -1,12 +1,13 @@
 //! Converts changes in the store into events for API clients. Pure.
 //!
-//! Types, actions and attributes are the same as in Docker. Events of type `task` are an extension. Some changes create
-//! no event because users do not see them, such as the progress of an update or the time of a node's last message.
+//! Types, actions and attributes are the same as in Docker. Events of the types `task` and `job` are extensions. Some
+//! changes create no event because users do not see them, such as the progress of an update or the time of a node's last message.
 
 use std::collections::BTreeMap;
 
 use cluster_state::store::{AppliedChange, Tables};
 use model::engine_api::event::{Actor, Event};
+use model::object::job_run::JobRunState;
 use model::object::service::{UpdateCause, UpdateStatus};
 use model::object::{Network, Node, Payload, Service, ServiceMode, Task, VolumeCopy};
 use model::time::Timestamp;
@@ -115,6 +116,39 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
         }
     }
     attributes.event("service", shown.id.to_string(), action(was.is_some(), is.is_some()), time)
+}
+
+/// Returns an event for each run of a scheduled job that has started or ended in this change. The action is `start`, or
+/// the state in which the run has ended.
+pub fn events_of_runs(changed: &AppliedChange) -> Vec<Event> {
+    let AppliedChange::Service { before, after: Some(service) } = changed else { return Vec::new() };
+    let earlier =
+        before.as_ref().and_then(|before| before.schedule.as_ref()).map_or(&[][..], |status| &status.runs);
+    let mut events = Vec::new();
+    for run in service.schedule.iter().flat_map(|status| &status.runs) {
+        let state_before = earlier.iter().find(|other| other.number == run.number).map(|other| other.state);
+        let attributes = || {
+            let mut attributes = EventAttributes::default();
+            attributes.set("name", service.name());
+            attributes.set("run", run.number);
+            attributes
+        };
+        let (id, at) = (service.id.to_string(), service.meta.updated_at);
+        if state_before.is_none() && run.state.has_started() {
+            events.extend(attributes().event("job", id.clone(), "start", at));
+        }
+        if state_before != Some(run.state) && run.state != JobRunState::Running {
+            let mut attributes = attributes();
+            if let Some(code) = run.exit_code {
+                attributes.set("exitCode", code);
+            }
+            if !run.reason.is_empty() {
+                attributes.set("reason", &run.reason);
+            }
+            events.extend(attributes.event("job", id, &run.state.to_string(), at));
+        }
+    }
+    events
 }
 
 fn of_task(before: Option<&Task>, after: Option<&Task>, tables: &Tables, at: Timestamp) -> Option<Event> {

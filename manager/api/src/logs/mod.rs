@@ -4,7 +4,8 @@
 //! The manager that receives the request reads the logs directly from the nodes. With `follow`, the stream also
 //! includes tasks that are created or assigned to a node later, such as replacements.
 //!
-//! Extension to Docker's API: with `latest=1`, the logs of a service omit tasks that were replaced.
+//! Extension to Docker's API: with `latest=1`, the logs of a service omit tasks that were replaced. With `run=N`,
+//! they only contain the tasks of this run of a job.
 
 mod sources;
 
@@ -34,7 +35,8 @@ pub(crate) async fn of_service(context: &ApiContext, call: ApiCall) -> ApiResult
     let view = ClusterView::of(&*context.host, call.query()).await?;
     let service = lookup::service(&view.tables, name)?;
     let raw = service.spec().task.container.tty;
-    start_response(context, &call, view, LogSubject { service: service.id, task: None }, request, raw)
+    let run = call.query().number("run")?.map(|run| run as u64);
+    start_response(context, &call, view, LogSubject { service: service.id, task: None, run }, request, raw)
 }
 
 pub(crate) async fn of_task(context: &ApiContext, call: ApiCall) -> ApiResult {
@@ -49,7 +51,7 @@ pub(crate) async fn of_task(context: &ApiContext, call: ApiCall) -> ApiResult {
         context,
         &call,
         view,
-        LogSubject { service: task.service, task: Some(task.id) },
+        LogSubject { service: task.service, task: Some(task.id), run: None },
         request,
         raw,
     )
@@ -60,11 +62,14 @@ pub(crate) async fn of_task(context: &ApiContext, call: ApiCall) -> ApiResult {
 struct LogSubject {
     service: ServiceId,
     task: Option<TaskId>,
+    run: Option<u64>,
 }
 
 impl LogSubject {
     fn includes(&self, task: &Task) -> bool {
-        task.service == self.service && self.task.is_none_or(|id| task.id == id)
+        task.service == self.service
+            && self.task.is_none_or(|id| task.id == id)
+            && self.run.is_none_or(|run| task.job_iteration == Some(run))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Options for jobs that run on a schedule. They set the labels `swarm.schedule*`, which the managers check.
 
 use model::engine_api::service::ServiceSpec;
-use model::policy::job::{MISSED_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL};
+use model::policy::job::{MISSED_LABEL, OVERLAP_LABEL, SCHEDULE_LABEL, TIME_ZONE_LABEL, TIMEOUT_LABEL};
 
 #[derive(Clone, Debug, Default, PartialEq, clap::Args)]
 #[command(next_help_heading = "Schedule")]
@@ -21,6 +21,10 @@ pub struct ScheduleFlags {
     /// Action if a time was missed: run, skip, or the longest delay of a run, such as 2h [default: run]
     #[arg(long, value_name = "RULE")]
     pub schedule_missed: Option<String>,
+
+    /// Time after which a run is stopped and counts as failed, such as 30m [default: unlimited]
+    #[arg(long, value_name = "DURATION")]
+    pub schedule_timeout: Option<String>,
 }
 
 impl ScheduleFlags {
@@ -30,6 +34,7 @@ impl ScheduleFlags {
             (TIME_ZONE_LABEL, &self.schedule_timezone),
             (OVERLAP_LABEL, &self.schedule_overlap),
             (MISSED_LABEL, &self.schedule_missed),
+            (TIMEOUT_LABEL, &self.schedule_timeout),
         ];
         spec.labels
             .extend(labels.into_iter().filter_map(|(label, value)| Some((label.to_owned(), value.clone()?))));

@@ -41,11 +41,13 @@ impl ModeRules for ScheduledJob {
         }
         // Runs end first, so that they do not prevent the next run.
         advance_runs(pass, context, &policy);
+        enforce_time_limit(pass, context);
         let (now, before) = (pass.now, context.service.job);
         context.edit(pass, |service| schedule::start_due_run(service, &policy, now));
         if context.service.job != before {
             pass.because(id, None, "a scheduled run has started");
             advance_runs(pass, context, &policy);
+            enforce_time_limit(pass, context);
         }
         clean_up(pass, context);
         if let Some(next) = context.service.schedule.as_ref()?.next_at() {
@@ -90,6 +92,28 @@ fn advance_runs(pass: &mut PlanningPass, context: &mut ServiceContext, policy: &
         && pass.tables().tasks_of_service(context.service.id).any(is_stopping);
     for run in active {
         advance_run(pass, context, policy, run, must_wait);
+    }
+}
+
+/// Ends the runs that have exceeded the time limit. `clean_up` then stops their tasks.
+fn enforce_time_limit(pass: &mut PlanningPass, context: &mut ServiceContext) {
+    let Some(limit) = context.service.spec().policy().job.timeout else { return };
+    let (id, now) = (context.service.id, pass.now);
+    let runs = context.service.schedule.iter().flat_map(|status| status.active_runs());
+    for (number, end) in Vec::from_iter(runs.map(|run| (run.number, run.started_at.plus(limit)))) {
+        if now < end {
+            pass.wake(end, WakeTarget::Service(id));
+            continue;
+        }
+        let is_unfinished =
+            |task: &&Arc<Task>| task.job_iteration == Some(number) && !task.status.state.is_final();
+        let task = pass.tables().tasks_of_service(id).find(is_unfinished).map(|task| task.id);
+        context.edit(pass, |service| {
+            schedule::edit_run(service, number, |run| {
+                (run.state, run.ended_at, run.task) = (JobRunState::Failed, Some(now), task);
+                run.reason = format!("stopped at the time limit of {} s", limit.as_secs());
+            });
+        });
     }
 }
 
