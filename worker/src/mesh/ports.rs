@@ -19,6 +19,7 @@ use tokio::net::TcpSocket;
 use traffic::marks::mark;
 use traffic::orders::ListenerId;
 use traffic::table::{MeshTable, PublishedPort};
+use traffic::udp_path::bind_udp;
 
 use super::MeshState;
 use super::problems::TrafficProblem;
@@ -160,12 +161,6 @@ fn bind_tcp(address: SocketAddr) -> io::Result<OwnedFd> {
     socket.set_nodelay(true)?;
     socket.bind(address)?;
     Ok(socket.listen(MESH_BACKLOG_MAX)?.into_std()?.into())
-}
-
-fn bind_udp(address: SocketAddr) -> io::Result<OwnedFd> {
-    let socket = std::net::UdpSocket::bind(address)?;
-    socket.set_nonblocking(true)?;
-    Ok(socket.into())
 }
 
 /// Returns the program that has a port. `bound` is the address on which the node tried to listen.

@@ -64,6 +64,7 @@ pub mod task_port;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod udp;
+pub mod udp_path;
 mod wake;
 
 use std::collections::{BTreeMap, HashMap};

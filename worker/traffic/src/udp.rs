@@ -25,6 +25,7 @@ use super::locations::TaskLocations;
 use super::serve::DialedTask;
 use super::stats::CountedConnection;
 use crate::task_port::{PortCheck, TaskPort};
+use crate::udp_path::{self, DatagramPath};
 
 /// Maximum number of clients that one published UDP port serves at the same time. Datagrams of further clients are
 /// dropped.
@@ -47,10 +48,10 @@ pub struct TaskSocket {
 /// Receives datagrams from all clients. A separate tokio task forwards the datagrams of each client.
 pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: ListenerKind) {
     let socket = Arc::new(socket);
-    let mut clients: BTreeMap<SocketAddr, mpsc::Sender<Vec<u8>>> = BTreeMap::new();
+    let mut clients: BTreeMap<DatagramPath, mpsc::Sender<Vec<u8>>> = BTreeMap::new();
     let mut buffer = vec![0; MESH_DATAGRAM_BYTES_MAX];
     loop {
-        let (count, client) = match socket.recv_from(&mut buffer).await {
+        let (count, path) = match udp_path::receive(&socket, &mut buffer).await {
             Ok(received) => received,
             Err(error) => {
                 // The error is caused by this machine, for example by a lack of memory, and not by a client. It may be
@@ -61,7 +62,7 @@ pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: Listene
             }
         };
         let datagram = buffer[..count].to_vec();
-        if clients.get(&client).is_none_or(mpsc::Sender::is_closed) {
+        if clients.get(&path).is_none_or(mpsc::Sender::is_closed) {
             if clients.len() >= MESH_UDP_CLIENTS_MAX {
                 clients.retain(|_, known| !known.is_closed());
             }
@@ -69,15 +70,15 @@ pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: Listene
                 continue;
             }
             let (sender, datagrams) = mpsc::channel(MESH_UDP_WAITING_MAX);
-            clients.insert(client, sender);
+            clients.insert(path, sender);
             let (carrier, socket) = (inner.clone(), socket.clone());
             inner.tasks.spawn_until_stopped(async move {
-                if let Err(error) = serve_client(&carrier, &socket, client, &inlet, datagrams).await {
-                    debug!(%inlet, %client, %error, "forwarding of datagrams failed");
+                if let Err(error) = serve_client(&carrier, &socket, path, &inlet, datagrams).await {
+                    debug!(%inlet, client = %path.client, %error, "forwarding of datagrams failed");
                 }
             });
         }
-        if let Some(known) = clients.get(&client) {
+        if let Some(known) = clients.get(&path) {
             let _ = known.try_send(datagram); // dropped if too many datagrams of this client are waiting
         }
     }
@@ -87,11 +88,11 @@ pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: Listene
 async fn serve_client(
     inner: &Arc<TrafficState>,
     socket: &UdpSocket,
-    client: SocketAddr,
+    path: DatagramPath,
     inlet: &ListenerKind,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> Result<(), MessageError> {
-    let arrived = Instant::now();
+    let (arrived, client) = (Instant::now(), path.client);
     let seen = SocketAddr::new(client.ip().to_canonical(), client.port());
     let Some((way, seen)) = inlet.route_of_datagram(inner, socket, seen).await else { return Err(refused()) };
     let Some(share) = inner.admit(way, seen) else { return Err(refused()) };
@@ -116,7 +117,7 @@ async fn serve_client(
     let down = async {
         while let Some(datagram) = read_frame(&mut recv, MESH_DATAGRAM_BYTES_MAX).await? {
             flow.record(true, datagram.len());
-            let _ = socket.send_to(&datagram, client).await; // the client may no longer exist
+            let _ = udp_path::send(socket, &datagram, path).await; // the client may no longer exist
         }
         Ok::<(), MessageError>(())
     };
