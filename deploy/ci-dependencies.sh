@@ -11,6 +11,7 @@
 # nginx, postgresql, redis  servers that tests run as services, with their clients; curl and wrk are clients of nginx
 # etcd       database cluster that tests deploy from a Compose file
 # age, zstd  read backups of volumes without Swarm
+# jq         the examples of entry programs use it
 # pebble     ACME server for tests of certificates
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
@@ -44,6 +45,7 @@ need docker-registry docker-registry
 need nginx nginx-light
 need etcd etcd-server
 need curl curl
+need jq jq
 need wrk wrk
 need age age
 need zstd zstd

@@ -7,10 +7,10 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
-    audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, events, exec, gossip,
-    help, http, image, info, init, job, join, join_token, leave, load, mesh, network, node, notify, payload,
-    port_forward, raft, registry, restore, rollout, run, service, stack, task, unlock, unlock_key, update,
-    upgrade, version, volume,
+    audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, entry, events, exec,
+    gossip, help, http, image, info, init, job, join, join_token, leave, load, mesh, network, node, notify,
+    payload, port_forward, raft, registry, restore, rollout, run, service, stack, task, unlock, unlock_key,
+    update, upgrade, version, volume,
 };
 use crate::context::DaemonSelection;
 use crate::context::endpoint::{DaemonAddress, TlsFiles};
@@ -188,6 +188,8 @@ pub enum Command {
     PortForward(port_forward::Args),
 
     Http(http::Args),
+
+    Entry(entry::Args),
 
     /// Manage the credentials for image registries
     #[command(subcommand_required = true, arg_required_else_help = true)]

@@ -188,6 +188,7 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
         Command::Cp(args) => return command::cp::run(args, client).await,
         Command::PortForward(args) => command::port_forward::run(args, client).await?,
         Command::Http(args) => command::http::run(args, client).await?,
+        Command::Entry(args) => command::entry::run(args, client).await?,
         Command::Registry { command } => command::registry::run(command, client).await?,
         Command::Volume { command } => command::volume::run(command, client).await?,
         Command::ClientCert { command } => command::client_cert::run(command, client).await?,

@@ -9,7 +9,7 @@ use crate::output::fit;
 /// Groups of commands in `swarm --help`: title of the group, and names of its commands.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Run applications", &["stack", "service", "rollout", "job", "run", "exec"]),
-    ("Connect and store", &["http", "network", "volume", "secret", "config", "image"]),
+    ("Connect and store", &["http", "entry", "network", "volume", "secret", "config", "image"]),
     ("Manage the cluster", &["init", "join", "join-token", "node", "update", "upgrade", "backup", "restore"]),
     ("Monitor and troubleshoot", &["doctor", "notify", "dashboard", "top", "events", "lab"]),
 ];

@@ -48,6 +48,7 @@ pub fn describe(provided: ProvidedDescription) -> NodeDescription {
             .map_or_else(|_| Vec::new(), |text| network_folders(&text)),
         inventory: DataInventory::default(),
         reverted_raft_id: None,
+        entry: Default::default(),
     }
 }
 

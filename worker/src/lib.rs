@@ -3,7 +3,7 @@
 //!
 //! From top to bottom, each level uses only the levels below:
 //!
-//! - `load`: measures the load of this node and its tasks
+//! - `load`: measures the load of this node and its tasks; `entry`: adds and removes the entry addresses
 //! - `session`: finds the leader, and registers the node there; `mesh`: the daemon's part of the routing mesh
 //! - `agent`: applies the assignments from the managers, carries out the steps of each task, and reports the task states
 //! - `task`: the state of the tasks, and the decision about their next step
@@ -19,6 +19,7 @@
 
 pub mod agent;
 pub mod describe;
+pub mod entry;
 pub mod folder;
 pub mod lease;
 pub mod load;

@@ -60,6 +60,7 @@ impl TestNode {
             describer,
             runtimes,
             start_traffic: Arc::new(|_, _| Err(std::io::ErrorKind::Unsupported.into())),
+            entry_network: Arc::new(worker::entry::KernelNetwork::new(self.folder.path())),
             files: TaskFiles::new(self.folder.path().join("secrets")),
             clock: Arc::new(SystemClock),
             task_sockets: Arc::new(

@@ -65,6 +65,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 pub use traffic::process as traffic_process;
+use worker::entry::{EntryNetwork, KernelNetwork};
 use worker::runtime::files::TaskFiles;
 use worker::runtime::process;
 
@@ -123,7 +124,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     // Two threads are sufficient on small and large machines, because the daemon waits most of the time.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let start_traffic = mesh::traffic_starter(&args);
-    runtime.block_on(daemon(args, stored, Arc::new(SystemClock), start_traffic))?;
+    let network = Arc::new(KernelNetwork::new(&args.state_dir()));
+    runtime.block_on(daemon(args, stored, Arc::new(SystemClock), start_traffic, network))?;
     runtime.shutdown_timeout(Duration::from_secs(1));
     Ok(ExitCode::SUCCESS)
 }
@@ -134,8 +136,9 @@ pub fn simulate(
     args: Args,
     clock: Arc<dyn Clock>,
     start_traffic: TrafficStarter,
+    entry_network: Arc<dyn EntryNetwork>,
 ) -> futures_util::future::BoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(daemon(args, StoredListeners::take(), clock, start_traffic))
+    Box::pin(daemon(args, StoredListeners::take(), clock, start_traffic, entry_network))
 }
 
 /// Prevents core dumps of this process, and access to its memory from other processes of the same user, because the
@@ -165,6 +168,7 @@ async fn daemon(
     mut stored: StoredListeners,
     clock: Arc<dyn Clock>,
     start_traffic: TrafficStarter,
+    entry_network: Arc<dyn EntryNetwork>,
 ) -> anyhow::Result<()> {
     let folder = StateFolder::new(args.state_dir());
     let _lock = lock::lock(folder.path(), &folder.lock_file())?;
@@ -199,6 +203,7 @@ async fn daemon(
         describer,
         runtimes,
         start_traffic,
+        entry_network,
         files: TaskFiles::new(args.secrets_dir()),
         task_sockets: task_sockets.clone(),
         clock,

@@ -6,6 +6,7 @@
 //!
 //! - `streams`: connects the streams between nodes with these parts. `storage`: cleans up the disk.
 
+mod entry;
 mod inventory;
 mod storage;
 mod streams;
@@ -23,6 +24,7 @@ use manager::manager::{ManagerHandle, ManagerSettings};
 use manager::raft::{self, StopReason};
 use model::identity::{DataKey, DataKeys, NodeIdentity, TrafficIdentity};
 use model::object::data_stamp::DataInventory;
+use model::object::entry::EntryReport;
 use model::object::node::{NodeProblem, NodeProblemKind};
 use model::object::service::RuntimeKind;
 use model::object::{NodeId, NodeRole};
@@ -36,6 +38,7 @@ use transport::identity_file::{IdentityLock, StoredIdentity};
 use transport::quic::{QuicSettings, QuicTransport};
 use transport::{IncomingQueues, IncomingStream, Peer, Transport, identity_file};
 use worker::agent::{Agent, AgentHandle, AgentSettings};
+use worker::entry::EntryNetwork;
 use worker::mesh::Mesh;
 use worker::runtime::docker::{Attachments, ImageExchange};
 use worker::runtime::files::TaskFiles;
@@ -65,6 +68,7 @@ pub struct NodeSetup {
     /// Kinds of runtimes that this node offers for tasks.
     pub runtimes: Vec<RuntimeKind>,
     pub start_traffic: TrafficStarter,
+    pub entry_network: Arc<dyn EntryNetwork>,
     /// Stores the secrets and configs of this node's tasks as files in memory.
     pub files: Arc<TaskFiles>,
     pub task_sockets: Arc<crate::task_sockets::TaskSockets>,
@@ -96,6 +100,7 @@ pub struct RunningNode {
     volumes: Option<Arc<VolumeExchange>>,
     inventory: watch::Sender<DataInventory>,
     storage: Arc<LocalStorage>,
+    entry: watch::Sender<EntryReport>,
     /// Forwards connections to published ports and to services.
     pub mesh: Mesh,
     /// Gives managers access to the containers of this node's tasks.
@@ -214,6 +219,7 @@ impl RunningNode {
             volumes,
             inventory: watch::Sender::default(),
             storage,
+            entry: watch::Sender::default(),
             mesh,
             containers,
             processes,
@@ -236,6 +242,7 @@ impl RunningNode {
         }
         running.connect_volumes();
         running.start_leases();
+        running.start_entry();
         let router = running.clone();
         tasks.spawn_until_stopped(async move {
             while let Some(incoming) = streams.recv().await {
@@ -343,6 +350,7 @@ impl RunningNode {
         description.problems = self.problems();
         description.problems.extend(self.storage.image_problems());
         description.inventory = self.inventory.borrow().clone();
+        description.entry = self.entry.borrow().clone();
         let failure = self.failure.borrow().as_ref().map(ToString::to_string);
         description.problems.extend(failure.map(|text| NodeProblem { kind: NodeProblemKind::Manager, text }));
         description.reverted_raft_id = file.raft_id.filter(|_| file.raft_reverted);
@@ -465,6 +473,9 @@ impl RunningNode {
     /// the leader, it first transfers the leadership to another manager. The node's files stay on disk.
     pub async fn stop(&self, parting: GoodbyeReason) {
         self.supervisor.stop().await;
+        if parting == GoodbyeReason::Leaves && !self.entry.borrow().is_empty() {
+            worker::entry::release_all(&*self.setup.entry_network).await;
+        }
         if let Some(manager) = self.manager() {
             manager.transfer_leadership().await;
         }

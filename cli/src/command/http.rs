@@ -26,7 +26,7 @@ pub struct Args {
     #[arg(long, value_name = "PORT")]
     pub https_port: Option<u16>,
 
-    /// Load balancers whose X-Forwarded-* headers are kept, separated by commas
+    /// Load balancers whose X-Forwarded-* and PROXY protocol headers are accepted, separated by commas
     #[arg(long, value_name = "RANGES")]
     pub trusted_proxies: Option<String>,
 

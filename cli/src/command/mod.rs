@@ -13,6 +13,7 @@ pub mod debug;
 pub mod doctor;
 pub mod documents;
 pub mod edit;
+pub mod entry;
 pub mod events;
 pub mod exec;
 pub mod gossip;

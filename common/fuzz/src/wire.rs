@@ -143,6 +143,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         trust_pem: "root".into(),
         issuer_public_key: vec![4],
         access: Some(AccessRole::Viewer),
+        entry: Default::default(),
     };
     let mesh = MeshRequest {
         service: ServiceId(1),

@@ -43,6 +43,8 @@ pub enum ControlEffect {
     QueryRenewal { domain: String, account: AcmeAccount, issued: IssuedCertificate },
     /// Reports `EffectEvent::ReplaceProgramEnded`.
     ReplaceNode { program: String, replacement: NodeReplacement },
+    /// Reports `EffectEvent::EntryProgramEnded`.
+    PublishEntry { program: String, targets: Vec<String> },
 }
 
 #[derive(Debug)]
@@ -95,6 +97,7 @@ pub enum EffectEvent {
         result: Result<IssuedCertificate, OrderFailure>,
     },
     ReplaceProgramEnded(Result<(), AdminProgramError>),
+    EntryProgramEnded(Result<(), AdminProgramError>),
 }
 
 model::message_error! {

@@ -42,6 +42,7 @@ impl ControlSettings {
         // after the services.
         let topics = &[
             Nodes,
+            Entry,
             Roles,
             Cluster,
             Services,
@@ -61,6 +62,8 @@ impl ControlSettings {
 pub enum ControlTopic {
     /// States and descriptions of nodes.
     Nodes,
+    /// The node that has the entry addresses, and the calls of the entry program.
+    Entry,
     /// Promotions and demotions.
     Roles,
     /// The cluster object.
@@ -180,6 +183,7 @@ pub enum ControlReason {
         node: NodeId,
         step: ReplacementStep,
     },
+    EntryMoved(Option<NodeId>),
     VolumeJobEnded(Box<StoredJob>),
     /// The result is the time at which the new certificate expires.
     OrderEnded {

@@ -18,6 +18,7 @@ use model::time::{Monotonic, Timestamp};
 
 use super::certificates::{CertificateControl, OrderStep};
 use super::cluster::decide_cluster;
+use super::entry::EntryControl;
 use super::node_age::NodeAgeControl;
 use super::nodes::NodeControl;
 use super::notifications::NotificationControl;
@@ -47,6 +48,7 @@ pub struct ControlMachine {
     pass: Option<ControlPass>,
     writing: Option<PendingDecision>,
     nodes: NodeControl,
+    entry: EntryControl,
     roles: RoleControl,
     is_cluster_dirty: bool,
     planner: Planner,
@@ -86,6 +88,7 @@ impl ControlMachine {
             pass: None,
             writing: None,
             nodes: NodeControl::new(settings.me.node, now),
+            entry: EntryControl::default(),
             roles: RoleControl::default(),
             is_cluster_dirty: false,
             planner: Planner::new(tables),
@@ -146,6 +149,7 @@ impl ControlMachine {
         let has_failed = topic == ControlTopic::Nodes && !view.has_majority;
         let decision = match topic {
             ControlTopic::Nodes => self.nodes.decide(&tables, view),
+            ControlTopic::Entry => self.entry.decide(&tables, view, self.settings.me.node),
             ControlTopic::Roles => self.roles.decide(&tables, view, self.settings.me),
             ControlTopic::Cluster => {
                 self.is_cluster_dirty = false;
@@ -181,7 +185,8 @@ impl ControlMachine {
                 self.planner.proposal_failed(changes);
             }
             // These topics have their own pauses, so that their failures do not delay the next pass.
-            ControlTopic::Scaling
+            ControlTopic::Entry
+            | ControlTopic::Scaling
             | ControlTopic::Rollouts
             | ControlTopic::NodeAge
             | ControlTopic::Notifications => {}
@@ -222,7 +227,7 @@ impl ControlMachine {
                 ControlEvent::Gossip(GossipUpdate::Missed) => self.check_all_but_services(store),
                 ControlEvent::Traffic { node, responds } => self.nodes.record_traffic(node, responds),
                 ControlEvent::RoleStepEnded { succeeded } => self.roles.step_ended(succeeded, now),
-                ControlEvent::Effect(event) => self.handle_effect_event(event),
+                ControlEvent::Effect(event) => self.handle_effect_event(event, now),
             }
         }
         if now >= self.next_full_pass {
@@ -238,6 +243,7 @@ impl ControlMachine {
     fn due_at(&self, topic: ControlTopic, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
         let at = match topic {
             ControlTopic::Nodes => self.nodes.wake.next_at(now),
+            ControlTopic::Entry => self.entry.next_at(),
             ControlTopic::Roles => self.roles.next_at(),
             ControlTopic::Cluster => self.is_cluster_dirty.then_some(now),
             ControlTopic::Services if !self.unwritten_reports.is_empty() => Some(now),
@@ -260,7 +266,8 @@ impl ControlMachine {
             ControlTopic::Cluster => self.is_cluster_dirty |= has_failed,
             ControlTopic::Services if !has_failed => self.written_reports.append(&mut self.unwritten_reports),
             ControlTopic::Services | ControlTopic::Roles => {}
-            ControlTopic::Scaling
+            ControlTopic::Entry
+            | ControlTopic::Scaling
             | ControlTopic::Rollouts
             | ControlTopic::VolumeJobs
             | ControlTopic::Certificates
@@ -286,7 +293,7 @@ impl ControlMachine {
         }
     }
 
-    fn handle_effect_event(&mut self, event: EffectEvent) {
+    fn handle_effect_event(&mut self, event: EffectEvent, now: Monotonic) {
         match event {
             EffectEvent::ProblemsObserved { problems, notices } => {
                 self.notifications.observed(problems, notices)
@@ -298,6 +305,7 @@ impl ControlMachine {
             EffectEvent::GateQueried { service, results } => self.rollouts.query_ended(service, results),
             EffectEvent::PathChecked { check, is_good } => self.rollouts.path_checked(check, is_good),
             EffectEvent::ReplaceProgramEnded(result) => self.node_age.program_ended(result),
+            EffectEvent::EntryProgramEnded(result) => self.entry.program_ended(result, now),
             EffectEvent::JobStep { id, step } => self.volume_jobs.step_reported(id, step),
             EffectEvent::ChallengeOffered { domain, challenge } => {
                 self.certificates.step_reported(domain, OrderStep::Challenge(challenge))
@@ -371,9 +379,11 @@ impl ControlMachine {
             let (before, after) = (before.as_deref(), after.as_deref());
             self.nodes.record_change(before, after);
             self.roles.record_change(before, after);
+            self.entry.check();
             self.is_cluster_dirty = true;
         } else if let AppliedChange::Cluster { before, after } = change {
             self.is_cluster_dirty = true;
+            self.entry.check();
             self.node_age.check(after.as_deref());
             if after.as_ref().is_some_and(|cluster| cluster.node_replacement.is_some()) {
                 self.roles.check(); // the leader may have to step down
@@ -389,6 +399,7 @@ impl ControlMachine {
         store.snapshot().nodes.iter().for_each(|node| self.nodes.wake.node(node.id));
         self.roles.check();
         self.is_cluster_dirty = true;
+        self.entry.check();
         self.scaling.check();
         self.rollouts.check();
         self.volume_jobs.check();

@@ -25,6 +25,7 @@ pub fn log(reason: ControlReason) {
         ControlReason::NodeReplacement { node, step } => {
             info!(node.id = %node, ?step, "node replacement decided")
         }
+        ControlReason::EntryMoved(node) => info!(node.id = ?node, "entry node selected"),
         ControlReason::VolumeJobEnded(stored) => log_volume_job(&stored),
         ControlReason::OrderEnded { domain, result } => match result {
             Ok(expires_at) => info!(domain, %expires_at, "stored a certificate"),

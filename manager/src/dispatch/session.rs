@@ -569,6 +569,7 @@ fn membership(tables: &Tables, node: NodeId) -> Option<ClusterMembership> {
         issuer_public_key: issuer.map(|pem| public_key(pem)).unwrap_or_default(),
         access: node.spec.labels.policy().access,
         level: tables.level(),
+        entry: tables.cluster().map(|cluster| cluster.entry.assignment()).unwrap_or_default(),
     })
 }
 

@@ -35,6 +35,8 @@ const EVENTS_MAX: usize = 64;
 const REQUESTS_MAX: usize = 32;
 /// Maximum time of the program that replaces a node. It is then killed, and counts as failed.
 const REPLACE_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+/// The same for the entry program.
+const ENTRY_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The effects of one term.
 pub struct EffectRunner {
@@ -163,6 +165,13 @@ impl EffectRunner {
                     let arguments = [&*id, &replacement.name, &replacement.address, &role];
                     let result = admin_program::run(&program, &arguments, REPLACE_TIME_MAX).await;
                     steps.report(EffectEvent::ReplaceProgramEnded(result)).await;
+                });
+            }
+            ControlEffect::PublishEntry { program, targets } => {
+                self.spawn(|steps| async move {
+                    let arguments: Vec<&str> = targets.iter().map(String::as_str).collect();
+                    let result = admin_program::run(&program, &arguments, ENTRY_TIME_MAX).await;
+                    steps.report(EffectEvent::EntryProgramEnded(result)).await;
                 });
             }
             ControlEffect::ContinueOrder(domain) => {

@@ -112,6 +112,13 @@ const FEATURES: &[SearchFeature] = &[
         ],
     },
     SearchFeature { setup: "", actions: &["drain NODE; PAUSE; ACTION; {|ACTION}; {activate|activate|}"] },
+    SearchFeature {
+        setup: "entry",
+        actions: &[
+            "drain @entry; PAUSE; {|ACTION}; activate",
+            "note; fault {crash|kill-daemon|cut|cut|slow} @entry; wait {1s|10s|25s}; {|ACTION}; heal",
+        ],
+    },
     SearchFeature { setup: "", actions: &["note; replace-oldest; {||check}"] },
     SearchFeature {
         setup: "",

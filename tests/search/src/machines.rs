@@ -1,7 +1,7 @@
 //! What users and faults can do with machines. Simulated and real machines implement the same trait.
 
 use std::io::{self, Read, Write};
-use std::net::{IpAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -12,6 +12,8 @@ use crate::program::{Rows, RunningProgram};
 pub const NODES: usize = 4;
 /// Time between two requests of the clients.
 pub const MOMENT: Duration = Duration::from_millis(250);
+/// An unused address in the subnet of the machines.
+pub const ENTRY_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 200);
 /// Size of a jump of a clock.
 pub const CLOCK_JUMP: Duration = Duration::from_secs(300);
 
@@ -70,6 +72,8 @@ pub trait SearchMachines {
 
     /// Writes a row to a database. If it acknowledges the row, returns all of its rows.
     fn add_row(&mut self, database: &RunningProgram, row: u64) -> Option<Rows>;
+
+    fn has_entry_address(&self, node: usize) -> bool;
 
     fn connect(&self, node: usize, port: u16) -> io::Result<TcpStream>;
 }

@@ -141,6 +141,7 @@ impl ScenarioRun {
             self.next_look_at = now + LOOK_PERIOD;
             self.look_at_programs()?;
             self.write_rows()?;
+            self.look_at_entry()?;
         }
         Ok(self.send_requests()?)
     }
@@ -158,6 +159,19 @@ impl ScenarioRun {
         }
         self.checks.programs_seen();
         Ok(())
+    }
+
+    fn look_at_entry(&mut self) -> Result<(), Violation> {
+        let has_address =
+            |node: &usize| self.checks.entry.is_configured && self.machines.has_entry_address(*node);
+        let nodes: Vec<usize> = (0..NODES).filter(has_address).collect();
+        if nodes != self.checks.entry.nodes {
+            self.log(format_args!(
+                "  entry address on {:?}",
+                Vec::from_iter(nodes.iter().copied().map(hostname))
+            ));
+        }
+        self.checks.entry.seen(&self.checks.facts, nodes)
     }
 
     fn write_rows(&mut self) -> Result<(), Violation> {

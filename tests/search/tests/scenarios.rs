@@ -67,6 +67,11 @@ fn cancelled_task_leaves_no_record_of_data() {
 }
 
 #[test]
+fn one_node_keeps_the_entry_address() {
+    passes("entry-address", &[]);
+}
+
+#[test]
 fn counterexample_is_found_and_reduced() {
     let Some((has_passed, output)) = search("two-writers", &[]) else { return };
     let reduced =

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use model::object::Cidr;
+use model::object::cidr::to_number;
 use model::object::id::SHORT_ID_LENGTH;
 use nix::sys::socket::SockaddrStorage;
 
@@ -17,23 +19,31 @@ pub fn is_interface_of_node(name: &str) -> bool {
     name.strip_prefix(INTERFACE_PREFIX).is_some_and(is_id)
 }
 
+/// Returns `true` if `name` is a bridge that the engine has created.
+pub fn is_container_bridge(name: &str) -> bool {
+    name == "docker0" || name.starts_with("br-") || is_interface_of_node(name)
+}
+
 /// Returns `true` if the address can belong to a container at a bridge of the engine, or if this is unknown.
 pub fn is_container_address(address: IpAddr) -> bool {
-    let (address, Ok(interfaces)) = (address.to_canonical(), nix::ifaddrs::getifaddrs()) else { return true };
-    let ip = |address: &SockaddrStorage| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
+    let (address, Some(mut own)) = (address.to_canonical(), own_addresses()) else { return true };
+    own.any(|(own, bridge)| address != own && bridge.is_some_and(|subnet| subnet.contains(address)))
+}
+
+/// Returns the addresses of this machine and of its containers, or `None` if they are unknown.
+pub fn local_ranges() -> Option<Vec<Cidr>> {
+    let single = |address: IpAddr| Cidr::around(address, if address.is_ipv4() { 32 } else { 128 });
+    Some(own_addresses()?.filter_map(|(address, bridge)| bridge.or(single(address))).collect())
+}
+
+/// Returns each address of this machine, with its subnet if it belongs to a bridge of the engine.
+fn own_addresses() -> Option<impl Iterator<Item = (IpAddr, Option<Cidr>)>> {
+    let ip = |address: SockaddrStorage| match (address.as_sockaddr_in(), address.as_sockaddr_in6()) {
         (Some(address), _) => Some(IpAddr::V4(address.ip())),
         (_, address) => address.map(|address| IpAddr::V6(address.ip())),
     };
-    let is_bridge = |name: &str| name == "docker0" || name.starts_with("br-") || is_interface_of_node(name);
-    interfaces.filter(|interface| is_bridge(&interface.interface_name)).any(|bridge| {
-        match (address, bridge.address.as_ref().and_then(ip), bridge.netmask.as_ref().and_then(ip)) {
-            (IpAddr::V4(other), Some(IpAddr::V4(own)), Some(IpAddr::V4(mask))) => {
-                other != own && other & mask == own & mask
-            }
-            (IpAddr::V6(other), Some(IpAddr::V6(own)), Some(IpAddr::V6(mask))) => {
-                other != own && other & mask == own & mask
-            }
-            _ => false,
-        }
-    })
+    Some(nix::ifaddrs::getifaddrs().ok()?.filter_map(move |found| {
+        let (address, length) = (ip(found.address?)?, to_number(ip(found.netmask?)?).count_ones() as u8);
+        Some((address, Cidr::around(address, length).filter(|_| is_container_bridge(&found.interface_name))))
+    }))
 }

@@ -131,6 +131,10 @@ impl NodeLinks {
         self.lock().nodes.get(&node).is_some_and(|known| known.is_alive)
     }
 
+    pub fn has_node_at(&self, address: std::net::IpAddr) -> bool {
+        self.lock().nodes.values().any(|known| known.addr.ip() == address)
+    }
+
     pub fn permits(&self, node: NodeId) -> bool {
         self.lock().access.permits(node)
     }

@@ -3,7 +3,7 @@
 //!
 //! Labels of the service enable both: `swarm.proxy-protocol=v1` or `v2`, and `swarm.accept-proxy=true`, for all its
 //! published TCP ports. A label with a port, such as `swarm.proxy-protocol.443=v2`, applies to this port of the tasks
-//! only.
+//! only. Routes accept the header from the trusted proxies of the cluster.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,12 +11,15 @@ use std::time::Duration;
 
 use model::policy::connections::ProxyProtocol;
 use tokio::io::{AsyncRead, AsyncReadExt};
-use tokio::time::timeout;
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
 /// Maximum size of the PROXY protocol header that a load balancer sends at the start of a connection.
 const MESH_PROXY_BYTES_MAX: usize = 4 << 10;
 /// How long a connection waits for the PROXY protocol header of a load balancer.
 const MESH_PROXY_WAIT: Duration = Duration::from_secs(5);
+/// Pause before an incomplete header is checked again. Senders must write a header at once, so this is rare.
+const INCOMPLETE_PAUSE: Duration = Duration::from_millis(20);
 
 const SIGNATURE_1: &[u8] = b"PROXY ";
 /// First bytes of a PROXY protocol header of version 2. No other protocol begins with these bytes.
@@ -104,16 +107,38 @@ pub async fn read(
     timeout(MESH_PROXY_WAIT, reading).await.map_err(late)?
 }
 
+/// Reads the header if the connection begins with one, and returns the client's address. Reads no other data. The caller
+/// limits the time.
+pub async fn read_if_present(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
+    let mut buffer = [0; MESH_PROXY_BYTES_MAX];
+    loop {
+        let count = stream.peek(&mut buffer).await?;
+        let bytes = &buffer[..count];
+        if count == 0 || !begins(bytes, SIGNATURE_1) && !begins(bytes, SIGNATURE_2) {
+            return Ok(None);
+        }
+        if let Some(ProxyHeader { client, length }) = parse(bytes).map_err(wrong)? {
+            stream.read_exact(&mut buffer[..length]).await?;
+            return Ok(client);
+        }
+        sleep(INCOMPLETE_PAUSE).await;
+    }
+}
+
+/// Also returns `true` if the bytes end within the signature.
+fn begins(bytes: &[u8], signature: &[u8]) -> bool {
+    bytes.iter().zip(signature).all(|(byte, expected)| byte == expected)
+}
+
 fn wrong(reason: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("invalid PROXY protocol header: {reason}"))
 }
 
 /// Parses the beginning of a connection. Returns `None` if the header is incomplete.
 fn parse(bytes: &[u8]) -> Result<Option<ProxyHeader>, &'static str> {
-    let begins = |start: &[u8]| bytes.iter().zip(start).all(|(byte, expected)| byte == expected);
     match bytes {
-        _ if begins(SIGNATURE_1) => parse_1(bytes),
-        _ if begins(SIGNATURE_2) => parse_2(bytes),
+        _ if begins(bytes, SIGNATURE_1) => parse_1(bytes),
+        _ if begins(bytes, SIGNATURE_2) => parse_2(bytes),
         _ => Err("unknown signature"),
     }
 }

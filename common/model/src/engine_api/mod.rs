@@ -10,6 +10,7 @@ pub mod container;
 pub mod convert;
 pub mod disk;
 mod document;
+pub mod entry;
 mod error;
 pub mod event;
 pub mod exec;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backup_target::BackupTarget;
 use super::client::Clients;
+use super::entry::ClusterEntry;
 use super::http::HttpState;
 use super::node_replacement::NodeReplacement;
 use super::registry::RegistryLogin;
@@ -60,6 +61,8 @@ pub struct Cluster {
     /// Raft ID of the manager that has last returned the cluster to an earlier state, or 0 if this has never happened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_by: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub entry: ClusterEntry,
 }
 
 impl Cluster {
@@ -87,6 +90,7 @@ impl Cluster {
             volume_owners: VolumeOwners::new(),
             node_replacement: None,
             restored_by: 0,
+            entry: ClusterEntry::default(),
         }
     }
 }

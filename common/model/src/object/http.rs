@@ -22,7 +22,7 @@ pub struct HttpState {
 pub struct HttpSettings {
     pub http_port: u16,
     pub https_port: u16,
-    /// Senders whose `X-Forwarded-*` headers are believed.
+    /// Senders whose `X-Forwarded-*` headers and PROXY protocol headers are believed.
     pub trusted_proxies: Vec<Cidr>,
     pub traefik_labels: bool,
     /// `None` until an admin has accepted the terms of a certificate authority.

@@ -10,6 +10,7 @@ pub mod client;
 pub mod cluster;
 pub mod container;
 pub mod data_stamp;
+pub mod entry;
 pub mod group;
 pub mod http;
 pub mod id;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::data_stamp::DataInventory;
+use super::entry::EntryReport;
 use super::image::ImageDigest;
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
@@ -225,6 +226,8 @@ pub struct NodeDescription {
     /// Raft ID under which this manager has lost data that it had acknowledged. The manager needs a new Raft ID to vote
     /// again.
     pub reverted_raft_id: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub entry: EntryReport,
 }
 
 /// Something that does not work on a node.

@@ -1,10 +1,12 @@
 //! The labels of nodes, networks and the cluster. All of them give access to something, so only admins change them.
 
 use super::table::{Label, LabelReader, LabelledObject, not_blank, set};
+use crate::object::node::is_safe_in_shell;
 use crate::object::words::words;
 use crate::object::{AccessRole, FeatureLevel};
 
 pub const ACCESS_LABEL: &str = "swarm.access";
+pub const ENTRY_TARGET_LABEL: &str = "swarm.entry.target";
 pub const OPERATORS_LABEL: &str = "swarm.operators";
 pub const PROMETHEUS_LABEL: &str = "swarm.prometheus";
 
@@ -17,6 +19,18 @@ pub(super) const LABELS: &[Label] = &[
         values: "viewer, operator or admin",
         help: "gives the users of the node's local socket this role in the cluster",
         read: LabelReader::Whole(|policy, text| set(&mut policy.access, text.parse().ok())),
+    },
+    Label {
+        name: ENTRY_TARGET_LABEL,
+        objects: &[LabelledObject::Node],
+        role: AccessRole::Admin,
+        level: FeatureLevel::FIRST,
+        values: "an address or an ID, such as 203.0.113.7",
+        help: "names the node in the arguments of the entry program",
+        read: LabelReader::Whole(|policy, text| {
+            let is_valid = is_safe_in_shell(&text.replace(':', "."));
+            set(&mut policy.entry_target, is_valid.then(|| text.into()))
+        }),
     },
     Label {
         name: OPERATORS_LABEL,

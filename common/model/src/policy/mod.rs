@@ -68,6 +68,7 @@ pub struct Policy {
     pub node_age: node_age::NodeAgeLabels,
     /// The role of the users of a node's local socket.
     pub access: Option<AccessRole>,
+    pub entry_target: Option<String>,
     pub operators: Option<access::OperatorAccess>,
     /// URL of the server for PromQL queries.
     pub prometheus: Option<String>,

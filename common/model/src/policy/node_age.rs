@@ -30,10 +30,7 @@ pub(super) const LABELS: &[Label] = &[
         level: FeatureLevel::FIRST,
         values: "the absolute path of a program on the managers",
         help: "selects the program that replaces or reinstalls a node that has reached the maximum age",
-        read: LabelReader::Whole(|policy, text| {
-            let is_path = text.starts_with('/') && !text.contains(char::is_control);
-            set(&mut policy.node_age.program, is_path.then(|| text.into()))
-        }),
+        read: LabelReader::Whole(|policy, text| set(&mut policy.node_age.program, program_path(text))),
     },
 ];
 
@@ -43,4 +40,9 @@ pub struct NodeAgeLabels {
     pub max: Option<Duration>,
     /// Without a program, old nodes are only reported.
     pub program: Option<String>,
+}
+
+/// Returns the path of a program that the leader runs, or `None` if it is invalid.
+pub fn program_path(text: &str) -> Option<String> {
+    (text.starts_with('/') && !text.contains(char::is_control)).then(|| text.into())
 }

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::codec::is_default;
 use crate::object::http::DomainChallenge;
 use crate::object::sensitive::Sensitive;
-use crate::object::{Cidr, ServiceId};
+use crate::object::{Cidr, NodeId, ServiceId};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpTable {
@@ -23,6 +24,9 @@ pub struct HttpTable {
     pub certificates: BTreeMap<String, Sensitive>,
     /// The domains that get their certificates from an ACME server, with the challenge that is in progress.
     pub challenges: BTreeMap<String, Option<DomainChallenge>>,
+    /// The nodes whose health path fails, so that load balancers avoid them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub drained: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::assignment::{AssignmentUpdate, TaskReport};
+use super::codec::is_default;
 use super::join::KnownManager;
 use super::load::LoadReport;
 use crate::identity::ValueEncryptionKey;
+use crate::object::entry::EntryAssignment;
 use crate::object::sensitive::SensitiveBytes;
 use crate::object::{AccessRole, FeatureLevel, LivenessPreset, NodeDescription, NodeRole, ServiceId};
 
@@ -101,4 +103,6 @@ pub struct ClusterMembership {
     pub access: Option<AccessRole>,
     /// Feature level of the cluster.
     pub level: FeatureLevel,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub entry: EntryAssignment,
 }

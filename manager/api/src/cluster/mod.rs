@@ -5,6 +5,7 @@ mod backup_blobs;
 pub(crate) mod client_certs;
 pub(crate) mod disks;
 pub(crate) mod domains;
+pub(crate) mod entry;
 pub(crate) mod load;
 pub(crate) mod membership;
 pub(crate) mod nodes;

@@ -90,6 +90,7 @@ fn samples() -> Vec<(&'static str, Value, AccessRole)> {
         ("POST swarm/x/notifications",             json!({"URL": "https://ntfy.sh/new"}),              Admin),
         ("DELETE swarm/x/notifications/json",      none.clone(),                                       Admin),
         ("POST swarm/x/http",                      json!({"HttpPort": 8000}),                          Admin),
+        ("POST swarm/x/entry",                     json!({"Addresses": "192.0.2.9"}),                  Admin),
         ("POST swarm/x/rotate-data-keys",          none.clone(),                                       Admin),
         ("POST swarm/x/client-certs",              certificate,                                        Admin),
         ("DELETE swarm/x/client-certs/alice",      none,                                               Admin),

@@ -246,7 +246,8 @@ fn unchanged_message(node: &Node) -> &'static str {
 pub const LEFT: &str = "node left the swarm";
 const STOPPED: &str = "node was stopped and did not return";
 const STOPPING: &str = "node was stopped, waiting for it to return";
-const NO_DAEMON: &str = "daemon does not respond, but its tasks are reachable";
+/// Message of a node that still forwards connections.
+pub const NO_DAEMON: &str = "daemon does not respond, but its tasks are reachable";
 const SILENT: &str = "heartbeat failure";
 const NO_SESSION: &str = "no session with a manager";
 const SESSION_LOST: &str = "session lost, but other nodes can reach the node";

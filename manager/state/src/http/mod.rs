@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use model::object::http::HttpSettings;
 use model::object::ports::{PortProtocol, PublishMode};
-use model::object::{Service, ServiceId};
+use model::object::{Node, NodeAvailability, Service, ServiceId};
 use model::wire::http::HttpRoute;
 
 pub use self::claims::{DomainClaims, secret_names};
@@ -88,8 +88,10 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
             before.iter().chain(after).any(matters)
         }
         AppliedChange::Payload { .. } | AppliedChange::ManagedCertificate { .. } => true,
-        AppliedChange::Node { .. }
-        | AppliedChange::Task { .. }
+        AppliedChange::Node { before, after } => {
+            before.as_deref().is_some_and(is_drained) != after.as_deref().is_some_and(is_drained)
+        }
+        AppliedChange::Task { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }
         | AppliedChange::Attachment { .. }
@@ -122,6 +124,10 @@ fn publishes(service: &Service, number: u16) -> bool {
     let requested = service.spec().endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let mut ports = requested.chain(service.ports.iter().filter(|port| port.mode == PublishMode::Ingress));
     !service.removed && ports.any(|port| (port.protocol, port.published) == (PortProtocol::Tcp, number))
+}
+
+fn is_drained(node: &Node) -> bool {
+    node.spec.availability == NodeAvailability::Drain
 }
 
 fn settings(tables: &Tables) -> HttpSettings {

@@ -19,7 +19,7 @@ use model::wire::http::{HttpTable, RouteSchemes};
 use zeroize::Zeroizing;
 
 use super::claims::{DomainClaims, candidates};
-use super::{RequestedRoute, orders, publisher, settings};
+use super::{RequestedRoute, is_drained, orders, publisher, settings};
 use crate::store::Tables;
 
 /// Maximum size of the options of all routes, and of all certificates from secrets. With the ordered certificates, the
@@ -53,6 +53,7 @@ pub fn table(tables: &Tables) -> HttpTable {
         http_port: Some(state.settings.http_port).filter(is_free),
         https_port: Some(state.settings.https_port).filter(|port| is_free(port) && !certificates.is_empty()),
         trusted_proxies: state.settings.trusted_proxies.clone(),
+        drained: tables.nodes.iter().filter(|node| is_drained(node)).map(|node| node.id).collect(),
         challenges: claims
             .managed_domains()
             .into_iter()

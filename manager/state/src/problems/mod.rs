@@ -2,7 +2,7 @@
 //! This folder is pure.
 //!
 //! - `cluster`: quorum, managers, versions and certificates. `nodes`: nodes that are down or nearly full.
-//! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has.
+//! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has. `entry`: faults of the entry addresses and of their program.
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
@@ -24,6 +24,7 @@ mod cluster;
 mod copies;
 mod data;
 mod domains;
+mod entry;
 mod faults;
 mod images;
 mod jobs;
@@ -76,6 +77,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         nodes::problems,
         node_age::problems,
         images::single_copies,
+        entry::problems,
         services::problems,
         listeners::problems,
         data::failed_standby_copies,

@@ -4,10 +4,12 @@
 //! or to learn that an update has ended, and how many replicas a rollback or automatic scaling has selected.
 //!
 //! `changes`: G1. `data`: G2 to G4. `sharing`: G5. `requests`: G6. `rollbacks`: G7. Here: G8. `jobs`: G11. `doctor`: G12.
+//! `entry`: G14.
 
 mod changes;
 mod data;
 mod doctor;
+mod entry;
 mod facts;
 mod jobs;
 mod requests;
@@ -55,6 +57,7 @@ pub struct GuaranteeChecks {
     pub facts: RunFacts,
     pub changes: changes::AcknowledgedChanges,
     pub data: data::WrittenData,
+    pub entry: entry::EntryHolders,
     pub requests: requests::RequestHistory,
     pub rollbacks: rollbacks::DeployedRevisions,
     jobs: jobs::JobStarts,
@@ -93,6 +96,7 @@ impl GuaranteeChecks {
     pub fn compare(&self, report: &ClusterReport, disks: &[Rows]) -> Result<(), Violation> {
         self.changes.check(&self.facts, report)?;
         doctor::check(self, report, disks)?;
+        self.entry.check(&self.facts, report.has_problems)?;
         // The programs of a faulty machine can be outdated.
         if self.facts.faults.is_empty() {
             self.data.check_replicas(&self.facts, report)?;

@@ -22,8 +22,8 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::machines::{
-    CLOCK_JUMP, MOMENT, MachineFault, MachineLayout, NODES, SearchMachines, hostname, read_response,
-    send_request,
+    CLOCK_JUMP, ENTRY_ADDRESS, MOMENT, MachineFault, MachineLayout, NODES, SearchMachines, hostname,
+    read_response, send_request,
 };
 use crate::program::{Rows, RunningProgram, items, parse_rows, text};
 
@@ -208,6 +208,15 @@ impl SearchMachines for RealMachines {
             tokio::time::timeout(ROW_TIME_MAX, node.engine.docker().run_successfully(&arguments)).await
         };
         Some(parse_rows(&self.runtime.block_on(adding).ok()?.ok()?))
+    }
+
+    fn has_entry_address(&self, node: usize) -> bool {
+        let listed = self
+            .hosts
+            .command(node, "ip")
+            .args(["address", "show", "to", &ENTRY_ADDRESS.to_string()])
+            .output();
+        listed.is_ok_and(|listed| !listed.stdout.is_empty())
     }
 
     fn connect(&self, node: usize, port: u16) -> io::Result<TcpStream> {

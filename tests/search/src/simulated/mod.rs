@@ -1,6 +1,6 @@
 //! Machines in one process and in virtual time. Only the engines and the programs in their containers are models.
 //!
-//! - `process`: virtual time. `kernel`: files of Linux. `node`: the processes of one machine.
+//! - `process`: virtual time. `kernel`: files of Linux. `node`: the processes of one machine. `subnet`: the entry address.
 //! - `engine`: containers, volumes and images. `engine_api`: their HTTP API. `programs`: what containers do.
 //!
 //! The daemons use real sockets, files, threads and random IDs. Two runs of a scenario can therefore differ in details.
@@ -11,6 +11,7 @@ pub mod kernel;
 mod node;
 mod process;
 mod programs;
+mod subnet;
 
 use std::io;
 use std::net::TcpStream;
@@ -58,8 +59,10 @@ impl SimulatedMachines {
         record_panics();
         common::open_files::raise_limit()?;
         let kernel = Arc::new(SimulatedKernel::new()?);
-        let nodes =
-            (0..NODES).map(|index| VirtualNode::new(index, kernel.clone())).collect::<Result<_, _>>()?;
+        let subnet = Arc::default();
+        let nodes = (0..NODES)
+            .map(|index| VirtualNode::new(index, kernel.clone(), Arc::clone(&subnet)))
+            .collect::<Result<_, _>>()?;
         let mut machines = Self { nodes, models: VirtualProcess::start(async {}), kernel };
         std::fs::create_dir(machines.project())?;
         for node in 0..NODES {
@@ -139,7 +142,10 @@ impl SearchMachines for SimulatedMachines {
         match fault {
             MachineFault::Crash => self.nodes[node].crash(),
             MachineFault::KillDaemon => self.nodes[node].daemon = None,
-            MachineFault::Cut => self.change_network(node, "cut")?,
+            MachineFault::Cut => {
+                self.nodes[node].interface.subnet().cut.insert(node);
+                self.change_network(node, "cut")?;
+            }
             MachineFault::KillEngine => self.nodes[node].engine.lock().api.cancel(),
             MachineFault::Slow => self.nodes[node].is_slow = true,
             MachineFault::ClockAhead => self.set_clock(node, 1),
@@ -155,7 +161,10 @@ impl SearchMachines for SimulatedMachines {
                 self.start_daemon(node)?;
             }
             MachineFault::KillDaemon => self.start_daemon(node)?,
-            MachineFault::Cut => self.change_network(node, "heal")?,
+            MachineFault::Cut => {
+                self.change_network(node, "heal")?;
+                self.nodes[node].interface.subnet().cut.remove(&node);
+            }
             MachineFault::KillEngine => self.start_engine(node)?,
             MachineFault::Slow => self.nodes[node].is_slow = false,
             MachineFault::ClockAhead | MachineFault::ClockBehind => self.set_clock(node, 0),
@@ -179,6 +188,10 @@ impl SearchMachines for SimulatedMachines {
     fn add_row(&mut self, database: &RunningProgram, row: u64) -> Option<Rows> {
         let engine = self.nodes[database.node].engine.lock();
         programs::add_row(engine.find(&database.id).ok()?, row)
+    }
+
+    fn has_entry_address(&self, node: usize) -> bool {
+        self.nodes[node].interface.has_entry_address()
     }
 
     fn connect(&self, node: usize, port: u16) -> io::Result<TcpStream> {

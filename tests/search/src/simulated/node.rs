@@ -16,6 +16,7 @@ use traffic::TrafficSettings;
 use super::engine::{ModelEngine, SharedEngine};
 use super::kernel::{ROOT, SimulatedKernel};
 use super::process::{VirtualClock, VirtualProcess, uptime};
+use super::subnet::{ModelInterface, ModelSubnet};
 use crate::machines::{MachineLayout, hostname};
 
 pub struct VirtualNode {
@@ -23,6 +24,7 @@ pub struct VirtualNode {
     pub clock: Arc<VirtualClock>,
     pub daemon: Option<VirtualProcess>,
     pub traffic: Option<VirtualProcess>,
+    pub interface: ModelInterface,
     pub is_slow: bool,
     index: usize,
     folder: PathBuf,
@@ -39,7 +41,11 @@ struct DaemonLine {
 }
 
 impl VirtualNode {
-    pub fn new(index: usize, kernel: Arc<SimulatedKernel>) -> anyhow::Result<Self> {
+    pub fn new(
+        index: usize,
+        kernel: Arc<SimulatedKernel>,
+        subnet: Arc<Mutex<ModelSubnet>>,
+    ) -> anyhow::Result<Self> {
         let folder = Path::new(ROOT).join(hostname(index));
         std::fs::create_dir_all(folder.join("volumes"))?;
         Ok(Self {
@@ -47,6 +53,7 @@ impl VirtualNode {
             clock: Arc::default(),
             daemon: None,
             traffic: None,
+            interface: ModelInterface { node: index, subnet },
             is_slow: false,
             index,
             folder,
@@ -78,7 +85,12 @@ impl VirtualNode {
             *request.lock().expect("no holder panics") = Some((node, socket));
             Ok(None)
         };
-        let daemon = daemon::simulate(args, self.clock.clone(), Arc::new(start_traffic));
+        let daemon = daemon::simulate(
+            args,
+            self.clock.clone(),
+            Arc::new(start_traffic),
+            Arc::new(self.interface.clone()),
+        );
         self.daemon = Some(VirtualProcess::start(async { daemon.await.expect("the daemon runs") }));
         Ok(())
     }
@@ -86,6 +98,7 @@ impl VirtualNode {
     pub fn crash(&mut self) {
         self.daemon = None;
         self.traffic = None;
+        self.interface.subnet().holders.remove(&self.index);
         let mut engine = self.engine.lock();
         engine.api.cancel();
         engine.kill_all();

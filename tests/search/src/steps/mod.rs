@@ -1,7 +1,8 @@
 //! Carries out the steps of a scenario, and tells the checks what users have requested.
 //!
 //! - Here: steps about the stack, and `check`. `data`: volumes. `nodes`: the cluster and its faults. `attacks`: operators.
-//! - A node is `n1` to `n4`, or `@db` for the node of the newest task of a service. `n4` stands in for absent nodes.
+//! - A node is `n1` to `n4`, or `@db` for the node of the newest task of a service. `@entry` has the entry address.
+//!   `n4` stands in for absent nodes.
 //! - After the word `operator`, an operator runs the command instead of an admin.
 //! - A step that is impossible at the moment does nothing, so that any part of a scenario is a scenario, too.
 
@@ -70,6 +71,7 @@ impl ScenarioRun {
             ["prune", node] => self.prune(self.node(node)?),
             ["replace-disk", node] => self.replace_disk(self.node(node)?),
             ["drain", node] => self.drain(user, self.node(node)?),
+            ["entry"] => self.set_entry_address(user),
             ["activate"] => self.activate(user),
             ["fault", fault, node] => self.begin_fault(
                 self.node(node)?,
@@ -88,6 +90,7 @@ impl ScenarioRun {
 
     fn node(&self, word: &str) -> anyhow::Result<usize> {
         let node = match word.strip_prefix('@') {
+            Some("entry") => self.checks.entry.nodes.first().copied().unwrap_or_default(),
             Some(role) => self.newest.get(role).map_or(0, |program| program.node),
             None => (0..NODES).find(|node| hostname(*node) == word).context("unknown node")?,
         };

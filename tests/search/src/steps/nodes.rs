@@ -9,7 +9,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::OPERATOR_NODE;
 use crate::check::DataPermit;
-use crate::machines::{MOMENT, MachineFault, hostname, read_response, send_request};
+use crate::machines::{ENTRY_ADDRESS, MOMENT, MachineFault, hostname, read_response, send_request};
 use crate::run::ScenarioRun;
 
 /// How long an admin repeats a command that must succeed, and the pause between the attempts.
@@ -26,6 +26,11 @@ impl ScenarioRun {
         self.insist(0, &format!("init {}", self.address_options(0)))?;
         let others: Vec<usize> = self.checks.facts.healthy_nodes().skip(1).collect();
         others.into_iter().try_for_each(|node| self.join(node, 0))
+    }
+
+    pub(super) fn set_entry_address(&mut self, user: usize) -> anyhow::Result<()> {
+        self.checks.entry.is_configured = true;
+        self.insist(user, &format!("entry --address {ENTRY_ADDRESS}")).map(drop)
     }
 
     pub(super) fn drain(&mut self, user: usize, node: usize) -> anyhow::Result<()> {

@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use hyper::header::{self, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{HeaderMap, Method};
-use model::object::Cidr;
 use model::policy::http_syntax::is_domain;
 use percent_encoding::percent_decode_str;
 use zeroize::Zeroizing;
@@ -128,8 +127,12 @@ pub struct RequestOrigin {
     pub is_proxied: bool,
 }
 
-pub fn origin(headers: &HeaderMap, peer: IpAddr, is_tls: bool, proxies: &[Cidr]) -> RequestOrigin {
-    let is_trusted = |address: IpAddr| proxies.iter().any(|range| range.contains(address));
+pub fn origin(
+    headers: &HeaderMap,
+    peer: IpAddr,
+    is_tls: bool,
+    is_trusted: impl Fn(IpAddr) -> bool,
+) -> RequestOrigin {
     let mut origin = RequestOrigin { address: peer, is_https: is_tls, is_proxied: is_trusted(peer) };
     if origin.is_proxied {
         // Each proxy appends its client, so the entries before the last untrusted address can be forged.
@@ -243,8 +246,8 @@ pub fn fuzz(bytes: &[u8]) {
     assert!(target.plain_path.starts_with('/') && !target.plain_path.contains("/../"));
     let _ = (credentials(&head.headers), cookie(&head.headers, "a"), strip(head.uri.path(), "/a"));
     let peer = IpAddr::from([10, 0, 0, 1]);
-    origin(&head.headers, peer, false, Cidr::around(peer, 8).as_slice());
-    let direct = origin(&head.headers, peer, false, &[]);
+    origin(&head.headers, peer, false, |address| address.is_ipv4());
+    let direct = origin(&head.headers, peer, false, |_| false);
     forward_headers(&mut head.headers, &target, direct);
     assert!(head.headers.get_all("x-forwarded-for").iter().eq(["10.0.0.1"]));
     assert!(CONNECTION_HEADERS.iter().all(|name| !head.headers.contains_key(*name)));
@@ -299,7 +302,7 @@ mod tests {
         let lines = forged.map(|name| format!("\n{name}: forged")).concat();
         let mut head = parse_head(&format!("/\nHost: a\nX.Other: kept{lines}")).unwrap();
         let (target, origin) =
-            (target(&head).unwrap(), origin(&head.headers, [10, 0, 0, 1].into(), false, &[]));
+            (target(&head).unwrap(), origin(&head.headers, [10, 0, 0, 1].into(), false, |_| false));
         forward_headers(&mut head.headers, &target, origin);
         assert!(head.headers.values().all(|value| value != "forged"), "{:?}", head.headers);
         assert_eq!(head.headers["x.other"], "kept");
@@ -317,7 +320,9 @@ mod tests {
         ];
         for (peer, chain, client, is_https) in cases {
             let head = parse_head(&format!("/\nX-Forwarded-For: {chain}\nX-Forwarded-Proto: https")).unwrap();
-            let found = origin(&head.headers, peer.parse().unwrap(), false, &["10.0.0.0/8".parse().unwrap()]);
+            let found = origin(&head.headers, peer.parse().unwrap(), false, |address| {
+                address.to_string().starts_with("10.")
+            });
             assert_eq!((found.address.to_string().as_str(), found.is_https), (client, is_https), "{chain}");
         }
     }

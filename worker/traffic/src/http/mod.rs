@@ -8,7 +8,7 @@
 //! - `request`: one request. `head`: the rules for hosts, paths and headers. `password`, `apr1`: basic
 //!   authentication.
 //! - `task`: sends a request to a task, and repeats it if this is safe. `pool`: open connections to tasks.
-//! - `body`: limits of bodies. `quota`: limits of clients. `stats`: counts responses.
+//! - `body`: limits of bodies. `quota`: limits of clients. `proxies`: trusted load balancers. `stats`: counts responses.
 //!
 //! Not here: labels, owners of domains and certificate orders, which are the leader's work.
 
@@ -17,6 +17,7 @@ mod body;
 pub mod head;
 pub mod password;
 mod pool;
+mod proxies;
 mod quota;
 mod request;
 mod routes;
@@ -50,6 +51,7 @@ pub(super) struct HttpServer {
     /// Requests that wait for a challenge.
     challenges: ClientQuota,
     untrusted: OnceLock<Option<DomainTls>>,
+    local: proxies::LocalRanges,
 }
 
 impl HttpServer {
@@ -65,6 +67,7 @@ impl HttpServer {
             service_requests: PermitPool::new(usize::MAX, server::SERVICE_REQUESTS_MAX),
             challenges,
             untrusted,
+            local: Default::default(),
         }
     }
 

@@ -17,12 +17,15 @@ use tracing::info;
 use super::body::{self, HttpBody};
 use super::head::{self, RequestOrigin, RequestTarget};
 use super::password::PASSWORD_WAIT;
+use super::proxies::is_trusted;
 use super::routes::ServedRoute;
 use super::server::{HEAD_BYTES_MAX, HttpClientConnection, find_challenge};
 use super::task::{self, TaskRequest};
 use crate::forward::{ConnectionSide, forward_connection};
 
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+/// Load balancers check this path, with any domain or none.
+const HEALTH_PATH: &str = "/.well-known/swarm/health";
 /// Longer paths are truncated in the access log.
 const LOGGED_PATH_CHARS_MAX: usize = 500;
 
@@ -36,6 +39,12 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
     if head::size(&head) > HEAD_BYTES_MAX {
         return page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the headers are too large");
     }
+    if head.uri.path() == HEALTH_PATH {
+        return match inner.http.routes.borrow().table.drained.contains(&inner.node) {
+            true => page(StatusCode::SERVICE_UNAVAILABLE, "this node is drained"),
+            false => page(StatusCode::OK, "this node accepts requests"),
+        };
+    }
     let target = match head::target(&head) {
         Ok(target) => target,
         Err(reason) => return page(StatusCode::BAD_REQUEST, reason),
@@ -46,7 +55,8 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
         return Response::new(body::full(challenge.key_authorization));
     }
     let routes = inner.http.routes.borrow().clone();
-    let origin = head::origin(&head.headers, client.peer.ip(), client.is_tls, &routes.table.trusted_proxies);
+    let origin =
+        head::origin(&head.headers, client.peer.ip(), client.is_tls, |address| is_trusted(inner, address));
     let find = |is_https, path| routes.find(&target.domain, is_https, path);
     // A proxy in front of this node serves HTTPS at the usual port.
     let https_port = routes.table.https_port.filter(|_| !origin.is_proxied).unwrap_or(443);

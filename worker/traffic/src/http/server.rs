@@ -24,11 +24,12 @@ use transport::domain_tls::{DomainHandshake, DomainTls};
 use transport::tls::TlsIo;
 
 use super::body::{self, HttpBody};
+use super::proxies::is_trusted;
 use super::quota::ClientPermit;
 use super::request;
 use super::routes::RouteIndex;
-use crate::TrafficState;
 use crate::shares::SocketShare;
+use crate::{TrafficState, proxy};
 
 /// The connections of clients share their sockets like one service, because their routes are not known yet.
 const CLIENTS: ServiceId = ServiceId(0);
@@ -77,13 +78,15 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for StreamS
 
 pub(crate) async fn serve(
     inner: &Arc<TrafficState>,
-    stream: TcpStream,
-    peer: SocketAddr,
+    mut stream: TcpStream,
+    mut peer: SocketAddr,
     is_tls: bool,
 ) -> io::Result<()> {
-    let is_proxy =
-        inner.http.routes.borrow().table.trusted_proxies.iter().any(|range| range.contains(peer.ip()));
-    let load_max = if is_proxy { usize::MAX } else { CLIENT_LOAD_MAX };
+    if is_trusted(inner, peer.ip()) {
+        let _waiting = inner.shares.take(CLIENTS, peer.ip()).ok_or(io::ErrorKind::ConnectionRefused)?;
+        peer = timeout(HEAD_TIME_MAX, Box::pin(proxy::read_if_present(&mut stream))).await??.unwrap_or(peer);
+    }
+    let load_max = if is_trusted(inner, peer.ip()) { usize::MAX } else { CLIENT_LOAD_MAX };
     let permit = inner.http.connections.take(peer.ip(), load_max, usize::MAX);
     let share = inner.shares.take(CLIENTS, peer.ip()).zip(permit).ok_or(io::ErrorKind::ConnectionRefused)?;
     // The kernel closes the connection of a client that does not read.

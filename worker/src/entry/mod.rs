@@ -1,0 +1,195 @@
+//! Adds the entry addresses to this machine while the leader assigns them to it, and reports their state.
+//!
+//! Three rules keep two machines from having an address together (G14):
+//!
+//! 1. A node only takes an address if the leader has assigned it, and no other machine responds at the address.
+//! 2. A node without a leader keeps its address, until another machine responds at it.
+//! 3. The kernel removes an address that the daemon does not renew.
+//!
+//! `step`: the decision about one address. `kernel`: interfaces and their addresses. `neighbours`: ARP and its IPv6 equivalent.
+
+mod kernel;
+mod neighbours;
+mod step;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use model::object::entry::{EntryAddressState, EntryReport};
+use model::object::{LivenessPreset, NodeId};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{debug, info, warn};
+
+pub use self::kernel::KernelNetwork;
+pub use self::step::InterfaceAddress;
+use self::step::{EntryDuty, EntryStep};
+use crate::machine::program::NetworkSetupError;
+use crate::session::SessionState;
+
+/// Time after which the kernel removes an address. It exceeds the time for which the leader waits for a restarting daemon.
+pub const ADDRESS_LIFETIME: Duration = Duration::from_secs(15);
+const RENEW_PERIOD: Duration = Duration::from_secs(2);
+/// Interval at which the other nodes check their subnets. Also the pause after a failure, which keeps the addresses from
+/// moving in quick circles if all nodes fail.
+const STANDBY_PERIOD: Duration = Duration::from_secs(10);
+/// Pause between two attempts to take an address that is in use, and their number. Further ones are less frequent.
+const TAKE_PAUSE: Duration = Duration::from_millis(50);
+const QUICK_ATTEMPTS_MAX: u32 = 100;
+
+pub type NetworkResult<'a, T> = BoxFuture<'a, Result<T, NetworkSetupError>>;
+
+/// The network of this machine. Simulations replace it.
+pub trait EntryNetwork: Send + Sync {
+    fn addresses(&self) -> NetworkResult<'_, Vec<InterfaceAddress>>;
+
+    /// Returns `true` if another machine responds at the address.
+    fn is_in_use<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, bool>;
+
+    /// Adds or renews the address for `ADDRESS_LIFETIME`, and announces it.
+    fn hold<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, ()>;
+
+    /// Removes the address, after its connections have had `closing_time` to end. New connections wait.
+    fn release<'a>(
+        &'a self,
+        interface: &'a str,
+        address: IpAddr,
+        closing_time: Duration,
+    ) -> NetworkResult<'a, ()>;
+}
+
+/// The part of the session that concerns the entry addresses.
+#[derive(PartialEq)]
+struct EntryOrder {
+    /// `None` until this daemon has reached a leader.
+    addresses: Option<Vec<IpAddr>>,
+    duty: EntryDuty,
+    closing_time: Duration,
+}
+
+impl EntryOrder {
+    fn of(session: &SessionState, me: NodeId) -> Self {
+        let membership = session.membership.as_ref();
+        let duty = match membership.map(|membership| membership.entry.holder == Some(me)) {
+            Some(false) => EntryDuty::Release,
+            Some(true) if session.leader.is_some() => EntryDuty::Take,
+            Some(true) | None => EntryDuty::Keep,
+        };
+        let closing_time = match membership.map(|membership| membership.liveness).unwrap_or_default() {
+            // Clients repeat their attempt to connect after a second. The move should be complete by then.
+            LivenessPreset::Local | LivenessPreset::Lan => Duration::from_millis(500),
+            LivenessPreset::Wan => Duration::from_secs(2),
+        };
+        Self {
+            addresses: membership.map(|membership| membership.entry.addresses.clone()),
+            duty,
+            closing_time,
+        }
+    }
+}
+
+/// Follows the orders of the leader until the future is dropped. The addresses then stay, so that the daemon can restart.
+pub async fn follow(
+    network: Arc<dyn EntryNetwork>,
+    me: NodeId,
+    mut session: watch::Receiver<SessionState>,
+    report: impl Fn(EntryReport),
+) {
+    let (mut states, mut attempts) = (EntryReport::new(), 0);
+    // The previous daemon may have left an address.
+    let mut is_first = true;
+    loop {
+        let order = EntryOrder::of(&session.borrow_and_update(), me);
+        let is_used = !states.is_empty() || order.addresses.iter().flatten().next().is_some();
+        if std::mem::take(&mut is_first) || is_used {
+            let before = std::mem::replace(&mut states, apply(&*network, &order).await);
+            for (address, state) in
+                states.iter().filter(|(address, state)| before.get(address) != Some(state))
+            {
+                info!(%address, ?state, "state of an entry address changed");
+            }
+            report(states.clone());
+        }
+        let has = |state| states.values().any(|other| *other == state);
+        attempts = if has(EntryAddressState::InUse) { attempts + 1 } else { 0 };
+        let pause = match order.duty {
+            EntryDuty::Take if (1..QUICK_ATTEMPTS_MAX).contains(&attempts) => TAKE_PAUSE,
+            EntryDuty::Take | EntryDuty::Keep => RENEW_PERIOD,
+            EntryDuty::Release => STANDBY_PERIOD,
+        };
+        if states.values().any(|state| matches!(state, EntryAddressState::Failed(_))) {
+            sleep(STANDBY_PERIOD).await;
+            continue;
+        }
+        tokio::select! {
+            () = sleep(pause), if !states.is_empty() => {}
+            is_open = async { session.wait_for(|session| EntryOrder::of(session, me) != order).await.is_ok() } => {
+                if !is_open {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Removes the entry addresses of a node that leaves its cluster.
+pub async fn release_all(network: &dyn EntryNetwork) {
+    let order = EntryOrder { addresses: None, duty: EntryDuty::Release, closing_time: Duration::ZERO };
+    apply(network, &order).await;
+}
+
+async fn apply(network: &dyn EntryNetwork, order: &EntryOrder) -> EntryReport {
+    let assigned = || order.addresses.iter().flatten().copied();
+    let present = match network.addresses().await {
+        Ok(present) => present,
+        Err(error) => {
+            debug!(%error, "cannot list the addresses of this machine");
+            return assigned()
+                .map(|address| (address, EntryAddressState::Failed(error.to_string())))
+                .collect();
+        }
+    };
+    let held = present.iter().filter(|found| found.is_entry).map(|found| found.address);
+    let steps = BTreeSet::from_iter(assigned().chain(held)).into_iter().map(|address| {
+        let is_removed = order.addresses.as_ref().is_some_and(|addresses| !addresses.contains(&address));
+        let step = step::next(address, &present, if is_removed { EntryDuty::Release } else { order.duty });
+        async move {
+            let state = take_step(network, address, step, order.closing_time).await.unwrap_or_else(|error| {
+                warn!(%address, %error, "cannot change an entry address");
+                EntryAddressState::Failed(error.to_string())
+            });
+            (address, state)
+        }
+    });
+    join_all(steps).await.into_iter().collect()
+}
+
+async fn take_step(
+    network: &dyn EntryNetwork,
+    address: IpAddr,
+    step: EntryStep<'_>,
+    closing_time: Duration,
+) -> Result<EntryAddressState, NetworkSetupError> {
+    use EntryAddressState::{Held, InUse, Standby};
+    match step {
+        EntryStep::Report(state) => Ok(state),
+        EntryStep::Release(interface) => {
+            network.release(interface, address, closing_time).await.map(|()| Standby)
+        }
+        EntryStep::AddIfFree(interface) => match network.is_in_use(interface, address).await? {
+            true => Ok(InUse),
+            false => network.hold(interface, address).await.map(|()| Held),
+        },
+        EntryStep::RenewIfFree(interface) => match network.is_in_use(interface, address).await? {
+            true => network.release(interface, address, Duration::ZERO).await.map(|()| InUse),
+            false => network.hold(interface, address).await.map(|()| Held),
+        },
+        EntryStep::Renew(interface) => {
+            network.hold(interface, address).await?;
+            Ok(if network.is_in_use(interface, address).await? { InUse } else { Held })
+        }
+    }
+}
