@@ -29,4 +29,4 @@ pub mod raft;
 pub mod secret_driver;
 
 pub use cluster_api::{self as api, audit};
-pub use cluster_state::{decide, http, load, problems, rollout, root_ca, scaling, store};
+pub use cluster_state::{decide, http, load, maintenance, problems, rollout, root_ca, scaling, store};

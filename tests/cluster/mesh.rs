@@ -37,11 +37,11 @@ use transport::{Peer, StreamKind, Transport};
 use load::{MeshLoad, PEER};
 
 /// Port on which the tasks listen. Each task has its own address.
-const TARGET: u16 = 28_600;
+pub(super) const TARGET: u16 = 28_600;
 const LATER: Duration = Duration::from_secs(180);
 
 /// Returns a service that runs the web server of these tests, and publishes the port `published` for TCP and UDP.
-fn web_service(replicas: u64, published: u16) -> TestSpec {
+pub(super) fn web_service(replicas: u64, published: u16) -> TestSpec {
     TestRuntime::Process
         .service("web", replicas)
         .with("TaskTemplate.ContainerSpec.Command", json!([PEER, "serve", TARGET.to_string()]))

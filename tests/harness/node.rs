@@ -138,6 +138,7 @@ impl TestDaemon {
             .arg("--secrets-dir")
             .arg(self.secrets_folder())
             .args(&self.options.arguments)
+            .env("SWARM_REBOOT_PROGRAM", "false") // no test may reboot this machine
             .envs(self.options.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -49,6 +49,7 @@ pub fn describe(provided: ProvidedDescription) -> NodeDescription {
         inventory: DataInventory::default(),
         reverted_raft_id: None,
         entry: Default::default(),
+        boot: None,
     }
 }
 

@@ -100,6 +100,10 @@ pub struct Args {
     #[arg(long, hide = true, requires = "lab", value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub lab_cert_expiry: Option<Duration>,
 
+    /// Program for `swarm node reboot`, so that tests cannot reboot their machine
+    #[arg(long, hide = true, value_name = "PATH", default_value = "reboot", env = "SWARM_REBOOT_PROGRAM")]
+    pub reboot_program: PathBuf,
+
     /// Act as the next version of the program, for tests of upgrades
     #[arg(long, hide = true, requires = "lab")]
     pub simulate_next_version: bool,

@@ -61,6 +61,7 @@ impl TestNode {
             runtimes,
             start_traffic: Arc::new(|_, _| Err(std::io::ErrorKind::Unsupported.into())),
             entry_network: Arc::new(worker::entry::KernelNetwork::new(self.folder.path())),
+            boot: None,
             files: TaskFiles::new(self.folder.path().join("secrets")),
             clock: Arc::new(SystemClock),
             task_sockets: Arc::new(

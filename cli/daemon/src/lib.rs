@@ -34,6 +34,7 @@ mod mesh;
 mod metrics;
 mod new_cluster;
 mod port;
+mod reboot;
 mod recovery;
 mod restore;
 mod running;
@@ -204,6 +205,7 @@ async fn daemon(
         runtimes,
         start_traffic,
         entry_network,
+        boot: reboot::MachineBoot::find(&args),
         files: TaskFiles::new(args.secrets_dir()),
         task_sockets: task_sockets.clone(),
         clock,

@@ -124,6 +124,7 @@ fn changes_for_restored_cluster(
         cluster.restored_by = record.raft_id;
         // The machine may have been replaced since the backup, and must not be erased again.
         cluster.node_replacement = None;
+        cluster.reboot = None;
         changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));
     }
     if tables.nodes.get(me).is_none() {

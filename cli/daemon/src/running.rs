@@ -51,6 +51,7 @@ use super::disk_space;
 use super::images::{image_fetcher, image_nodes};
 use super::managers::managers_to_try;
 use super::mesh::{MeshParts, TrafficStarter};
+use super::reboot::{self, MachineBoot};
 use super::runtimes::{self, Runtimes};
 use super::state::{NodeFile, StateFolder};
 
@@ -69,6 +70,7 @@ pub struct NodeSetup {
     pub runtimes: Vec<RuntimeKind>,
     pub start_traffic: TrafficStarter,
     pub entry_network: Arc<dyn EntryNetwork>,
+    pub boot: Option<MachineBoot>,
     /// Stores the secrets and configs of this node's tasks as files in memory.
     pub files: Arc<TaskFiles>,
     pub task_sockets: Arc<crate::task_sockets::TaskSockets>,
@@ -243,6 +245,7 @@ impl RunningNode {
         running.connect_volumes();
         running.start_leases();
         running.start_entry();
+        running.supervisor.spawn_until_stopped(reboot::follow_orders(running.clone()));
         let router = running.clone();
         tasks.spawn_until_stopped(async move {
             while let Some(incoming) = streams.recv().await {
@@ -351,6 +354,7 @@ impl RunningNode {
         description.problems.extend(self.storage.image_problems());
         description.inventory = self.inventory.borrow().clone();
         description.entry = self.entry.borrow().clone();
+        description.boot = self.setup.boot.as_ref().map(MachineBoot::report);
         let failure = self.failure.borrow().as_ref().map(ToString::to_string);
         description.problems.extend(failure.map(|text| NodeProblem { kind: NodeProblemKind::Manager, text }));
         description.reverted_raft_id = file.raft_id.filter(|_| file.raft_reverted);

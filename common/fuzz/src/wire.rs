@@ -144,6 +144,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         issuer_public_key: vec![4],
         access: Some(AccessRole::Viewer),
         entry: Default::default(),
+        boot_to_end: None,
     };
     let mesh = MeshRequest {
         service: ServiceId(1),

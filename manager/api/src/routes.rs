@@ -12,8 +12,8 @@ use model::object::AccessRole;
 
 use super::access::caller::ApiCaller;
 use super::cluster::{
-    backup, client_certs, disks, domains, entry, load, membership, nodes, notifications, registries, status,
-    system, upgrade,
+    backup, client_certs, disks, domains, entry, load, membership, nodes, notifications, reboot, registries,
+    status, system, upgrade,
 };
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
@@ -209,6 +209,9 @@ routes! {
     POST   "swarm/x/http"                  Admin    Always   Request domains::update;
     GET    "swarm/x/entry"                 Viewer   Rejected Request entry::status;
     POST   "swarm/x/entry"                 Admin    Always   Request entry::update;
+    GET    "swarm/x/reboot"                Viewer   Rejected Request reboot::status;
+    POST   "swarm/x/reboot"                Admin    Always   Request reboot::start;
+    DELETE "swarm/x/reboot"                Admin    Always   Request reboot::cancel;
     GET    "swarm/x/backup"                Admin    Always   Request backup::take;
     POST   "swarm/x/restore"               Admin    Always   Handler backup::restore;
     POST   "swarm/x/rotate-data-keys"      Admin    Always   Request membership::rotate_data_keys;
@@ -381,7 +384,7 @@ mod tests {
                 GET swarm/x/overview, GET swarm/x/application, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, GET swarm/x/jobs, GET swarm/x/jobs/j, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
-                GET swarm/x/entry, \
+                GET swarm/x/entry, GET swarm/x/reboot, \
                 GET swarm/x/http, GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
             (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
                 POST secrets/create, POST secrets/s/update, DELETE secrets/s, \
@@ -407,7 +410,7 @@ mod tests {
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \
                 POST swarm/x/volumes/restore, POST swarm/x/volumes/restore/prepare, POST swarm/x/volumes/targets, \
                 DELETE swarm/x/volumes/targets/t, POST swarm/x/volumes/recover-all, \
-                GET swarm/x/volumes/backups/file, POST swarm/x/entry, \
+                GET swarm/x/volumes/backups/file, POST swarm/x/entry, POST swarm/x/reboot, DELETE swarm/x/reboot, \
                 GET swarm/x/notifications, POST swarm/x/notifications, DELETE swarm/x/notifications/n, POST swarm/x/notifications/n/test, \
                 GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];

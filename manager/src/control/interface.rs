@@ -8,6 +8,7 @@ use cluster_state::maintenance::replacement::ReplacementStep;
 use gossip::{GossipNode, GossipUpdate};
 use model::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
 use model::object::NodeId;
+use model::object::reboot::RebootPhase;
 use model::time::{Monotonic, Timestamp};
 use transport::Peer;
 
@@ -51,6 +52,7 @@ impl ControlSettings {
             VolumeJobs,
             Certificates,
             NodeAge,
+            Reboot,
             Notifications,
         ];
         Self { me, topics, tasks_max: DECISION_TASKS_MAX, full_pass_period: FULL_PASS_PERIOD }
@@ -82,6 +84,8 @@ pub enum ControlTopic {
     NodeAge,
     /// Messages about problems and deployments.
     Notifications,
+    /// The steps of `swarm node reboot`.
+    Reboot,
 }
 
 /// An event that starts a pass. Changes in the store need no event, because the state machine reads the change feed.
@@ -137,6 +141,12 @@ impl<'a> ControlView<'a> {
         }
     }
 
+    /// Returns `true` if the node is a reachable voter of the Raft group. `me` is the leader.
+    pub(super) fn is_voting(&self, node: NodeId, me: NodeId) -> bool {
+        self.members.iter().any(|member| member.node == node && member.voter && !member.reverted)
+            && (node == me || self.runs_manager(node))
+    }
+
     /// Returns `true` if the node is alive and its manager is running.
     pub(super) fn runs_manager(&self, node: NodeId) -> bool {
         (self.gossip)(node).is_some_and(|member| member.state.is_active() && member.id.manager)
@@ -184,6 +194,11 @@ pub enum ControlReason {
         step: ReplacementStep,
     },
     EntryMoved(Option<NodeId>),
+    Reboot {
+        node: NodeId,
+        phase: RebootPhase,
+        obstacle: String,
+    },
     VolumeJobEnded(Box<StoredJob>),
     /// The result is the time at which the new certificate expires.
     OrderEnded {

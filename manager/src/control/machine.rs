@@ -22,6 +22,7 @@ use super::entry::EntryControl;
 use super::node_age::NodeAgeControl;
 use super::nodes::NodeControl;
 use super::notifications::NotificationControl;
+use super::reboot::RebootControl;
 use super::roles::RoleControl;
 use super::rollouts::RolloutControl;
 use super::scaling::ScalingControl;
@@ -58,6 +59,7 @@ pub struct ControlMachine {
     certificates: CertificateControl,
     node_age: NodeAgeControl,
     notifications: NotificationControl,
+    reboot: RebootControl,
     /// Session and number of the reports that the planner has received, but that may not be in the store yet.
     unwritten_reports: Vec<(SessionId, u64)>,
     written_reports: Vec<(SessionId, u64)>,
@@ -98,6 +100,7 @@ impl ControlMachine {
             certificates: CertificateControl::new(),
             node_age: NodeAgeControl::default(),
             notifications: NotificationControl::default(),
+            reboot: RebootControl::default(),
             unwritten_reports: Vec::new(),
             written_reports: Vec::new(),
         }
@@ -165,6 +168,7 @@ impl ControlMachine {
             ControlTopic::Rollouts => self.rollouts.decide(&tables, view),
             ControlTopic::VolumeJobs => self.volume_jobs.decide(&tables, view, random),
             ControlTopic::Certificates => self.certificates.decide(&tables, view, random),
+            ControlTopic::Reboot => self.reboot.decide(&tables, view, self.settings.me.node),
             ControlTopic::NodeAge => self.node_age.decide(&tables, view, self.settings.me.node),
             ControlTopic::Notifications => self.notifications.decide(&tables, view, random),
         };
@@ -189,7 +193,8 @@ impl ControlMachine {
             | ControlTopic::Scaling
             | ControlTopic::Rollouts
             | ControlTopic::NodeAge
-            | ControlTopic::Notifications => {}
+            | ControlTopic::Notifications
+            | ControlTopic::Reboot => {}
             ControlTopic::VolumeJobs => self.volume_jobs.proposal_failed(changes),
             ControlTopic::Certificates => self.certificates.proposal_failed(),
         }
@@ -254,6 +259,7 @@ impl ControlMachine {
             ControlTopic::Certificates => self.certificates.next_at(now, wall),
             ControlTopic::NodeAge => self.node_age.next_at(),
             ControlTopic::Notifications => self.notifications.next_at(),
+            ControlTopic::Reboot => self.reboot.next_at(),
         };
         at.map(|at| at.max(now))
     }
@@ -272,7 +278,8 @@ impl ControlMachine {
             | ControlTopic::VolumeJobs
             | ControlTopic::Certificates
             | ControlTopic::NodeAge
-            | ControlTopic::Notifications => {}
+            | ControlTopic::Notifications
+            | ControlTopic::Reboot => {}
         }
         if let Some(pass) = &mut self.pass {
             pass.has_failed |= has_failed;
@@ -384,6 +391,7 @@ impl ControlMachine {
         } else if let AppliedChange::Cluster { before, after } = change {
             self.is_cluster_dirty = true;
             self.entry.check();
+            self.reboot.check(after.as_deref());
             self.node_age.check(after.as_deref());
             if after.as_ref().is_some_and(|cluster| cluster.node_replacement.is_some()) {
                 self.roles.check(); // the leader may have to step down
@@ -405,6 +413,7 @@ impl ControlMachine {
         self.volume_jobs.check();
         self.certificates.check();
         self.notifications.check(&store.snapshot());
+        self.reboot.check(store.snapshot().cluster().map(|cluster| &**cluster));
         self.node_age.check(store.snapshot().cluster().map(|cluster| &**cluster));
     }
 }

@@ -6,7 +6,7 @@
 //!   outputs. `effect`: the I/O that decisions request.
 //! - `nodes`, `roles`, `cluster`: the parts for node objects, the Raft group and the cluster object. The part for
 //!   services is `decide::Planner`.
-//! - `entry`, `scaling`, `rollouts`, `volume_jobs`, `certificates`, `node_age`, `notifications`: the parts for these features.
+//! - `entry`, `scaling`, `rollouts`, `volume_jobs`, `certificates`, `node_age`, `notifications`, `reboot`: the parts for these features.
 //! - `wake`: which nodes to check, and when. `paced`: limits how often events cause a check.
 //!
 //! The shell around it waits, writes and logs:
@@ -29,6 +29,7 @@ mod nodes;
 mod notifications;
 mod paced;
 mod reasons;
+mod reboot;
 mod roles;
 mod rollouts;
 mod scaling;

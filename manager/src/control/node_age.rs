@@ -56,10 +56,7 @@ impl NodeAgeControl {
         if current.is_none_or(|current| current.phase != ReplacementPhase::Calling) {
             self.result = None;
         }
-        let is_voting = |node| {
-            view.members.iter().any(|member| member.node == node && member.voter && !member.reverted)
-                && (node == me || view.runs_manager(node))
-        };
+        let is_voting = |node| view.is_voting(node, me);
         let step = match &self.result {
             Some(Ok(())) => ReplacementStep::Enter(ReplacementPhase::Called),
             Some(Err(error)) => ReplacementStep::Enter(ReplacementPhase::CallFailed {

@@ -26,6 +26,9 @@ pub fn log(reason: ControlReason) {
             info!(node.id = %node, ?step, "node replacement decided")
         }
         ControlReason::EntryMoved(node) => info!(node.id = ?node, "entry node selected"),
+        ControlReason::Reboot { node, phase, obstacle } => {
+            info!(node.id = %node, ?phase, obstacle, "reboot decided")
+        }
         ControlReason::VolumeJobEnded(stored) => log_volume_job(&stored),
         ControlReason::OrderEnded { domain, result } => match result {
             Ok(expires_at) => info!(domain, %expires_at, "stored a certificate"),

@@ -570,6 +570,7 @@ fn membership(tables: &Tables, node: NodeId) -> Option<ClusterMembership> {
         access: node.spec.labels.policy().access,
         level: tables.level(),
         entry: tables.cluster().map(|cluster| cluster.entry.assignment()).unwrap_or_default(),
+        boot_to_end: tables.reboot().and_then(|reboot| reboot.order_for(node.id)),
     })
 }
 

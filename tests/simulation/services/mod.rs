@@ -13,6 +13,7 @@ pub mod networks;
 mod node_age;
 mod operations;
 pub mod random;
+mod reboot;
 pub mod script;
 mod secrets;
 pub mod show;

@@ -17,7 +17,7 @@ use model::policy::slot_order::ORDER_LABEL;
 
 use super::cluster::ServiceWorld;
 use super::worker::TaskBehaviour;
-use super::{networks, node_age, secrets, show, traffic, volumes};
+use super::{networks, node_age, reboot, secrets, show, traffic, volumes};
 
 /// Runs a script and returns the output of its commands.
 pub fn run(script: &str) -> Result<String> {
@@ -123,6 +123,10 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "max-age" => node_age::set_max(world, name()?),
         "program-exits" => node_age::end_program(world, name()?.parse()?),
         "replacements" => return Ok(Some(node_age::show(world))),
+        "reboot" => reboot::start(world, &rest),
+        "cancel-reboot" => reboot::cancel(world),
+        "booted" => reboot::end_boot(world, name()?),
+        "reboots" => return Ok(Some(reboot::show(world))),
         "leader" => world.new_leader(),
         "volumes" => return Ok(Some(show::volumes(world))),
         "move" | "clone" => return volumes::start(world, &rest),

@@ -18,11 +18,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use model::object::entry::{EntryAddressState, EntryReport};
+use model::object::entry::EntryAddressState::{self, Failed, Held, InUse, Standby};
+use model::object::entry::EntryReport;
 use model::object::{LivenessPreset, NodeId};
 use tokio::sync::watch;
-use tokio::time::sleep;
-use tracing::{debug, info, warn};
+use tokio::time::{Instant, sleep};
+use tracing::{debug, info};
 
 pub use self::kernel::KernelNetwork;
 pub use self::step::InterfaceAddress;
@@ -33,7 +34,7 @@ use crate::session::SessionState;
 /// Time after which the kernel removes an address. It exceeds the time for which the leader waits for a restarting daemon.
 pub const ADDRESS_LIFETIME: Duration = Duration::from_secs(15);
 const RENEW_PERIOD: Duration = Duration::from_secs(2);
-/// Interval at which the other nodes check their subnets. Also the pause after a failure, which keeps the addresses from
+/// Interval at which the other nodes check their subnets. Also the time for which a failure is reported, which keeps the addresses from
 /// moving in quick circles if all nodes fail.
 const STANDBY_PERIOD: Duration = Duration::from_secs(10);
 /// Pause between two attempts to take an address that is in use, and their number. Further ones are less frequent.
@@ -98,7 +99,7 @@ pub async fn follow(
     mut session: watch::Receiver<SessionState>,
     report: impl Fn(EntryReport),
 ) {
-    let (mut states, mut attempts) = (EntryReport::new(), 0);
+    let (mut states, mut attempts, mut failed_at) = (EntryReport::new(), 0, Instant::now());
     // The previous daemon may have left an address.
     let mut is_first = true;
     loop {
@@ -106,24 +107,26 @@ pub async fn follow(
         let is_used = !states.is_empty() || order.addresses.iter().flatten().next().is_some();
         if std::mem::take(&mut is_first) || is_used {
             let before = std::mem::replace(&mut states, apply(&*network, &order).await);
-            for (address, state) in
-                states.iter().filter(|(address, state)| before.get(address) != Some(state))
-            {
-                info!(%address, ?state, "state of an entry address changed");
+            for (address, state) in &mut states {
+                match (before.get(address), &*state) {
+                    (_, Failed(_)) => failed_at = Instant::now(),
+                    (Some(old @ Failed(_)), Standby) if failed_at.elapsed() < STANDBY_PERIOD => {
+                        *state = old.clone()
+                    }
+                    _ => {}
+                }
+                if before.get(address) != Some(&*state) {
+                    info!(%address, ?state, "state of an entry address changed");
+                }
             }
             report(states.clone());
         }
-        let has = |state| states.values().any(|other| *other == state);
-        attempts = if has(EntryAddressState::InUse) { attempts + 1 } else { 0 };
+        attempts = if states.values().any(|state| *state == InUse) { attempts + 1 } else { 0 };
         let pause = match order.duty {
             EntryDuty::Take if (1..QUICK_ATTEMPTS_MAX).contains(&attempts) => TAKE_PAUSE,
             EntryDuty::Take | EntryDuty::Keep => RENEW_PERIOD,
             EntryDuty::Release => STANDBY_PERIOD,
         };
-        if states.values().any(|state| matches!(state, EntryAddressState::Failed(_))) {
-            sleep(STANDBY_PERIOD).await;
-            continue;
-        }
         tokio::select! {
             () = sleep(pause), if !states.is_empty() => {}
             is_open = async { session.wait_for(|session| EntryOrder::of(session, me) != order).await.is_ok() } => {
@@ -147,9 +150,7 @@ async fn apply(network: &dyn EntryNetwork, order: &EntryOrder) -> EntryReport {
         Ok(present) => present,
         Err(error) => {
             debug!(%error, "cannot list the addresses of this machine");
-            return assigned()
-                .map(|address| (address, EntryAddressState::Failed(error.to_string())))
-                .collect();
+            return assigned().map(|address| (address, Failed(error.to_string()))).collect();
         }
     };
     let held = present.iter().filter(|found| found.is_entry).map(|found| found.address);
@@ -157,11 +158,8 @@ async fn apply(network: &dyn EntryNetwork, order: &EntryOrder) -> EntryReport {
         let is_removed = order.addresses.as_ref().is_some_and(|addresses| !addresses.contains(&address));
         let step = step::next(address, &present, if is_removed { EntryDuty::Release } else { order.duty });
         async move {
-            let state = take_step(network, address, step, order.closing_time).await.unwrap_or_else(|error| {
-                warn!(%address, %error, "cannot change an entry address");
-                EntryAddressState::Failed(error.to_string())
-            });
-            (address, state)
+            let result = take_step(network, address, step, order.closing_time).await;
+            (address, result.unwrap_or_else(|error| Failed(error.to_string())))
         }
     });
     join_all(steps).await.into_iter().collect()
@@ -173,7 +171,6 @@ async fn take_step(
     step: EntryStep<'_>,
     closing_time: Duration,
 ) -> Result<EntryAddressState, NetworkSetupError> {
-    use EntryAddressState::{Held, InUse, Standby};
     match step {
         EntryStep::Report(state) => Ok(state),
         EntryStep::Release(interface) => {
@@ -183,10 +180,13 @@ async fn take_step(
             true => Ok(InUse),
             false => network.hold(interface, address).await.map(|()| Held),
         },
-        EntryStep::RenewIfFree(interface) => match network.is_in_use(interface, address).await? {
-            true => network.release(interface, address, Duration::ZERO).await.map(|()| InUse),
-            false => network.hold(interface, address).await.map(|()| Held),
-        },
+        // The query can fail while the cable is unplugged.
+        EntryStep::RenewIfFree(interface) => {
+            match network.is_in_use(interface, address).await.unwrap_or(false) {
+                true => network.release(interface, address, Duration::ZERO).await.map(|()| InUse),
+                false => network.hold(interface, address).await.map(|()| Held),
+            }
+        }
         EntryStep::Renew(interface) => {
             network.hold(interface, address).await?;
             Ok(if network.is_in_use(interface, address).await? { InUse } else { Held })

@@ -5,6 +5,7 @@ mod drain;
 mod inspect;
 mod ls;
 mod ps;
+mod reboot;
 mod rm;
 mod roles;
 mod update;
@@ -26,6 +27,7 @@ pub enum Command {
     Stats(stats::NodeArgs),
     Df(df::Args),
     Update(update::Args),
+    Reboot(reboot::Args),
     /// Promote one or more nodes to manager
     Promote(roles::Args),
     /// Demote one or more nodes from manager
@@ -42,6 +44,7 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::Stats(args) => stats::run_nodes(args, client).await,
         Command::Df(args) => df::run(args, client).await,
         Command::Update(args) => update::run(args, client).await,
+        Command::Reboot(args) => reboot::run(args, client).await,
         Command::Promote(args) => roles::run(args, roles::RoleChange::Promote, client).await,
         Command::Demote(args) => roles::run(args, roles::RoleChange::Demote, client).await,
         Command::Rm(args) => rm::run(args, client).await,

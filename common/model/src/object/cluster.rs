@@ -11,6 +11,7 @@ use super::client::Clients;
 use super::entry::ClusterEntry;
 use super::http::HttpState;
 use super::node_replacement::NodeReplacement;
+use super::reboot::ClusterReboot;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::volume_owner::VolumeOwners;
@@ -63,6 +64,9 @@ pub struct Cluster {
     pub restored_by: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub entry: ClusterEntry,
+    /// The last `swarm node reboot`, also after its end.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reboot: Option<ClusterReboot>,
 }
 
 impl Cluster {
@@ -91,6 +95,7 @@ impl Cluster {
             node_replacement: None,
             restored_by: 0,
             entry: ClusterEntry::default(),
+            reboot: None,
         }
     }
 }

@@ -32,6 +32,7 @@ pub mod ports;
 pub mod project;
 pub mod project_archive;
 pub mod project_blobs;
+pub mod reboot;
 pub mod registry;
 pub mod replica_data;
 pub mod resources;

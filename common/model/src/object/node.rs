@@ -8,6 +8,7 @@ use super::data_stamp::DataInventory;
 use super::entry::EntryReport;
 use super::image::ImageDigest;
 use super::ports::PortProtocol;
+use super::reboot::BootReport;
 use super::resources::GenericStock;
 use super::words::words;
 use super::{AccessRole, FeatureLevel, NodeId, ObjectMeta, Version};
@@ -228,6 +229,9 @@ pub struct NodeDescription {
     pub reverted_raft_id: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub entry: EntryReport,
+    /// `None` if the daemon cannot reboot its machine.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub boot: Option<BootReport>,
 }
 
 /// Something that does not work on a node.

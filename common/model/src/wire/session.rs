@@ -105,4 +105,7 @@ pub struct ClusterMembership {
     pub level: FeatureLevel,
     #[serde(default, skip_serializing_if = "is_default")]
     pub entry: EntryAssignment,
+    /// The node must reboot its machine if the current boot has this ID.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub boot_to_end: Option<String>,
 }

@@ -9,6 +9,7 @@
 use std::fmt::{self, Display};
 
 use model::engine_api::access::ClientCertRequest;
+use model::engine_api::entry::EntryRequest;
 use model::engine_api::exec::{ExecCreateRequest, ExecStartRequest};
 use model::engine_api::http::HttpSettingsRequest;
 use model::engine_api::job::JobSettingsRequest;
@@ -16,6 +17,7 @@ use model::engine_api::network::{CreateRequest, UpdateRequest};
 use model::engine_api::node::NodeSpec;
 use model::engine_api::notification::NotificationTargetRequest;
 use model::engine_api::payload::{PayloadSpec, RotateRequest};
+use model::engine_api::reboot::RebootRequest;
 use model::engine_api::registry::RegistryLoginRequest;
 use model::engine_api::secret_provider::SecretAnswer;
 use model::engine_api::service::ServiceSpec;
@@ -48,6 +50,7 @@ request_bodies!(
     BlobList,
     ClientCertRequest,
     CreateRequest,
+    EntryRequest,
     ExecCreateRequest,
     ExecStartRequest,
     HttpSettingsRequest,
@@ -57,6 +60,7 @@ request_bodies!(
     NodeSpec,
     NotificationTargetRequest,
     PayloadSpec,
+    RebootRequest,
     RegistryLoginRequest,
     RotateRequest,
     SecretAnswer,

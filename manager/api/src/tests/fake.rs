@@ -524,6 +524,8 @@ fn node(number: u8, role: NodeRole, hostname: &str, state: NodeState) -> Node {
         version_before_spec_change: Default::default(),
         role,
         description: Some(NodeDescription {
+            boot: Some(Default::default()),
+            entry: Default::default(),
             hostname: hostname.into(),
             swarm_version: "1.0.0".into(),
             level_max: Default::default(),

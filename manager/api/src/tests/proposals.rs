@@ -9,6 +9,7 @@ use model::object::AccessRole::{self, Admin, Operator, Viewer};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::cluster::Authority;
 use model::object::data_stamp::FoundData;
+use model::object::reboot::{ClusterReboot, RebootPhase};
 use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
 use model::object::sensitive::Sensitive;
 use model::object::service::{UpdateState, UpdateStatus};
@@ -91,6 +92,8 @@ fn samples() -> Vec<(&'static str, Value, AccessRole)> {
         ("DELETE swarm/x/notifications/json",      none.clone(),                                       Admin),
         ("POST swarm/x/http",                      json!({"HttpPort": 8000}),                          Admin),
         ("POST swarm/x/entry",                     json!({"Addresses": "192.0.2.9"}),                  Admin),
+        ("POST swarm/x/reboot",                    json!({"Nodes": ["host-3"]}),                       Admin),
+        ("DELETE swarm/x/reboot",                  none.clone(),                                       Admin),
         ("POST swarm/x/rotate-data-keys",          none.clone(),                                       Admin),
         ("POST swarm/x/client-certs",              certificate,                                        Admin),
         ("DELETE swarm/x/client-certs/alice",      none,                                               Admin),
@@ -113,6 +116,8 @@ async fn fixture() -> RoleFixture {
     cluster
         .backup_targets
         .insert("default".into(), BackupTarget { public_key: String::new(), location, keep_days: 0 });
+    cluster.reboot =
+        Some(ClusterReboot { phase: RebootPhase::Failed { at: NOW }, ..ClusterReboot::default() });
     fixture.cluster.apply(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))]).expect("no conflict");
     let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
     let mut job = service("job", json!({}));

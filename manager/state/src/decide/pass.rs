@@ -80,7 +80,14 @@ impl TaskNodeState {
             None => Self::Removed,
             Some(node) if node.status.state == NodeState::Down => Self::Down,
             Some(_) if task.status.state < TaskState::Assigned => Self::Unassigned,
-            Some(node) if node.spec.availability == NodeAvailability::Drain => Self::Draining,
+            Some(node) if node.spec.availability == NodeAvailability::Drain => {
+                let service = tables.main_task_or_self(task).service;
+                if tables.reboot().is_some_and(|reboot| reboot.keeps(id, service)) {
+                    Self::Available
+                } else {
+                    Self::Draining
+                }
+            }
             Some(_) => Self::Available,
         }
     }

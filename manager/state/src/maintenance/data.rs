@@ -48,7 +48,7 @@ fn is_lost(tables: &Tables, copy: &VolumeCopy) -> bool {
 
 /// Returns `true` if the labels of all services that use the data permit its loss. Anonymous volumes need such a label,
 /// too: a drain leaves them behind by default, but no user has requested this drain.
-fn is_cache(tables: &Tables, copy: &VolumeCopy) -> bool {
+pub(crate) fn is_cache(tables: &Tables, copy: &VolumeCopy) -> bool {
     let permits_loss = |name: &String| {
         tables.service_by_name(name).is_some_and(|service| match copy.data.is_anonymous() {
             true => discards_anonymous_volumes(&service.spec().labels),

@@ -38,7 +38,7 @@ pub enum ReplacementStep {
 /// Returns the step that is due. Must not be called while the program runs.
 pub fn next_step(view: &MaintenanceView<'_>) -> Option<ReplacementStep> {
     use ReplacementStep::*;
-    let cluster = view.tables.cluster()?;
+    let cluster = view.tables.cluster().filter(|_| view.tables.reboot().is_none())?;
     let labels = &cluster.spec.labels.policy().node_age;
     let age_max = labels.max.filter(|_| labels.program.is_some());
     let Some(current) = &cluster.node_replacement else { return begin(view, age_max?, None) };

@@ -88,7 +88,7 @@ impl MaintenanceView<'_> {
     /// Checks that the tasks of the node fit on the other nodes.
     pub fn check_room(&self, node: &Node) -> Result<(), NodeObstacle> {
         let stranded = stranded_by_drain(self.tables, node, self.now);
-        stranded.map_or(Ok(()), |service| Err(NodeObstacle::NoRoom(self.service_name(service))))
+        stranded.first().map_or(Ok(()), |service| Err(NodeObstacle::NoRoom(self.service_name(*service))))
     }
 
     /// Checks that the drain has completed, and that the cluster works without the node. The node itself may be down.
@@ -114,10 +114,9 @@ impl MaintenanceView<'_> {
         self.check_services(|state| !matches!(state, ServiceState::Failing | ServiceState::Degraded))
     }
 
-    fn check_nodes_except(&self, omitted: Option<NodeId>) -> Result<(), NodeObstacle> {
+    pub(super) fn check_nodes_except(&self, omitted: Option<NodeId>) -> Result<(), NodeObstacle> {
         for node in self.tables.nodes.iter().filter(|node| Some(node.id) != omitted) {
-            let may_be_off = node.spec.availability == NodeAvailability::Drain || node.status.message == LEFT;
-            if node.status.state != NodeState::Ready && !may_be_off {
+            if node.status.state != NodeState::Ready && !may_be_off(node) {
                 return Err(NodeObstacle::NodeNotReady(node.hostname_or_id()));
             }
             let has_its_role = match node.spec.role {
@@ -149,12 +148,16 @@ impl MaintenanceView<'_> {
         Ok(())
     }
 
-    fn serves_elsewhere(&self, task: &Task) -> bool {
+    pub(super) fn serves_elsewhere(&self, task: &Task) -> bool {
         let mut tasks = self.tables.tasks_of_service(task.service);
         tasks.any(|other| other.node != task.node && other.should_run() && other.is_serving())
     }
 
-    fn service_name(&self, id: ServiceId) -> String {
+    pub(super) fn service_name(&self, id: ServiceId) -> String {
         self.tables.services.get(id).map_or_else(|| id.to_string(), |service| service.name().into())
     }
+}
+
+pub(super) fn may_be_off(node: &Node) -> bool {
+    node.spec.availability == NodeAvailability::Drain || node.status.message == LEFT
 }

@@ -3,6 +3,7 @@
 //!
 //! - `cluster`: quorum, managers, versions and certificates. `nodes`: nodes that are down or nearly full.
 //! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has. `entry`: faults of the entry addresses and of their program.
+//! - `reboot`: a reboot of nodes that has stopped.
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
@@ -35,6 +36,7 @@ mod nodes;
 mod notifications;
 mod ports;
 mod production;
+mod reboot;
 mod services;
 pub mod slots;
 #[cfg(test)]
@@ -78,6 +80,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         node_age::problems,
         images::single_copies,
         entry::problems,
+        reboot::problems,
         services::problems,
         listeners::problems,
         data::failed_standby_copies,

@@ -47,7 +47,7 @@ fn no_notifications(view: &ProblemView<'_>) -> Option<Problem> {
 
 /// Trusted proxies indicate an external load balancer, which replaces an entry address.
 fn no_entry_address(view: &ProblemView<'_>, settings: &Cluster) -> Option<Problem> {
-    let has_entry = !settings.http.settings.trusted_proxies.is_empty();
+    let has_entry = settings.entry.is_configured() || !settings.http.settings.trusted_proxies.is_empty();
     (!has_entry).then(|| Problem {
         summary: "The cluster has neither an entry address nor an external load balancer".into(),
         effect: "If the machine to which a domain points fails, visitors get no response.".into(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::object::data_stamp::DataStamp;
+use model::object::reboot::ClusterReboot;
 use model::object::{
     Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
     NodeState, NotificationTarget, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot,
@@ -46,6 +47,11 @@ impl Tables {
 
     pub fn level(&self) -> FeatureLevel {
         self.cluster().map_or(FeatureLevel::FIRST, |cluster| cluster.level)
+    }
+
+    /// Returns the `swarm node reboot` that is in progress.
+    pub fn reboot(&self) -> Option<&ClusterReboot> {
+        self.cluster()?.reboot.as_ref().filter(|reboot| reboot.current().is_some())
     }
 
     /// Returns the hostname of a node for display, or its ID if the node is unknown or has not reported a hostname.

@@ -170,6 +170,8 @@ prop_compose! {
             }).collect(),
             volume_owners: Default::default(),
             node_replacement: None,
+            entry: Default::default(),
+            reboot: None,
         }
     }
 }

@@ -45,6 +45,9 @@ pub(in crate::decide) fn node_eligibility(
 ) -> NodeEligibility {
     match pass.tables().nodes.get(node) {
         None => NodeEligibility::Removed,
+        Some(_) if pass.tables().reboot().is_some_and(|reboot| reboot.keeps(node, context.service.id)) => {
+            NodeEligibility::Paused
+        }
         Some(node) => eligibility_of(context, node),
     }
 }

@@ -13,6 +13,7 @@ use model::object::{
 use model::policy::data::{LostDataPolicy, discards_anonymous_volumes, lost_data_policy};
 
 use super::data::{DataLocation, DataUsers};
+use crate::maintenance::data::is_cache;
 use crate::store::Tables;
 
 /// Returns `true` if nodes have reported anonymous volumes of the service that must be kept.
@@ -90,9 +91,14 @@ fn own_bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
 }
 
 /// Returns `true` for anonymous volumes on a node that has not reconnected since the cluster was restored. The restore has
-/// marked the node as down, although it is probably not lost.
+/// marked the node as down, although it is probably not lost. The same applies during a reboot, except for caches.
 pub(super) fn awaits_return(tables: &Tables, data: &LocalData, node: NodeId) -> bool {
-    data.is_anonymous() && tables.nodes.get(node).is_some_and(|node| node.status.has_unknown_volumes)
+    let is_restored = || tables.nodes.get(node).is_some_and(|node| node.status.has_unknown_volumes);
+    let is_rebooted = || {
+        tables.reboot().is_some_and(|reboot| reboot.concerns(node))
+            && tables.copy_on(data, node).is_some_and(|copy| !is_cache(tables, copy))
+    };
+    data.is_anonymous() && (is_restored() || is_rebooted())
 }
 
 /// Returns `true` if the task must not use the data on this node, because another copy or no copy is current.

@@ -12,9 +12,9 @@ use model::time::Timestamp;
 use super::{PlacementState, place};
 use crate::store::Tables;
 
-/// Returns a service with a task that would get no other node in a drain, or only by stopping tasks with a lower priority.
+/// Returns the services with a task that would get no other node in a drain, or only by stopping tasks with a lower priority.
 /// The cost depends on the number of tasks in the whole cluster.
-pub fn stranded_by_drain(tables: &Tables, node: &Node, now: Timestamp) -> Option<ServiceId> {
+pub fn stranded_by_drain(tables: &Tables, node: &Node, now: Timestamp) -> Vec<ServiceId> {
     let mut drained = node.clone();
     drained.spec.availability = NodeAvailability::Drain;
     let mut trial = tables.clone();
@@ -33,7 +33,7 @@ pub fn stranded_by_drain(tables: &Tables, node: &Node, now: Timestamp) -> Option
     for placed in place(&trial, &mut PlacementState::new(&trial), now).assigned {
         waiting.remove(&placed.task);
     }
-    waiting.into_values().next()
+    waiting.into_values().collect()
 }
 
 /// Members follow their main task, and the tasks of global services do not move.

@@ -19,6 +19,14 @@ impl Planner {
                 self.dirty.all |= labels(before).unwrap_or_default() != labels(after).unwrap_or_default();
                 self.dirty.placement.anew |=
                     default_strategy(before.as_deref()) != default_strategy(after.as_deref());
+                let turn = |cluster: &Option<Arc<Cluster>>| {
+                    let reboot = cluster.as_ref()?.reboot.as_ref()?;
+                    Some((reboot.current()?.0, reboot.phase))
+                };
+                if turn(before) != turn(after) {
+                    self.dirty.nodes.extend(turn(before).map(|(node, _)| node));
+                    self.dirty.placement.copies = true;
+                }
             }
             AppliedChange::Payload { .. }
             | AppliedChange::StackRevision { .. }
