@@ -16,3 +16,6 @@ block '--traefik-labels'
 swarm service create -d --name old --label traefik.enable=true --label 'traefik.http.routers.old.rule=Host(`old.test`)' \
   --label traefik.http.services.old.loadbalancer.server.port=80 nginx
 eventually prints welcome get -L --insecure http://old.test:8080
+block 'swarm entry --address' 's/192.168.1.100/10.77.0.200/; s/^/eventually /'
+eventually prints welcome curl -sS -m 20 -L --insecure --connect-to ::10.77.0.200: http://old.test:8080
+block 'swarm entry --program' 's,/etc/swarm/entry-cloudflare.sh,/bin/true,; s/^/eventually /'
