@@ -1,5 +1,6 @@
 cannot_run 'deploy/install.sh' 'installs a systemd unit, which tests/servers/run.sh does on virtual machines'
 cannot_run 'swarm dashboard' 'opens a browser, which the tests in dashboard.rs control'
+cannot_run 'swarm node reboot' 'reboots the machine, which tests/servers/reboot.sh does with virtual ones'
 publish nginx
 swarm service create -q --name web --constraint node.hostname==node2 nginx
 block 'cluster.sock ps' 's/^/prints web.1 /'
