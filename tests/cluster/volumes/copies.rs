@@ -75,7 +75,7 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
     // A pause must not make the task unhealthy.
     let health = json!({ "Test": ["CMD", "true"], "Interval": 1_000_000_000 });
     let service = test
-        .service("while :; do date +%s >/data/next; mv /data/next /data/time; sleep 0.1; done", vec![])
+        .service("while :; do date +%s >>/data/times; sleep 0.1; done", vec![])
         .with("TaskTemplate.ContainerSpec.Healthcheck", health)
         .with("Labels", json!({ "swarm.copy": "5s" }));
     test.cluster.client(0).create_service(&service).await.unwrap();
@@ -99,9 +99,13 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
 
     let standby = test.wait_for_copy("the standby copy", |copy| copy["Standby"] == true).await;
     let announced = model::time::Timestamp::from_rfc3339(standby["CopiedAt"].as_str().unwrap()).unwrap();
-    let newest: u64 =
-        fs::read_to_string(test.folder(second, "data").join("time")).unwrap().trim().parse().unwrap();
-    assert!(newest + 1 >= announced.since(Default::default()).as_secs(), "{newest} {standby}");
+    let [written, copied] =
+        [first, second].map(|node| fs::read_to_string(test.folder(node, "data").join("times")).unwrap());
+    // On a busy machine, the first missing line can be written long after its time was read.
+    for missing in written.lines().skip(copied.lines().count() + 1) {
+        let time: u64 = missing.parse().unwrap();
+        assert!(time >= announced.since(Default::default()).as_secs(), "{missing} {standby}");
+    }
     test.swarm("volume ls", true).await;
     // A copy that has lost its files is only used on request.
     let (data, moved) = (test.folder(second, "data"), test.folder(second, "data").with_file_name("moved"));
