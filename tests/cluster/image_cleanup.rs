@@ -68,6 +68,8 @@ async fn images_for_rollbacks_survive_a_prune_and_others_are_removed() {
     let of_user = docker(manager, "inspect -f {{.Id}} mine").await;
     swarm("service create --detach --name mine --replicas 0 --no-resolve-image mine").await;
     docker(manager, &format!("tag {IMAGE} mine")).await;
+    // The cache returns the user's image for this build.
+    assert_eq!(deploy("user").await, of_user);
     let (first, second, third) = (deploy("1").await, deploy("2").await, deploy("3").await);
 
     // The worker gets copies although it has no task.
@@ -79,7 +81,7 @@ async fn images_for_rollbacks_survive_a_prune_and_others_are_removed() {
     // The manager loses an image, and a rollback gets it from the worker.
     docker(manager, &format!("rmi {first}")).await;
     docker(manager, &format!("tag {second} release:2")).await;
-    swarm("stack rollback --detach --to 1 shop").await;
+    swarm("stack rollback --detach --to 2 shop").await;
     swarm("service update --detach --replicas 1 --constraint-add node.role==manager shop_web").await;
     cluster.wait_for_running("shop_web", 1, LATER).await.unwrap();
     let container = docker(manager, &format!("ps --quiet --filter ancestor={first}")).await;

@@ -90,9 +90,9 @@ impl NodeStorage for LocalStorage {
         self.unneeded.lock().expect("no holder panics").clone()
     }
 
-    fn record_build(&self, id: &str, names: &[&str]) {
+    fn record_build(&self, id: &str, is_new: bool, names: &[&str]) {
         if let Some(images) = &self.images {
-            images.record_build(id, names);
+            images.record_build(id, is_new, names);
         }
     }
 }

@@ -65,10 +65,11 @@ pub async fn run(
     for build in builds {
         let folder = TemporaryFolder::create()?;
         let id_file = folder.0.join("id");
+        let existing: Vec<Value> = client.get("/images/json?all=1").await?;
         build_image(client, mode, build, &id_file)?;
         let id = fs::read_to_string(&id_file)
             .with_context(|| format!("`docker build` returned no ID for {}", build.image))?;
-        let pinned = pinned(client, mode, build, id.trim()).await?;
+        let pinned = pinned(client, mode, build, id.trim(), &existing).await?;
         for service in services.iter_mut().filter(|service| build.services.contains(&service.spec.name)) {
             images::pin(&mut service.spec, &pinned);
         }
@@ -140,6 +141,7 @@ async fn pinned(
     mode: BuildMode,
     build: &ImageBuild,
     id: &str,
+    existing: &[Value],
 ) -> anyhow::Result<PinnedImage> {
     let name = &build.image;
     let mut found = client.get(&format!("/images/{}/json", escape(id))).await;
@@ -150,7 +152,9 @@ async fn pinned(
     }
     let built: EngineImage = found
         .with_context(|| format!("the Docker Engine of the manager does not have the new image {name}"))?;
-    record_build(client, &built.id, &arguments(mode, build)).await;
+    // The builder's cache can return an image that a user has built.
+    let is_new = existing.iter().all(|image| image["Id"] != *built.id);
+    record_build(client, &built.id, is_new, &arguments(mode, build)).await;
     let reference = image::parse(name).with_context(|| format!("invalid image name: {name}"))?;
     let tagged = reference.tagged();
     let reference = image::parse(&tagged).with_context(|| format!("invalid image name: {name}"))?;
@@ -164,10 +168,11 @@ async fn pinned(
 }
 
 /// Tells the node that Swarm has built this image, so that the node removes it when the cluster no longer needs it.
-async fn record_build(client: &ApiClient, id: &str, arguments: &[String]) {
+async fn record_build(client: &ApiClient, id: &str, is_new: bool, arguments: &[String]) {
     let names = arguments.iter().filter_map(|argument| argument.strip_prefix("--tag="));
     let names: String = names.map(|name| format!("&name={}", escape(name))).collect();
-    if let Err(error) = client.post_empty(&format!("/swarm/x/images/built?id={}{names}", escape(id))).await {
+    let path = format!("/swarm/x/images/built?id={}&new={is_new}{names}", escape(id));
+    if let Err(error) = client.post_empty(&path).await {
         note(&format!(
             "warning: the node will not remove the image {id} when it is no longer needed: {error}"
         ));

@@ -139,7 +139,8 @@ impl TaskContainerServer {
                 return response::json(&storage::usage(&**storage, &self.engine).await);
             }
             if target.segments == BUILT_PATH && request.method() == Method::POST {
-                storage.record_build(target.query.get("id"), &Vec::from_iter(target.query.all("name")));
+                let (query, names) = (&target.query, Vec::from_iter(target.query.all("name")));
+                storage.record_build(query.get("id"), query.get("new") == "true", &names);
                 return response::json(&());
             }
         }

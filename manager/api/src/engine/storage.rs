@@ -25,8 +25,8 @@ pub trait NodeStorage: Send + Sync {
     /// Returns the IDs of the images that the cluster does not need, as far as this node knows.
     fn unneeded_images(&self) -> BTreeSet<String>;
 
-    /// Records that Swarm has built the image `id` with these names, so that the node removes it later.
-    fn record_build(&self, id: &str, names: &[&str]);
+    /// Records that Swarm has built the image `id` with these names. The node removes it later if it was new.
+    fn record_build(&self, id: &str, is_new: bool, names: &[&str]);
 }
 
 pub(crate) async fn usage(storage: &dyn NodeStorage, engine: &EngineProxy) -> NodeDiskUsage {

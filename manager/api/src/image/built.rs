@@ -1,5 +1,5 @@
-//! `POST /swarm/x/images/built?id=ID&name=NAME`: records that Swarm has built an image in the engine of this manager.
-//! The node removes such an image when the cluster no longer needs it.
+//! `POST /swarm/x/images/built?id=ID&new=true&name=NAME`: records that Swarm has built an image in the engine of this
+//! manager. If the image was new in the engine, the node removes it when the cluster no longer needs it.
 
 use hyper::Method;
 use model::object::image::parse_digest;

@@ -148,9 +148,9 @@ impl ImageExchange {
         }
     }
 
-    /// Records that Swarm has built the image `id` with these names, so that this node removes it when it is not needed.
-    pub fn record_build(&self, id: &str, names: &[&str]) {
-        self.records.add(id, true, names, ImagePurpose::LaterDeployment);
+    /// Records that Swarm has built the image `id` with these names. This node removes it later if it was new.
+    pub fn record_build(&self, id: &str, is_new: bool, names: &[&str]) {
+        self.records.add(id, is_new, names, ImagePurpose::LaterDeployment);
     }
 
     /// Waits until Swarm has fetched or built an image on this node. Only one task may wait.

@@ -30,9 +30,7 @@ type SpecChange = fn(&mut ServiceSpec);
 type NodeChange = fn(&mut Node);
 
 #[rustfmt::skip]
-const CASES: [(&str, SpecChange, NodeChange, &str); 23] = [
-    ("a nearly full disk", |_| {}, |node| described(node).problems = vec![NodeProblem { kind: NodeProblemKind::Disk, text: String::new() }],
-        "disk nearly full on 1 node"),
+const CASES: [(&str, SpecChange, NodeChange, &str); 22] = [
     ("a missing package", |spec| { spec.task.runtime = RuntimeKind::Container; spec.task.networks = vec![on_network()]; },
         |node| described(node).problems = vec![NodeProblem { kind: NodeProblemKind::NetworkPrograms, text: String::new() }],
         "nftables, iproute2 or util-linux is not installed on 1 node"),
@@ -100,6 +98,17 @@ fn an_unfit_node_is_passed_over_and_a_fit_one_taken() {
         world.place();
         assert_eq!(world.error(pinned), words, "{what}: no summary for a single node");
     }
+}
+
+#[test]
+fn nearly_full_node_only_gets_tasks_that_cannot_run_elsewhere() {
+    let problem = NodeProblem { kind: NodeProblemKind::Disk, text: String::new() };
+    let mut world = with_unfit_node(|_| {}, |node| described(node).problems = vec![problem]);
+    world.remove_node(2);
+    let (replica, pinned) = (world.task(1, 1), world.task_in(1, TaskSlot::Node(NodeId(1))));
+    let placed = world.place();
+    assert_eq!(world.error(replica), "no suitable node (disk nearly full on 1 node)");
+    assert_eq!((placed.assigned.len(), world.error(pinned)), (1, ""));
 }
 
 #[test]
