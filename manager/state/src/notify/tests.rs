@@ -60,7 +60,7 @@ fn problem_is_sent_once_when_it_begins_and_once_when_it_ends() {
         (|at| (20..30).contains(&at),                   &[],            &[]),
         (|at| at >= 20 && at != 100,                    &[],            &["35: Error: service x7"]),
         (|at| at >= 20 && at != 100,                    &[100],         &["35: Error: service x7"]),
-        (|at| (20..200).contains(&at) && at % 10 == 0,  &[],            &["80: Error: service x7", "215: Resolved: service x7"]),
+        (|at| (20..200).contains(&at) && at % 10 == 0,  &[],            &["80: Error: service x7", "210: Resolved: service x7"]),
     ];
     for (number, (exists, new_leaders, expected)) in cases.into_iter().enumerate() {
         let problems = |at| exists(at).then(|| problem("crash-loop", "service", 7)).into_iter().collect();

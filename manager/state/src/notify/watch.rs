@@ -62,10 +62,10 @@ impl ProblemWatch {
         self.changes.is_none()
     }
 
-    /// Returns the problems that have begun, with their keys.
+    /// Returns the problems that have begun, with their keys. One that comes and goes need not exist at this moment.
     pub fn begun(&self, now: Monotonic) -> impl Iterator<Item = (&String, &Problem)> {
         let lasting = self.sightings.iter().filter(move |(_, sighting)| {
-            sighting.missing_since.is_none() && now.since(sighting.first) >= SETTLE_TIME
+            sighting.missing_since.unwrap_or(now).since(sighting.first) >= SETTLE_TIME
         });
         lasting.map(|(key, sighting)| (key, &sighting.problem))
     }

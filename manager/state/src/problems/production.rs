@@ -1,7 +1,8 @@
 //! The checklist for production (`swarm doctor --production`): what a cluster lacks to run without attention.
 
 use model::engine_api::problem::Problem;
-use model::object::{Cluster, LocalData, VolumeCopy};
+use model::object::{Cluster, VolumeCopy};
+use model::policy::backup::can_be_copied;
 use model::policy::data::LostDataPolicy;
 
 use super::advice::command;
@@ -51,15 +52,15 @@ fn no_entry_address(view: &ProblemView<'_>, settings: &Cluster) -> Option<Proble
     (!has_entry).then(|| Problem {
         summary: "The cluster has neither an entry address nor an external load balancer".into(),
         effect: "If the machine to which a domain points fails, visitors get no response.".into(),
-        ..missing(view, "no-entry-address", "entry", "production")
+        ..missing(view, "no-entry-address", "entry", "https")
     })
 }
 
-/// Ignores caches, and folders of nodes, which Swarm cannot back up.
+/// Ignores caches, and data that Swarm cannot back up.
 fn no_backup(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
     let (service, policy) = backup::policy(view.tables, copy)?;
     let is_cache = policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty;
-    if policy.schedule.is_some() || copy.is_outdated || is_cache || matches!(copy.data, LocalData::Folder(_))
+    if policy.schedule.is_some() || copy.is_outdated || is_cache || !can_be_copied(service.spec(), &copy.data)
     {
         return None;
     }
@@ -78,7 +79,9 @@ mod tests {
     use model::object::container::Mount;
     use model::object::notification::{NotificationFormat, NotificationTarget};
     use model::object::sensitive::Sensitive;
-    use model::object::{NodeId, NotificationTargetId, Service, ServiceId, ServiceSpec, VolumeCopyId};
+    use model::object::{
+        LocalData, NodeId, NotificationTargetId, Service, ServiceId, ServiceSpec, VolumeCopyId,
+    };
 
     use super::super::testing::{NOW, TestView};
     use super::*;
