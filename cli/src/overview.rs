@@ -10,8 +10,8 @@ use crate::output::fit;
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Run applications", &["stack", "service", "rollout", "job", "run", "exec"]),
     ("Connect and store", &["http", "entry", "network", "volume", "secret", "config", "image"]),
-    ("Manage the cluster", &["init", "join", "join-token", "node", "update", "upgrade", "backup", "restore"]),
-    ("Monitor and troubleshoot", &["doctor", "notify", "dashboard", "top", "events", "lab"]),
+    ("Manage the cluster", &["init", "join", "join-token", "node", "upgrade", "backup", "restore"]),
+    ("Monitor and troubleshoot", &["doctor", "notify", "dashboard", "top", "lab"]),
 ];
 
 /// Commands that `swarm --help` mentions without a description, because users rarely need them.
@@ -24,6 +24,7 @@ const OTHER_COMMANDS: &[&str] = &[
     "cp",
     "daemon",
     "debug",
+    "events",
     "gossip",
     "help",
     "info",
@@ -36,6 +37,7 @@ const OTHER_COMMANDS: &[&str] = &[
     "task",
     "unlock",
     "unlock-key",
+    "update",
     "version",
 ];
 

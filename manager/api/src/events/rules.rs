@@ -1,7 +1,8 @@
 //! Converts changes in the store into events for API clients. Pure.
 //!
 //! Types, actions and attributes are the same as in Docker. Events of the types `task` and `job` are extensions. Some
-//! changes create no event because users do not see them, such as the progress of an update or the time of a node's last message.
+//! changes create no event because users do not see them, such as the progress of an update or the time of a node's last
+//! message.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,8 @@
 //! This folder is pure.
 //!
 //! - `cluster`: quorum, managers, versions and certificates. `nodes`: nodes that are down or nearly full.
-//! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has. `entry`: faults of the entry addresses and of their program.
-//! - `reboot`: a reboot of nodes that has stopped.
+//! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has.
+//! - `entry`: faults of the entry addresses and of their program. `reboot`: a reboot of nodes that has stopped.
 //! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
 //!   command helps.
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
