@@ -59,7 +59,7 @@ pub fn plan(tables: &Tables, node: NodeId, keys: &BTreeSet<String>) -> Option<Im
         history: StoreHistory { cluster: cluster.id, restored_by: cluster.restored_by },
         needed: keys_of_specs.filter(|key| keys.contains(key)).collect(),
         copies: copies.map(|image| image.spec.task.image_reference().into()).collect(),
-        pause: PLAN_PAUSE_PER_NODE * u32::try_from(tables.nodes.iter().count()).unwrap_or(u32::MAX),
+        pause: PLAN_PAUSE_PER_NODE * u32::try_from(tables.nodes.len()).unwrap_or(u32::MAX),
     })
 }
 

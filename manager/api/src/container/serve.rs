@@ -140,7 +140,7 @@ impl TaskContainerServer {
             }
             if target.segments == BUILT_PATH && request.method() == Method::POST {
                 let (query, names) = (&target.query, Vec::from_iter(target.query.all("name")));
-                storage.record_build(query.get("id"), query.get("new") == "true", &names);
+                storage.record_build(query.get("id"), query.flag("new"), &names);
                 return response::json(&());
             }
         }
