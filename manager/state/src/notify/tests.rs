@@ -54,13 +54,14 @@ fn titles(view: &TestView, new_leaders: &[u64], problems: impl Fn(u64) -> Vec<Pr
 fn problem_is_sent_once_when_it_begins_and_once_when_it_ends() {
     type Exists = fn(u64) -> bool;
     #[rustfmt::skip]
-    let cases: [(Exists, &[u64], &[&str]); 6] = [ // when the problem exists, new leaders, messages
+    let cases: [(Exists, &[u64], &[&str]); 7] = [ // when the problem exists, new leaders, messages
         (|at| (20..100).contains(&at),                  &[],            &["35: Error: service x7", "115: Resolved: service x7"]),
         (|at| (20..100).contains(&at),                  &[30, 60, 105], &["45: Error: service x7", "120: Resolved: service x7"]),
         (|at| (20..30).contains(&at),                   &[],            &[]),
         (|at| at >= 20 && at != 100,                    &[],            &["35: Error: service x7"]),
         (|at| at >= 20 && at != 100,                    &[100],         &["35: Error: service x7"]),
         (|at| (20..200).contains(&at) && at % 10 == 0,  &[],            &["80: Error: service x7", "210: Resolved: service x7"]),
+        (|at| (20..200).contains(&at) && at % 10 == 0 && at != 80, &[], &["80: Error: service x7", "210: Resolved: service x7"]),
     ];
     for (number, (exists, new_leaders, expected)) in cases.into_iter().enumerate() {
         let problems = |at| exists(at).then(|| problem("crash-loop", "service", 7)).into_iter().collect();

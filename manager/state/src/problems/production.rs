@@ -79,6 +79,7 @@ mod tests {
     use model::object::container::Mount;
     use model::object::notification::{NotificationFormat, NotificationTarget};
     use model::object::sensitive::Sensitive;
+    use model::object::service::ServiceMode;
     use model::object::{
         LocalData, NodeId, NotificationTargetId, Service, ServiceId, ServiceSpec, VolumeCopyId,
     };
@@ -113,5 +114,12 @@ mod tests {
             view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, NOW))));
             assert_eq!(kinds(&view).len(), missing, "{label}");
         }
+        // A global service cannot have the label that the problem would recommend.
+        let mut spec = ServiceSpec { name: "db".into(), mode: ServiceMode::Global, ..ServiceSpec::default() };
+        spec.task.container.mounts = vec![Mount { source: "data".into(), ..Mount::default() }];
+        view.tables.set(ServiceId(1), Some(Arc::new(Service::new(ServiceId(1), spec, NOW))));
+        let copy = view.tables.volume_copies.get(VolumeCopyId(1)).unwrap();
+        assert!(backup::policy(&view.tables, copy).is_some());
+        assert!(kinds(&view).is_empty());
     }
 }
