@@ -1,6 +1,6 @@
 //! Reboots this machine when the leader orders it.
 //!
-//! The order names the boot that must end, so an order that arrives again after the reboot has no effect.
+//! The order contains the current boot ID, so an order that arrives again after the reboot has no effect.
 
 use std::path::PathBuf;
 use std::process::Stdio;

@@ -18,7 +18,7 @@ use crate::reboot::expect_output;
 
 const OF_KEEPALIVED: &str = "10.77.0.201";
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// A client repeats its first packet only after a second, so the measurement starts new connections instead.
+/// Time limit of one attempt to connect. TCP only retries after a second, which would be too coarse for the measurement.
 const CONNECT_WAIT: Duration = Duration::from_millis(50);
 
 /// keepalived with its default settings, on one host.

@@ -120,7 +120,7 @@ fn host_range(address: IpAddr) -> String {
     format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 })
 }
 
-/// Names of interfaces contain no spaces.
+/// Runs `ip`. Splitting the arguments at spaces is safe, because names of interfaces contain none.
 async fn ip(arguments: String) -> Result<String, NetworkSetupError> {
     program::run(Command::new("ip").args(arguments.split_whitespace()).kill_on_drop(true), "iproute2", "")
         .await

@@ -34,8 +34,8 @@ use crate::session::SessionState;
 /// Time after which the kernel removes an address. It exceeds the time for which the leader waits for a restarting daemon.
 pub const ADDRESS_LIFETIME: Duration = Duration::from_secs(15);
 const RENEW_PERIOD: Duration = Duration::from_secs(2);
-/// Interval at which the other nodes check their subnets. Also the time for which a failure is reported, which keeps the addresses from
-/// moving in quick circles if all nodes fail.
+/// Interval at which nodes without the addresses check their subnets. A node also reports a failure for this time, so that the
+/// addresses do not move constantly if they fail on all nodes.
 const STANDBY_PERIOD: Duration = Duration::from_secs(10);
 /// Pause between two attempts to take an address that is in use, and their number. Further ones are less frequent.
 const TAKE_PAUSE: Duration = Duration::from_millis(50);

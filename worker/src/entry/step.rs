@@ -26,7 +26,7 @@ pub(super) enum EntryDuty {
     Release,
 }
 
-/// The texts are names of interfaces. An address is free if no other machine responds at it.
+/// Each `&str` is the name of an interface. An address is free if no other machine responds at it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum EntryStep<'a> {
     Report(EntryAddressState),

@@ -7,7 +7,7 @@ use super::job::ScheduledJob;
 use super::volume::VolumeCopySummary;
 
 document! {
-    /// Each list has a limited length. If a list is cut, it keeps the entries that have a problem.
+    /// Response of the endpoint. Long lists are truncated, and the entries with a problem are omitted last.
     pub struct ApplicationParts {
         when_set:
         pub rollouts: Vec<WaitingRollout>,
@@ -16,7 +16,7 @@ document! {
         /// The jobs only contain their newest run, and the newest one that has ended.
         pub jobs: Vec<ScheduledJob>,
         pub scaling: Vec<ScaledService>,
-        /// `true` if a list is cut.
+        /// `true` if a list is truncated.
         pub is_partial: bool,
     }
 

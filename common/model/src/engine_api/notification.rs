@@ -7,7 +7,7 @@ document! {
     /// Body of `POST /swarm/x/notifications`.
     pub struct NotificationTargetRequest {
         when_set:
-        /// The type, if it is empty.
+        /// If the name is empty, the target is named after its type.
         pub name: String,
         #[serde(rename = "URL")]
         pub url: Option<Sensitive>,

@@ -23,13 +23,13 @@ pub struct NotificationTarget {
     pub signing_key: Sensitive,
     /// `true` if the target also gets completed deployments, and rollouts that wait for a user.
     pub with_deployments: bool,
-    /// Problems whose beginning is in a message, but not their end, by their kind and object.
+    /// Problems that were reported to this target, but not yet reported as resolved. The key is their kind and object.
     pub open_problems: BTreeMap<String, OpenProblem>,
-    /// The newest deployments and rollouts that are in a message, with their times.
+    /// Keys and times of the newest deployments and rollouts that were reported to this target.
     pub announced: BTreeMap<String, Timestamp>,
     /// Messages that the target has not accepted yet, oldest first.
     pub queue: Vec<Notification>,
-    /// Set if the last request has failed.
+    /// Why the last delivery to this target has failed. `None` after a successful delivery.
     pub failure: Option<DeliveryFailure>,
 }
 

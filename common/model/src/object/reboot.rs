@@ -11,7 +11,7 @@ use crate::time::Timestamp;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterReboot {
-    /// The nodes in their order, each with the boot that must end. A machine with another boot ID is never rebooted.
+    /// The nodes in their order, each with its boot ID at the start. A machine whose ID has changed is not rebooted again.
     pub nodes: Vec<(NodeId, String)>,
     /// Number of the nodes that are done. The following fields concern the next one.
     pub done: usize,
@@ -74,7 +74,7 @@ impl ClusterReboot {
         self.current().is_some_and(|(current, _)| current == node)
     }
 
-    /// Returns the ID of the boot that the node must end now.
+    /// Returns the recorded boot ID of the node, if the node must reboot now.
     pub fn order_for(&self, node: NodeId) -> Option<String> {
         let order = self.current().filter(|_| self.concerns(node) && self.phase == RebootPhase::Rebooting);
         order.map(|(_, boot)| boot.into())

@@ -111,7 +111,7 @@ fn state_on<'a>(node: &'a Node, address: &std::net::IpAddr) -> Option<&'a EntryA
     node.description.as_ref()?.entry.get(address)
 }
 
-/// Returns the problem because of which the node does not serve the ports for HTTP and HTTPS.
+/// Returns the problem that prevents the node from serving the ports for HTTP and HTTPS.
 fn blocked_port<'a>(cluster: &Cluster, node: &'a Node) -> Option<&'a NodeProblem> {
     let blocks = |kind: NodeProblemKind, port: u16| {
         use NodeProblemKind::{ClosedPort, Port, Traffic};

@@ -26,7 +26,7 @@ const PHASE_TIME_MAX: Duration = Duration::from_secs(15 * 60);
 const NOTICE_TIME: Duration = Duration::from_secs(60);
 /// Some tasks only stop after their successor has started. After this time, the reboot ends them instead.
 const STOP_ORDER_WAIT: Duration = Duration::from_secs(20);
-/// Nodes provide parts of an obstacle. A longer one is truncated.
+/// Length to which `ClusterReboot::obstacle` is truncated, because it can contain text from a node.
 const OBSTACLE_CHARS_MAX: usize = 500;
 
 /// Why the next phase cannot begin. In the messages, "it" is the current node.
@@ -146,7 +146,7 @@ fn next_phase(
         Rebooting => Err(report
             .and_then(|report| report.failure.clone())
             .map_or(RebootDelay::NotBack, RebootDelay::Fatal)),
-        // Services can fail for a while, because they have missed those that paused.
+        // A failing service does not stop the reboot here: it may depend on a service that was paused.
         Recovering => check_recovery(view, node).and_then(|()| next_node()),
         Finished | Cancelled | Failed { .. } => Ok(reboot.clone()),
     }

@@ -49,7 +49,7 @@ fn record_problems(
         .partition(|(key, problem)| has_ended(key, problem));
     target.open_problems = open;
     let mut items: Vec<NotificationItem> = over.into_values().map(ended).collect();
-    // A target that fails cannot be told so.
+    // A target does not get the problem about its own failed deliveries.
     let own_id = target.id.to_string();
     for (key, problem) in watch.begun(view.now).filter(|(_, problem)| problem.object.id != own_id) {
         if !target.open_problems.contains_key(key) && target.open_problems.len() < OPEN_PROBLEMS_MAX {
@@ -60,8 +60,8 @@ fn record_problems(
     items
 }
 
-/// Returns `true` for a problem of a node that does not report at the moment. A full disk is not solved by the failure of its
-/// node.
+/// Returns `true` for a problem of a node that is not ready. Such a node reports no problems, so its full disk, for example,
+/// would otherwise count as resolved.
 fn is_hidden(tables: &Tables, key: &str, problem: &OpenProblem) -> bool {
     let id =
         key.split_once('/').and_then(|(_, id)| id.parse().ok()).filter(|_| problem.object_kind == "node");
@@ -75,7 +75,7 @@ fn record_notices(target: &mut NotificationTarget, notices: &[Notice]) -> Vec<No
             items.push(notice.item.clone());
         }
     }
-    // Notices can disappear for a while, so more are kept than `notices` can contain.
+    // A notice can leave `notices` and return later. Its key stays for a while, so that it is not sent twice.
     while target.announced.len() > 2 * NOTICES_MAX {
         let candidates =
             target.announced.iter().filter(|(key, _)| notices.iter().all(|notice| notice.key != **key));

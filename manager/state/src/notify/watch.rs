@@ -9,8 +9,8 @@ use std::time::Duration;
 use model::engine_api::problem::Problem;
 use model::time::Monotonic;
 
-/// How long a problem must exist before it has begun, and be absent before it has ended. This is longer than the time after
-/// which the pending tasks of a lost node become problems.
+/// A problem is reported after it has existed for this time, and reported as resolved after it has been absent for this time.
+/// The pending tasks of a lost node become problems sooner, so they are in the same message as the node.
 pub const SETTLE_TIME: Duration = Duration::from_secs(15);
 /// Longest delay of a message if the list of problems keeps changing.
 const DELAY_MAX: Duration = Duration::from_secs(60);
@@ -21,7 +21,7 @@ pub struct ProblemWatch {
     sightings: BTreeMap<String, ProblemSighting>,
     /// Keys of the last observation. `None` before the first one.
     last_keys: Option<BTreeSet<String>>,
-    /// Times of the first and the last change that `observe` has not released yet.
+    /// Times of the first and the last change of the list since it last settled.
     changes: Option<(Monotonic, Monotonic)>,
 }
 
@@ -62,7 +62,7 @@ impl ProblemWatch {
         self.changes.is_none()
     }
 
-    /// Returns the problems that have begun, with their keys. One that comes and goes need not exist at this moment.
+    /// Returns the problems that have begun, with their keys. This includes a problem that has only just disappeared.
     pub fn begun(&self, now: Monotonic) -> impl Iterator<Item = (&String, &Problem)> {
         let lasting = self.sightings.iter().filter(move |(_, sighting)| {
             sighting.missing_since.unwrap_or(now).since(sighting.first) >= SETTLE_TIME

@@ -75,7 +75,7 @@ impl ImageCleaner {
             records.retain(|id, record| {
                 needed.contains(id) || self.unneeded.contains(id) || record.used_at >= started_at
             });
-            // The plan does not cover an image that has arrived since the list. Without a history, it is not removed.
+            // The plan does not cover an image that has arrived after the listing. Its record gets no history, so the image stays.
             for (id, record) in records.iter_mut().filter(|(_, record)| record.used_at < started_at) {
                 record.note_plan(plan.history, needed.contains(id), started_at);
             }

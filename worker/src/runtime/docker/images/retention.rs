@@ -27,7 +27,7 @@ pub struct ImageRecord {
     pub keys: BTreeSet<String>,
     /// `false` while the image waits for its first deployment.
     pub was_needed: bool,
-    /// The managers that have last needed the image, or that have first been asked about it.
+    /// The history in the last plan that needed the image, or else in the first plan. Only plans with this history remove it.
     pub history: Option<StoreHistory>,
     /// When the image was last fetched, built or needed. A restart of the daemon renews the grace period.
     #[serde(skip)]
