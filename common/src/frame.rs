@@ -9,6 +9,8 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use zeroize::Zeroizing;
 
+const LENGTH_BYTES: usize = 4;
+
 /// Why a frame or a message could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum MessageError {
@@ -24,13 +26,16 @@ pub enum MessageError {
 
 /// Writes one frame. Does not flush, because the transport sends data as soon as possible.
 pub async fn write_frame(stream: &mut (impl AsyncWrite + Unpin), body: &[u8]) -> Result<(), MessageError> {
-    let length = u32::try_from(body.len())
-        .map_err(|_| MessageError::TooLarge { length: body.len(), max: u32::MAX as usize })?;
-    let mut frame = Vec::with_capacity(4 + body.len());
-    frame.extend_from_slice(&length.to_be_bytes());
-    frame.extend_from_slice(body);
-    stream.write_all(&frame).await?;
-    Ok(())
+    send(stream, [&[0; LENGTH_BYTES], body].concat()).await
+}
+
+/// Fills in the length at the start of `frame`, and writes the frame.
+async fn send(stream: &mut (impl AsyncWrite + Unpin), mut frame: Vec<u8>) -> Result<(), MessageError> {
+    let length = frame.len() - LENGTH_BYTES;
+    let length =
+        u32::try_from(length).map_err(|_| MessageError::TooLarge { length, max: u32::MAX as usize })?;
+    frame[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
+    Ok(stream.write_all(&frame).await?)
 }
 
 /// Reads one frame of at most `max` bytes. Returns `None` if the stream ends before another frame starts.
@@ -38,7 +43,7 @@ pub async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
     max: usize,
 ) -> Result<Option<Vec<u8>>, MessageError> {
-    let mut length = [0; 4];
+    let mut length = [0; LENGTH_BYTES];
     let mut filled = 0;
     while filled < length.len() {
         match stream.read(&mut length[filled..]).await? {
@@ -61,7 +66,10 @@ pub async fn write_message<T: Serialize>(
     stream: &mut (impl AsyncWrite + Unpin),
     message: &T,
 ) -> Result<(), MessageError> {
-    write_frame(stream, &codec::encode(message)).await
+    let mut frame = codec::new_buffer();
+    frame.extend([0; LENGTH_BYTES]);
+    codec::encode_into(&mut frame, message);
+    send(stream, frame).await
 }
 
 /// Reads and decodes one message of at most `max` bytes. Returns `None` if the stream ends before another message

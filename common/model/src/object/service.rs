@@ -34,33 +34,43 @@ pub struct Service {
     /// The current spec.
     pub current: ServiceSpecVersion,
     /// Earlier specs by number: those that tasks still use, and some others for rollbacks and for the history.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub earlier: BTreeMap<u64, ServiceSpecVersion>,
     /// Number of the spec that `current` has replaced. A rollback by a user returns to this spec, unless the user
     /// selects another one. `None` if there is none, for example after an automatic rollback, because the replaced spec
     /// has failed.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub previous: Option<u64>,
     /// Status of the update in progress, or of the last update.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub update: Option<UpdateStatus>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub job: Option<JobStatus>,
     /// State of a job that runs on a schedule. `job` then refers to the newest run that has started.
     #[serde(default, skip_serializing_if = "is_default")]
     pub schedule: Option<Box<ScheduleStatus>>,
     /// Published ports of the service. In the mode `ingress`, a port whose number is 0 in the spec has its assigned
     /// number here. In the mode `host`, the number stays 0, because each node selects one.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub ports: Vec<PortConfig>,
     /// Virtual IP of the service on each network that `ServiceSpec::address_networks` returns, in the same order. Empty
     /// with endpoint mode `dnsrr`.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub virtual_ips: Vec<(NetworkId, IpAddr)>,
     /// Why the service has not started yet, such as `waiting for db to be healthy`. `None` as soon as the conditions of
     /// the label `swarm.after` have been met. Afterwards, only an update waits again, for a job that changes with it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub waiting: Option<Box<str>>,
     /// Number of requests to rebalance the tasks of the service across nodes (`service rebalance`).
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rebalance_requests: u64,
     /// Value of `rebalance_requests` for which the last rebalance was completed. While the two values differ, a
     /// rebalance is pending or in progress.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rebalance_completed: u64,
     /// `true` if an operator has created the service, or has changed what it runs. Stays `true` after changes by admins,
     /// because the program can still be the operator's.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub controlled_by_operators: bool,
     /// Number of the newest spec from the time before operators controlled the service, or 0 if there was no such time.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -69,6 +79,7 @@ pub struct Service {
     /// stacks, whose automatic rollbacks must not start an older program on this data.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last_spec_of_deleted_writers: u64,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub removed: bool,
     /// `true` if a client of Docker's API has created the service with several replicas. As in Docker, replicas on the same
     /// node then use the same volume.
@@ -205,11 +216,14 @@ pub struct ServiceSpecVersion {
     pub author: String,
     /// `true` if the service has worked with this spec: an update to it succeeded, or most tasks were serving with it.
     /// An automatic rollback prefers such a spec.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub worked: bool,
     /// `true` if an automatic rollback must skip this spec, because the author of the last update is not allowed to set
     /// it.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub rollback_forbidden: bool,
     /// `true` if the spec has settings that can give its tasks root access to their nodes.
+    #[serde(default, skip_serializing_if = "is_default")]
     pub privileged: bool,
 }
 

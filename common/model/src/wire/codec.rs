@@ -23,6 +23,8 @@ pub const FORMAT: u8 = 2;
 const DEPTH_MAX: usize = 48;
 /// Maximum number of list elements, map entries and fields in one value. It limits the memory of the decoded value.
 const ELEMENTS_MAX: usize = 2 << 20;
+/// Size of a new buffer. Most values fit, so that the buffer need not move.
+const USUAL_BYTES: usize = 1024;
 /// Maximum length of the description of invalid data. The description can quote names that a peer has chosen.
 const REASON_CHARS_MAX: usize = 200;
 
@@ -43,9 +45,20 @@ pub enum DecodeError {
 
 /// Encodes a value, after the byte `FORMAT`.
 pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    let mut bytes = vec![FORMAT];
-    write(&mut bytes, value);
+    let mut bytes = new_buffer();
+    encode_into(&mut bytes, value);
     bytes
+}
+
+/// Returns an empty buffer for `encode_into`.
+pub fn new_buffer() -> Vec<u8> {
+    Vec::with_capacity(USUAL_BYTES)
+}
+
+/// Appends the result of `encode` to `bytes`.
+pub fn encode_into<T: Serialize>(bytes: &mut Vec<u8>, value: &T) {
+    bytes.push(FORMAT);
+    write(bytes, value);
 }
 
 /// Returns the length of `encode(value)` without creating a copy of the value's secrets.
@@ -126,6 +139,10 @@ impl io::Write for ByteCounter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len();
         Ok(bytes.len())
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.write(bytes).map(drop)
     }
 
     fn flush(&mut self) -> io::Result<()> {
