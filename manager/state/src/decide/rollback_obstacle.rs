@@ -2,7 +2,7 @@
 //!
 //! Pure. Not here: the rollbacks of users, which are deployments and can also create and remove services.
 
-use model::object::ports::{PortConfig, PublishMode};
+use model::object::ports::PortConfig;
 use model::object::service::ServiceSpecVersion;
 use model::object::{PayloadKind, Service, ServiceSpec};
 
@@ -10,6 +10,7 @@ use super::revisions::{RestoredRevision, portable};
 use super::up_to_date::has_same_program;
 use super::{deployment, failure};
 use crate::store::Tables;
+use crate::store::ports::is_conflict;
 
 /// A service that the rollback changes, with the spec that it gets.
 type ReturningService<'a> = (&'a Service, &'a ServiceSpecVersion);
@@ -79,10 +80,4 @@ fn taken_port(tables: &Tables, returning: &[ReturningService<'_>]) -> Option<Str
 
 fn requested_ports(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> {
     spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports).filter(|port| port.published != 0)
-}
-
-/// Two services can have the same port in host mode, because their tasks can run on different nodes.
-fn is_conflict(left: &PortConfig, right: &PortConfig) -> bool {
-    (left.protocol, left.published) == (right.protocol, right.published)
-        && [left.mode, right.mode].contains(&PublishMode::Ingress)
 }

@@ -117,7 +117,7 @@ pub fn uses_port(tables: &Tables, port: u16, except: Option<ServiceId>) -> bool 
 
 /// Returns the service that publishes a TCP port, which routes then cannot use.
 fn publisher(tables: &Tables, port: u16) -> Option<&Arc<Service>> {
-    tables.services.iter().find(|service| publishes(service, port))
+    tables.services_publishing(PortProtocol::Tcp, port).find(|service| publishes(service, port))
 }
 
 fn publishes(service: &Service, number: u16) -> bool {

@@ -19,7 +19,7 @@ use super::addresses::{AddressHolder, NetworkAddress, of_service, of_task};
 use super::change::{ObjectWrite, Proposal, Rejection};
 use super::indexes::StoreIndexes;
 use super::table::Object;
-use super::{AppliedChange, ApplyResult, Tables, groups, levels, network_sharing};
+use super::{AppliedChange, ApplyResult, Tables, groups, levels, network_sharing, ports};
 
 /// Applies all changes of `proposal`, or none if one of them is rejected. The written objects get the version
 /// `version`.
@@ -28,19 +28,25 @@ pub fn apply(tables: &mut Tables, version: Version, proposal: Proposal) -> (Appl
         tables.version = version;
         return (Ok(before), Vec::new());
     }
-    let (mut next, at) = (tables.clone(), proposal.at);
-    match apply_all(&mut next, version, proposal) {
+    // While a copy of the tables exists, each write must copy its path in all affected trees. A single change is checked
+    // before it is written, except for its ports, so it usually needs no copy to return to.
+    let can_fail_late = proposal.changes.len() > 1 || proposal.changes.iter().any(ports::requests_ports);
+    let before = can_fail_late.then(|| tables.clone());
+    let at = proposal.at;
+    let outcome = match apply_all(tables, version, proposal) {
         Ok(changed) => {
-            next.version = version;
-            next.newest = next.newest.max(at);
-            *tables = next;
+            tables.newest = tables.newest.max(at);
             (Ok(version), changed)
         }
         Err(rejection) => {
-            tables.version = version;
+            if let Some(before) = before {
+                *tables = before;
+            }
             (Err(rejection), Vec::new())
         }
-    }
+    };
+    tables.version = version;
+    outcome
 }
 
 /// Returns the version at which this proposal was already applied. Each object stores the ID of the proposal that wrote
@@ -73,7 +79,10 @@ fn apply_all(
     }
     // The clocks of managers can differ. The maximum ensures that times in the store never run backwards.
     let stamp = WriteStamp { version, at: proposal.at.max(tables.newest), by: proposal.id };
-    proposal.changes.into_iter().map(|change| change.apply(tables, &stamp)).collect()
+    let changes = proposal.changes.into_iter().map(|change| change.apply(tables, &stamp));
+    let changed = changes.collect::<Result<Vec<_>, _>>()?;
+    changed.iter().try_for_each(|change| ports::check_new_ports(tables, change))?;
+    Ok(changed)
 }
 
 /// Defines for one kind of object which writes are rejected, and how the indexes are updated.

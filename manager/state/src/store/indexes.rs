@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use model::object::ports::PortProtocol;
 use model::object::{
     Attachment, LocalData, Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service,
     ServiceId, Task, TaskId, TaskSlot, VolumeCopy, VolumeCopyId,
@@ -12,6 +13,7 @@ use model::policy::group::main_service_name;
 use model::policy::placement::stack_on_host_network;
 
 use super::addresses::{AddressHolder, AddressIndex, of_service, of_task};
+use super::ports::requested;
 use super::table::{Object, ObjectTable};
 
 /// All indexes of the store. A clone is cheap, like the clone of a table.
@@ -22,6 +24,8 @@ pub struct StoreIndexes {
     service_names: OrdMap<Arc<str>, ServiceId>,
     /// Services that are not removed, by the names to which their specs refer, in lower case.
     references: OrdSet<(NameReference, Arc<str>, ServiceId)>,
+    /// Services that are not removed, by the ports that they publish or request, in any mode.
+    ports: OrdSet<(PortProtocol, u16, ServiceId)>,
     slots: OrdSet<(ServiceId, TaskSlot, TaskId)>,
     nodes: OrdSet<(NodeId, TaskId)>,
     attachments: OrdSet<(NodeId, TaskId)>,
@@ -69,6 +73,10 @@ impl StoreIndexes {
             self.references.remove(&reference);
         }
         self.references.extend(after.into_iter().flat_map(references));
+        for port in before.into_iter().flat_map(ports) {
+            self.ports.remove(&port);
+        }
+        self.ports.extend(after.into_iter().flat_map(ports));
         if old == new {
             return;
         }
@@ -199,6 +207,15 @@ impl StoreIndexes {
         Vec::from_iter(self.references.range(range).map(|(_, _, service)| *service)).into_iter()
     }
 
+    pub(super) fn ports(&self) -> impl Iterator<Item = (PortProtocol, u16, ServiceId)> {
+        self.ports.iter().copied()
+    }
+
+    pub(super) fn publishing(&self, protocol: PortProtocol, port: u16) -> impl Iterator<Item = ServiceId> {
+        let range = (protocol, port, ServiceId(u128::MIN))..=(protocol, port, ServiceId(u128::MAX));
+        self.ports.range(range).map(|(_, _, service)| *service)
+    }
+
     pub(super) fn addresses(&self) -> &AddressIndex {
         &self.addresses
     }
@@ -240,6 +257,13 @@ fn references(service: &Service) -> impl Iterator<Item = (NameReference, Arc<str
     let in_rules = spec.policy().placement.rules.iter().flat_map(|rule| rule.full_names(&spec.labels));
     let all = in_rules.map(|name| (NameReference::Affinity, name)).chain(main).chain(stack);
     all.filter(|_| !service.removed).map(|(kind, name)| (kind, key(&name), service.id))
+}
+
+fn ports(service: &Service) -> impl Iterator<Item = (PortProtocol, u16, ServiceId)> {
+    // A port number in a spec is in use immediately, even if `Service::ports` does not contain it yet.
+    let used =
+        requested(service).chain(&service.ports).filter(|port| port.published != 0 && !service.removed);
+    used.map(|port| (port.protocol, port.published, service.id))
 }
 
 fn key(name: &str) -> Arc<str> {

@@ -13,6 +13,7 @@ pub mod indexes;
 pub mod kinds;
 pub mod levels;
 pub mod network_sharing;
+pub(crate) mod ports;
 pub mod table;
 pub mod tables;
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::object::data_stamp::DataStamp;
+use model::object::ports::PortProtocol;
 use model::object::reboot::ClusterReboot;
 use model::object::{
     Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
@@ -71,6 +72,20 @@ impl Tables {
         name: &str,
     ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
         objects(&self.services, self.indexes.referring_to(kind, name))
+    }
+
+    /// Returns the services that publish or request a port, in any mode, ordered by ID. Ignores removed services.
+    pub fn services_publishing(
+        &self,
+        protocol: PortProtocol,
+        port: u16,
+    ) -> impl Iterator<Item = &Arc<Service>> {
+        objects(&self.services, self.indexes.publishing(protocol, port))
+    }
+
+    /// Returns the ports that `services_publishing` finds services for, with each of these services.
+    pub fn published_ports(&self) -> impl Iterator<Item = (PortProtocol, u16, ServiceId)> {
+        self.indexes.ports()
     }
 
     /// Finds a secret or config by its full name. Ignores case.

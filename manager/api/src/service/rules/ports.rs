@@ -45,8 +45,8 @@ pub fn check_free(tables: &Tables, spec: &ServiceSpec, except: Option<ServiceId>
         let message = format!("port '{port}' is already in use by the routes that `swarm http ls` shows");
         return Err(ApiError::invalid(message).with_kind(ApiErrorKind::PortInUse));
     }
-    let others = tables.services.iter().filter(|other| !other.removed && Some(other.id) != except);
-    for other in others {
+    let users = wanted.keys().flat_map(|(protocol, port)| tables.services_publishing(*protocol, *port));
+    for other in users.filter(|other| Some(other.id) != except) {
         for port in published_ports(other) {
             match (wanted.get(&(port.protocol, port.published)), port.mode) {
                 (None, _) | (Some(PublishMode::Host), PublishMode::Host) => {}

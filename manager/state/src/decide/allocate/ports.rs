@@ -24,7 +24,8 @@ pub fn ports(pass: &mut PlanningPass, context: &mut ServiceContext) -> bool {
     for port in wanted {
         let mut port = port.clone();
         if needs_number(&port) {
-            let taken = |number: u16| ports.iter().any(|other| is_at(other, port.protocol, number));
+            let taken =
+                |number: u16| ports.iter().chain(wanted).any(|other| is_at(other, port.protocol, number));
             let before = allocated.iter().find(|other| is_same(other, &port) && !taken(other.published));
             match before {
                 Some(before) => port.published = before.published,
@@ -74,17 +75,8 @@ fn is_at(port: &PortConfig, protocol: PortProtocol, number: u16) -> bool {
 }
 
 fn used_ports(pass: &PlanningPass, context: &ServiceContext) -> BTreeSet<(PortProtocol, u16)> {
-    let others =
-        pass.tables().services.iter().filter(|other| other.id != context.service.id && !other.removed);
-    others
-        .flat_map(|service| {
-            // A port number in a spec is in use immediately, even if `Service::ports` does not contain it yet.
-            let requested = service.spec().endpoint.iter().flat_map(|endpoint| &endpoint.ports);
-            service.ports.iter().chain(requested)
-        })
-        .filter(|port| port.published != 0)
-        .map(|port| (port.protocol, port.published))
-        .collect()
+    let others = pass.tables().published_ports().filter(|(_, _, service)| *service != context.service.id);
+    others.map(|(protocol, number, _)| (protocol, number)).collect()
 }
 
 #[cfg(test)]
@@ -112,6 +104,24 @@ mod tests {
     fn write(planner: &mut Planner, tables: &mut Tables, after: Arc<Service>) {
         let before = tables.set(after.id, Some(after.clone()));
         planner.record_change(&AppliedChange::Service { before, after: Some(after) });
+    }
+
+    #[test]
+    fn allocated_number_is_given_up_if_the_spec_requests_it_for_another_port() {
+        let mut tables = Tables::default();
+        let mut planner = Planner::new(&tables);
+        let mut updated = service(1, &[0, DYNAMIC_PORT_FIRST]);
+        updated.ports = vec![PortConfig { published: DYNAMIC_PORT_FIRST, ..PortConfig::default() }];
+        write(&mut planner, &mut tables, updated.into());
+        let mut ctx = Ctx { now: Timestamp(2), random: &mut SeededRandom::new(1, "ports"), tasks_max: 10 };
+        planner
+            .decide(&tables, &mut ctx)
+            .proposals
+            .concat()
+            .iter()
+            .for_each(|change| change.preview(&mut tables));
+        let numbers = tables.services.iter().flat_map(|service| &service.ports).map(|port| port.published);
+        assert_eq!(Vec::from_iter(numbers), [DYNAMIC_PORT_FIRST + 1, DYNAMIC_PORT_FIRST]);
     }
 
     #[test]
