@@ -29,12 +29,14 @@ use super::snapshot::Snapshots;
 use super::state_machine::{AppliedPosition, StateMachine};
 use super::timing::RaftTiming;
 use super::types::OpenRaft;
+use super::write_queue::WriteQueue;
 use crate::store::ClusterStore;
 
 pub struct RaftInstance {
     pub raft: OpenRaft,
     pub timing: RaftTiming,
     pub server: RaftServer,
+    pub writes: WriteQueue,
     /// Background tasks of this instance, in addition to those of openraft.
     pub tasks: BackgroundTasks,
 }
@@ -126,7 +128,9 @@ impl RaftComponents {
             self.failure.clone(),
             self.clock.clone(),
         );
-        Ok(RaftInstance { raft, timing, server, tasks })
+        let (writes, submitting) = WriteQueue::new(raft.clone());
+        tasks.spawn_until_stopped(submitting);
+        Ok(RaftInstance { raft, timing, server, writes, tasks })
     }
 }
 

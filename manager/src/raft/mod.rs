@@ -3,7 +3,8 @@
 //! - `handle`: starts, stops and reconfigures a member. `instance`: runs openraft from its start to its stop or
 //!   restart.
 //! - `beat`: sends heartbeats and controls the election timer.
-//! - `propose`: writes and linearizable reads. `membership`: adds and removes members. `status`: reports the state.
+//! - `propose`: writes and linearizable reads. `write_queue`: combines concurrent writes.
+//! - `membership`: adds and removes members. `status`: reports the state.
 //! - `folder`: the files on disk and their owner. `force`: starts a new group from one surviving manager. `restore`:
 //!   starts a new group from a backup. `reserve`: disk space for the time when the disk is full.
 //! - `log`, `log_writer`, `log_file`, `log_disk`: the Raft log.
@@ -44,6 +45,7 @@ mod status;
 mod tests;
 mod timing;
 mod types;
+mod write_queue;
 
 pub use compact::SnapshotPolicy;
 pub use failure::StopReason;

@@ -7,8 +7,7 @@ use common::traces::TRACED;
 use model::limits::{API_REQUEST_TIME_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
 use model::object::Version;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::errors::{ClientWriteError, Fatal, ForwardToLeader, LinearizableReadError, RaftError};
-use openraft::impls::ProgressResponder;
+use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::vote::RaftLeaderId;
 use openraft::{Instant, ReadPolicy};
 use tracing::{Instrument, info_span};
@@ -120,19 +119,8 @@ impl RaftHandle {
         let kibibytes = u32::try_from(command.bytes() / 1024 + 1).unwrap_or(u32::MAX);
         let _place = shared.pending.acquire_many(kibibytes).await.expect("never closed");
         let (instance, _call) = shared.call().await;
-        let write = async {
-            let Some(RaftLeaderTerm { term, raft_id }) = lead else {
-                return instance.raft.client_write(command).await;
-            };
-            let (responder, answer) = ProgressResponder::complete_only();
-            let write = instance.raft.write(command).responder(responder);
-            write.with_leader(CommittedLeaderId::new(term, raft_id)).await?;
-            match answer.await {
-                Ok(answer) => Ok(answer.map_err(RaftError::APIError)?),
-                // Openraft has stopped without reporting the outcome.
-                Err(_) => Err(RaftError::Fatal(Fatal::Stopped)),
-            }
-        };
+        let leader = lead.map(|RaftLeaderTerm { term, raft_id }| CommittedLeaderId::new(term, raft_id));
+        let write = instance.writes.write(command, leader);
         match shared.wait_unless_quorum_lost(write).await {
             None => Err(ProposeError::Uncertain),
             Some(Ok(written)) => match written.data.0 {
