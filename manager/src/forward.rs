@@ -11,11 +11,10 @@ use std::time::Duration;
 use common::frame::{MessageError, expect_message, write_message};
 use model::engine_api::access::AuditAnswer;
 use model::error_chain::Report;
-use model::limits::{FRAME_BYTES_MAX, LEADER_WAIT, PROPOSAL_BYTES_MAX};
+use model::limits::{FRAME_BYTES_MAX, LEADER_WAIT};
 use model::object::{FeatureLevel, NodeId, Version};
 use model::random::{Random, SystemRandom};
 use model::time::{Clock, Monotonic, Timestamp};
-use model::wire::codec::encoded_bytes;
 use serde::{Deserialize, Serialize};
 use transport::{Peer, StreamKind, Transport, TransportStream};
 
@@ -78,8 +77,6 @@ pub enum ForwardError {
     Uncertain,
     #[error(transparent)]
     Rejected(Rejection),
-    #[error("write of {bytes} bytes is too large: at most {PROPOSAL_BYTES_MAX} bytes are allowed")]
-    TooLarge { bytes: usize },
     #[error("this manager has stopped: {0}")]
     Stopped(String),
 }
@@ -131,10 +128,6 @@ impl Forward {
         levels::check_features(&self.store.snapshot(), &changes).map_err(ForwardError::Rejected)?;
         let id = SystemRandom.next_u64().max(1);
         let proposal = Proposal { id, at: self.now(), changes };
-        let bytes = encoded_bytes(&proposal);
-        if bytes > PROPOSAL_BYTES_MAX {
-            return Err(ForwardError::TooLarge { bytes });
-        }
         let deadline = self.clock.monotonic().plus(LEADER_WAIT);
         let mut maybe_written = false;
         loop {

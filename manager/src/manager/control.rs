@@ -275,7 +275,6 @@ fn to_control(error: ForwardError) -> ControlError {
         ForwardError::NoLeader | ForwardError::LeadershipLost => ControlError::NoLeader,
         ForwardError::Uncertain => ControlError::OutcomeUnknown { reason: error.to_string() },
         ForwardError::Rejected(rejection) => ControlError::Rejected(rejection),
-        ForwardError::TooLarge { .. } => ControlError::Failed { action: "write", source: Box::new(error) },
         ForwardError::Stopped(_) => ControlError::NotReady,
     }
 }

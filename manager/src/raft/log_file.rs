@@ -201,8 +201,7 @@ impl LogFile {
                     LogWrite::Entry(entry) => {
                         let index = entry.log_id.index();
                         next.next_index = index + 1;
-                        entries
-                            .insert(index, self.sealed(RecordLocation::Entry { index }, entry).as_slice())?;
+                        entries.insert(index, self.sealed_entry(entry).as_slice())?;
                     }
                     LogWrite::TruncateFrom(index) => {
                         next.next_index = next.next_index.min(*index);
@@ -215,7 +214,7 @@ impl LogFile {
                     }
                 }
             }
-            marks.insert(ALL_MARKS, self.sealed(RecordLocation::LogMetadata, &next).as_slice())?;
+            marks.insert(ALL_MARKS, self.sealed_metadata(&next).as_slice())?;
             Ok(())
         })?;
         let acknowledged = self.disk.acknowledge(next.commits);
@@ -257,7 +256,7 @@ impl LogFile {
             for (index, record) in &sealed {
                 entries.insert(index, record.as_slice())?;
             }
-            marks.insert(ALL_MARKS, self.sealed(RecordLocation::LogMetadata, &present).as_slice())?;
+            marks.insert(ALL_MARKS, self.sealed_metadata(&present).as_slice())?;
             Ok(())
         })?;
         Ok(next)
@@ -383,9 +382,13 @@ impl LogFile {
         Ok(record.map(|record| record.value().to_vec()))
     }
 
-    fn sealed<T: Serialize>(&self, place: RecordLocation, value: &T) -> Vec<u8> {
-        let plain = Zeroizing::new(codec::encode(value));
-        self.sealer.encrypt(place, &plain)
+    fn sealed_entry(&self, entry: &LogEntry) -> Vec<u8> {
+        let place = RecordLocation::Entry { index: entry.log_id.index() };
+        self.sealer.encrypt_appended(place, entry_bytes(entry), |record| codec::encode_into(record, entry))
+    }
+
+    fn sealed_metadata(&self, metadata: &LogMetadata) -> Vec<u8> {
+        self.sealer.encrypt(RecordLocation::LogMetadata, &codec::encode(metadata))
     }
 
     fn open_record<T: DeserializeOwned>(

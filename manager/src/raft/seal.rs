@@ -88,12 +88,23 @@ impl RecordCipher {
     }
 
     pub fn encrypt(&self, place: RecordLocation, plain: &[u8]) -> Vec<u8> {
+        self.encrypt_appended(place, plain.len(), |record| record.extend_from_slice(plain))
+    }
+
+    /// Encrypts the bytes that `append` adds to a buffer, without a copy. If they exceed `bytes_max`, the buffer moves
+    /// and leaves unencrypted bytes in freed memory.
+    pub fn encrypt_appended(
+        &self,
+        place: RecordLocation,
+        bytes_max: usize,
+        append: impl FnOnce(&mut Vec<u8>),
+    ) -> Vec<u8> {
         let mut nonce = [0; NONCE_LEN];
         SystemRandom.fill(&mut nonce);
-        let mut record = Vec::with_capacity(plain.len() + OVERHEAD_BYTES);
+        let mut record = Vec::with_capacity(bytes_max + OVERHEAD_BYTES);
         record.push(FORMAT);
         record.extend_from_slice(&nonce);
-        record.extend_from_slice(plain);
+        append(&mut record);
         let tag = self
             .keys()
             .current
