@@ -3,7 +3,7 @@
 //! - `disk`, `journal`: state files. `paths`: default locations of a daemon's socket and files.
 //! - `backup`: the formats of encrypted backups. `blob`: stores the encrypted parts of large project files.
 //! - `frame`, `session_frame`: messages on a stream. `tar`: headers of tar archives. `chunk_reader`: reads a body.
-//! - `http_client`: sends HTTP requests.
+//! - `http_client`: sends HTTP requests. `compression`: compresses tasks in the Raft log and in snapshots.
 //! - `process_tasks`: interface between the API and the process tasks of a node.
 //! - `permits`, `handshakes`, `open_files`: enforce limits. `confine`: restricts a child process.
 //! - `keyed_locks`: one lock per key, such as a task or a port.
@@ -16,6 +16,7 @@ pub mod backup;
 pub mod blob;
 pub mod chunk_reader;
 pub mod clock;
+pub mod compression;
 pub mod confine;
 pub mod disk;
 pub mod frame;

@@ -11,10 +11,10 @@ use super::types::OpenRaft;
 
 /// When the Raft log has grown by this size since the last snapshot, a new snapshot is due, even if the log has few new
 /// entries. If the last snapshot is large, `SNAPSHOT_SMALL_BYTES` can delay the new one.
-const LOG_BYTES_BETWEEN_SNAPSHOTS_MAX: u64 = 64 << 20;
+const LOG_BYTES_BETWEEN_SNAPSHOTS_MAX: u64 = 16 << 20;
 /// Snapshots up to this size are replaced as soon as a new one is due. Writing a larger snapshot takes long, so it is
-/// only replaced when the new entries in the Raft log have reached half of its size.
-const SNAPSHOT_SMALL_BYTES: u64 = 8 << 20;
+/// only replaced when the new entries in the Raft log have reached its size.
+const SNAPSHOT_SMALL_BYTES: u64 = 1 << 20;
 
 /// How often snapshots are created, and how many log entries are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,10 @@ impl Compaction {
         (state.covered, state.log_bytes, state.snapshot_bytes) = (state.covered.max(index), 0, bytes);
     }
 
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.state.lock().expect("no holder panics").snapshot_bytes
+    }
+
     fn log_entries_kept(&self) -> u64 {
         self.state.lock().expect("no holder panics").policy.log_entries_kept
     }
@@ -114,12 +118,12 @@ impl CompactionState {
     /// Returns `true` if a new snapshot is due after applying the entry `applied`.
     ///
     /// The cost of a snapshot grows with the total state, not with the changes. A large state is therefore only written
-    /// again after many changes: the new log entries must reach half the size of the last snapshot.
+    /// again after many changes: the new log entries must reach the size of the last snapshot.
     fn is_due(&self, applied: u64) -> bool {
         let is_long = applied >= self.covered.saturating_add(self.policy.interval);
         let is_heavy = self.log_bytes > LOG_BYTES_BETWEEN_SNAPSHOTS_MAX;
         let is_small = self.snapshot_bytes <= SNAPSHOT_SMALL_BYTES;
-        (is_long || is_heavy) && (is_small || self.log_bytes >= self.snapshot_bytes / 2)
+        (is_long || is_heavy) && (is_small || self.log_bytes >= self.snapshot_bytes)
     }
 }
 
@@ -149,11 +153,11 @@ mod tests {
             (0,         0,        99,  false),
             (0,         0,        100, true),
             (MIB,       1_000,    100, true),
-            (0,         65 * MIB, 3,   true),
+            (0,         17 * MIB, 3,   true),
             (300 * MIB, 1_000,    100, false),
-            (300 * MIB, 65 * MIB, 100, false),
-            (300 * MIB, 150 * MIB, 100, true),
-            (300 * MIB, 150 * MIB, 3,  true),
+            (300 * MIB, 299 * MIB, 100, false),
+            (300 * MIB, 300 * MIB, 100, true),
+            (300 * MIB, 300 * MIB, 3,  true),
         ];
         for (snapshot_bytes, log_bytes, entries, due) in cases {
             let state = CompactionState { policy, covered: 7, log_bytes, snapshot_bytes };

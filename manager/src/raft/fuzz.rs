@@ -25,7 +25,7 @@ use super::snapshot_file::{ChunkReader, ChunkWriter};
 use super::types::{
     EncodedProposal, LogEntry, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote, entry_bytes,
 };
-use crate::store::{Proposal, format};
+use crate::store::Proposal;
 
 const READERS: [fn(&[u8]); 13] = [
     |bytes| {
@@ -131,18 +131,17 @@ fn seed<T: Serialize>(kind: u8, value: &T) -> Vec<u8> {
 /// Parses a snapshot file with arbitrary content.
 pub fn snapshot_file(bytes: &[u8]) {
     let file = file_of(bytes);
-    if let Ok(mut reader) = ChunkReader::new(Arc::new(file), Path::new("snapshot"), sealer()) {
-        let _ = format::read_tables(&mut reader, model::program::level_max());
+    if let Ok(reader) = ChunkReader::new(Arc::new(file), Path::new("snapshot"), sealer()) {
+        let _ = reader.read_tables();
     }
 }
 
 pub fn snapshot_file_seeds() -> Vec<Vec<u8>> {
     let mut file = file_of(&[]);
     let copy = file.try_clone().expect("a second handle");
-    let mut writer =
+    let writer =
         ChunkWriter::new(copy, Path::new("snapshot"), sealer(), &SnapshotMeta::default()).expect("written");
-    format::write_tables(&Default::default(), &mut writer).expect("written");
-    writer.finish().expect("written");
+    writer.write_tables(&Default::default()).expect("written");
     let mut bytes = Vec::new();
     file.rewind().and_then(|()| file.read_to_end(&mut bytes)).expect("the snapshot was written");
     vec![bytes]

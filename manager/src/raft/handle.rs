@@ -289,6 +289,11 @@ impl RaftHandle {
         std::fs::metadata(&self.shared.log_path).map_or(0, |metadata| metadata.len())
     }
 
+    /// Returns the size of the newest snapshot in bytes, or 0 if there is none.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.shared.setup.compaction.snapshot_bytes()
+    }
+
     /// Returns the version of the data key that encrypts new data.
     pub fn data_key_version(&self) -> u64 {
         self.shared.setup.sealer.key_version()

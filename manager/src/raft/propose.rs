@@ -120,7 +120,7 @@ impl RaftHandle {
         let _place = shared.pending.acquire_many(kibibytes).await.expect("never closed");
         let (instance, _call) = shared.call().await;
         let leader = lead.map(|RaftLeaderTerm { term, raft_id }| CommittedLeaderId::new(term, raft_id));
-        let write = instance.writes.write(command, leader);
+        let write = instance.writes.write(command.compressed(proposal), leader);
         match shared.wait_unless_quorum_lost(write).await {
             None => Err(ProposeError::Uncertain),
             Some(Ok(written)) => match written.data.0 {

@@ -19,7 +19,7 @@ use super::seal::RecordCipher;
 use super::snapshot_file::{ChunkReader, ChunkWriter, SnapshotError};
 use super::types::{Snapshot, SnapshotMeta};
 use crate::metrics;
-use crate::store::{Tables, format};
+use crate::store::Tables;
 
 const NAME: &str = "snapshot-";
 const UNFINISHED: &str = "unfinished-";
@@ -108,9 +108,8 @@ impl Snapshots {
         {
             return Ok(newest);
         }
-        let (unfinished, mut writer) = self.create_unfinished(meta)?;
-        format::write_tables(tables, &mut writer).map_err(SnapshotError::io("write", &unfinished.path))?;
-        writer.finish()?;
+        let (unfinished, writer) = self.create_unfinished(meta)?;
+        writer.write_tables(tables)?;
         let path = self.name(&unfinished, meta)?;
         metrics::SNAPSHOTS.add(1);
         let file = File::open(&path).map_err(SnapshotError::io("open", &path))?;
@@ -150,17 +149,14 @@ impl Snapshots {
         if *closed {
             return Err(SnapshotError::Closed);
         }
-        let mut reader = self.read(snapshot)?;
+        let reader = self.read(snapshot)?;
         let meta = reader.meta().clone();
-        let tables = format::read_tables(&mut reader, model::program::level_max())
-            .map_err(|source| SnapshotError::Tables { path: snapshot.path.clone(), source })?;
+        let tables = reader.read_tables()?;
         if let Some(unfinished) = &snapshot.unfinished {
             self.name(unfinished, &meta)?;
         } else if snapshot.path.parent() != Some(&self.folder) {
-            let (unfinished, mut writer) = self.create_unfinished(&meta)?;
-            format::write_tables(&tables, &mut writer)
-                .map_err(SnapshotError::io("write", &unfinished.path))?;
-            writer.finish()?;
+            let (unfinished, writer) = self.create_unfinished(&meta)?;
+            writer.write_tables(&tables)?;
             self.name(&unfinished, &meta)?;
         }
         Ok(tables)

@@ -7,6 +7,8 @@
 //! The first chunk contains the Raft metadata of the snapshot. The other chunks contain the tables as one stream. The
 //! encryption of each chunk authenticates its file, its number and whether it is the last one. Any change, swap or
 //! truncation is therefore detected.
+//!
+//! The tasks come last in the stream, and are compressed. Other objects are not, because they can contain secrets.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -14,6 +16,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use common::compression::{decompressing, write_compressed};
 use model::limits::SNAPSHOT_CHUNK_BYTES;
 use model::random::{Random, SystemRandom};
 use model::wire::codec::{self, DecodeError};
@@ -22,10 +25,11 @@ use zeroize::Zeroizing;
 use super::failure::is_disk_full;
 use super::seal::{DecryptError, OVERHEAD_BYTES, RecordCipher, RecordLocation};
 use super::types::SnapshotMeta;
-use crate::store::format::FormatError;
+use crate::store::Tables;
+use crate::store::format::{self, FormatError};
 
 const MAGIC: &[u8; 8] = b"SWARMSNP";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 const HEADER_BYTES: usize = MAGIC.len() + 1 + 16;
 /// Maximum length of an encrypted chunk. The first chunk contains the membership, so it can be slightly larger than the
 /// others.
@@ -126,6 +130,16 @@ impl ChunkWriter {
         &self.path
     }
 
+    /// Writes the whole stream of tables, and finishes the file.
+    pub fn write_tables(mut self, tables: &Tables) -> Result<(), SnapshotError> {
+        let mut others = tables.clone();
+        let tasks = std::mem::take(&mut others.tasks);
+        format::write_tables(&others, &mut self)
+            .and_then(|()| write_compressed(&mut self, |stream| format::write_tasks(&tasks, stream)))
+            .map_err(SnapshotError::io("write", &self.path))?;
+        self.finish()
+    }
+
     /// Writes the last chunk. On success, the whole file is on disk.
     pub fn finish(mut self) -> Result<(), SnapshotError> {
         let last = std::mem::take(&mut self.pending);
@@ -210,6 +224,16 @@ impl ChunkReader {
 
     pub fn meta(&self) -> &SnapshotMeta {
         &self.meta
+    }
+
+    /// Reads the whole stream of tables.
+    pub fn read_tables(mut self) -> Result<Tables, SnapshotError> {
+        let mut read = || {
+            let mut tables = format::read_leading_tables(&mut self, model::program::level_max())?;
+            format::read_tasks(&mut decompressing(&mut self)?, &mut tables)?;
+            Ok(tables)
+        };
+        read().map_err(|source| SnapshotError::Tables { path: self.path, source })
     }
 
     /// Returns `true` if a snapshot file is encrypted with the current data key. Checking the first chunk is

@@ -3,10 +3,14 @@
 //! A log entry contains an encoded proposal. The proposer encodes it once. The log, the network and the queues pass the
 //! bytes on unchanged, and only `StateMachine::apply` decodes them. An entry in memory therefore takes little more than
 //! its encoded size.
+//!
+//! Proposals with many tasks are compressed. Other objects are not, because they can contain secrets.
 
 use std::fmt;
 use std::sync::Arc;
 
+use common::compression;
+use model::limits::PROPOSAL_BYTES_MAX;
 use model::object::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zeroize::Zeroizing;
@@ -14,7 +18,10 @@ use zeroize::Zeroizing;
 use super::snapshot::SnapshotFile;
 use super::state_machine::StateMachine;
 use crate::store::format::{self, FormatError};
-use crate::store::{ApplyResult, ClusterStore, Proposal};
+use crate::store::{ApplyResult, ClusterStore, Proposal, ProposedChange};
+
+/// Smaller proposals are not compressed, because they contain few repetitions.
+const COMPRESSED_BYTES_MIN: usize = 1 << 10;
 
 openraft::declare_raft_types!(
     pub TypeConfig:
@@ -50,9 +57,24 @@ impl EncodedProposal {
         Self(Arc::new(Zeroizing::new(format::encode_proposal(proposal))))
     }
 
+    /// Returns a shorter form of `self` if possible. `proposal` is the proposal that `self` contains.
+    pub fn compressed(self, proposal: &Proposal) -> Self {
+        let has_only_tasks = proposal.changes.iter().all(|change| matches!(change, ProposedChange::Task(_)));
+        if !has_only_tasks || self.bytes() < COMPRESSED_BYTES_MIN {
+            return self;
+        }
+        Self(Arc::new(Zeroizing::new(compression::compress(&self.0))))
+    }
+
     /// Applies the proposal as the log entry at `index`. Returns an error if this program is too old for the entry.
     pub fn apply(&self, store: &ClusterStore, index: u64) -> Result<ApplyResult, FormatError> {
-        store.apply_entry(index, &self.0, model::program::level_max())
+        let level_max = model::program::level_max();
+        match compression::is_compressed(&self.0) {
+            true => {
+                store.apply_entry(index, &compression::decompress(&self.0, PROPOSAL_BYTES_MAX)?, level_max)
+            }
+            false => store.apply_entry(index, &self.0, level_max),
+        }
     }
 
     pub fn bytes(&self) -> usize {

@@ -167,6 +167,7 @@ impl ScaledCluster {
         rows.push(("snapshot", "ms", milliseconds(now().since(start))));
         rows.push(("longest write during the snapshot", "ms", milliseconds(longest)));
         rows.push(("log on disk after that", "MiB", forward.raft.log_bytes() as f64 / MIB));
+        rows.push(("snapshot on disk", "MiB", forward.raft.snapshot_bytes() as f64 / MIB));
 
         let start = now();
         let told = self.tally.full_assignments.load(Ordering::Relaxed);

@@ -1,6 +1,7 @@
 //! Tests of the Raft log, the snapshots and whole Raft groups, including disk faults and failing members.
 
 mod consensus;
+mod cost;
 mod disk;
 mod durability;
 mod group;

@@ -13,11 +13,12 @@ use std::sync::Arc;
 
 use model::limits::PROPOSAL_BYTES_MAX;
 use model::object::level::UnsupportedLevel;
-use model::object::{FeatureLevel, ObjectKind, Version};
+use model::object::{FeatureLevel, ObjectKind, Task, Version};
 use model::time::Timestamp;
 use model::wire::codec::{self, DecodeError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
 
 use super::apply::StoredObject;
 use super::table::{Object, ObjectTable};
@@ -29,7 +30,7 @@ const RECORD_BYTES_MAX: usize = PROPOSAL_BYTES_MAX + 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    #[error("cannot read the stream of tables")]
+    #[error("cannot read the stored objects")]
     Io(#[from] io::Error),
     #[error(transparent)]
     Level(#[from] UnsupportedLevel),
@@ -65,9 +66,7 @@ pub fn write_tables(tables: &Tables, stream: &mut dyn Write) -> io::Result<()> {
 /// state has a higher level than `level_max`. Never panics.
 pub fn read_tables(stream: &mut dyn Read, level_max: FeatureLevel) -> Result<Tables, FormatError> {
     let tables = read_leading_tables(stream, level_max)?;
-    if stream.read(&mut [0])? > 0 {
-        return Err(FormatError::Trailing);
-    }
+    expect_end(stream)?;
     Ok(tables)
 }
 
@@ -80,6 +79,23 @@ pub fn read_leading_tables(stream: &mut dyn Read, level_max: FeatureLevel) -> Re
         kinds::read_objects(&mut tables, kind, count, stream)?;
     }
     Ok(tables)
+}
+
+/// Writes only the tasks. Together with the other tables, `read_tasks` restores the state.
+pub fn write_tasks(tasks: &ObjectTable<Task>, stream: &mut dyn Write) -> io::Result<()> {
+    write_record(stream, &(tasks.len() as u64))?;
+    write_table(stream, tasks)
+}
+
+/// Reads the output of `write_tasks` up to the end of the stream, and adds the tasks to `tables`.
+pub fn read_tasks(stream: &mut dyn Read, tables: &mut Tables) -> Result<(), FormatError> {
+    let count = read_record(stream)?;
+    read_table::<Task>(stream, count, tables)?;
+    expect_end(stream)
+}
+
+fn expect_end(stream: &mut dyn Read) -> Result<(), FormatError> {
+    if stream.read(&mut [0])? > 0 { Err(FormatError::Trailing) } else { Ok(()) }
 }
 
 pub fn encode_proposal(proposal: &Proposal) -> Vec<u8> {
@@ -98,7 +114,8 @@ pub(super) fn write_table<T: Object + Serialize>(
     stream: &mut dyn Write,
     table: &ObjectTable<T>,
 ) -> io::Result<()> {
-    table.iter().try_for_each(|object| write_record(stream, &**object))
+    let mut buffer = Zeroizing::new(codec::new_buffer());
+    table.iter().try_for_each(|object| write_record_with(&mut buffer, stream, &**object))
 }
 
 pub(super) fn read_table<T: StoredObject + Serialize + DeserializeOwned>(
@@ -117,10 +134,19 @@ pub(super) fn read_table<T: StoredObject + Serialize + DeserializeOwned>(
 }
 
 fn write_record<T: Serialize>(stream: &mut dyn Write, value: &T) -> io::Result<()> {
-    let record = zeroize::Zeroizing::new(codec::encode(value));
-    let length = u32::try_from(record.len()).map_err(io::Error::other)?;
+    write_record_with(&mut Zeroizing::default(), stream, value)
+}
+
+fn write_record_with<T: Serialize>(
+    buffer: &mut Vec<u8>,
+    stream: &mut dyn Write,
+    value: &T,
+) -> io::Result<()> {
+    buffer.clear();
+    codec::encode_into(buffer, value);
+    let length = u32::try_from(buffer.len()).map_err(io::Error::other)?;
     stream.write_all(&length.to_be_bytes())?;
-    stream.write_all(&record)
+    stream.write_all(buffer)
 }
 
 fn read_record<T: Serialize + DeserializeOwned>(stream: &mut dyn Read) -> Result<T, FormatError> {
@@ -130,7 +156,7 @@ fn read_record<T: Serialize + DeserializeOwned>(stream: &mut dyn Read) -> Result
     if length > RECORD_BYTES_MAX {
         return Err(FormatError::TooLarge { length });
     }
-    let mut record = zeroize::Zeroizing::new(vec![0; length]);
+    let mut record = Zeroizing::new(vec![0; length]);
     stream.read_exact(&mut record)?;
     Ok(codec::decode_exactly(&record)?)
 }
