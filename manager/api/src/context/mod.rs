@@ -2,6 +2,7 @@
 
 mod change;
 mod locations;
+mod shared_lookups;
 mod view;
 
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use hyper::header::HeaderMap;
 use hyper::{Method, Request};
 use model::limits::API_LARGE_BODIES_MAX;
 use model::object::AccessRole;
+use model::object::image::ImageContent;
 use tokio::sync::Semaphore;
 
 use crate::access::caller::ApiCaller;
@@ -24,6 +26,7 @@ use crate::http::json::RequestBody;
 use crate::http::request::{Query, RequestTarget};
 pub(crate) use change::change;
 use locations::ContainerLocations;
+use shared_lookups::SharedLookups;
 pub(crate) use view::ClusterView;
 
 /// Maximum number of API requests that read all tasks at the same time. Further requests wait.
@@ -45,6 +48,7 @@ pub(crate) struct ApiContext {
     pub audit: Audit,
     /// Nodes of the containers that `cluster.sock` has listed.
     pub container_locations: ContainerLocations,
+    pub image_lookups: SharedLookups<Option<ImageContent>>,
 }
 
 impl ApiContext {
@@ -58,6 +62,7 @@ impl ApiContext {
             computations: Arc::new(Semaphore::new(API_COMPUTATIONS_MAX)),
             audit,
             container_locations: ContainerLocations::default(),
+            image_lookups: SharedLookups::new(),
         }
     }
 

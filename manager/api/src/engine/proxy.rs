@@ -228,8 +228,7 @@ impl EngineProxy {
             .unwrap_or_else(|_| Err(EngineError::Timeout { what: path.into() }))
     }
 
-    /// Sends a GET request to the engine. Returns an error unless the status of the response is 200.
-    /// Sends a GET request to the engine, and returns the response as soon as it begins.
+    /// Sends a GET request to the engine, and returns the response as soon as it begins. Its status must be 200.
     pub async fn get(&self, path: &str, time_max: Duration) -> Result<Response<Incoming>, EngineError> {
         let mut request = Request::new(empty_body());
         *request.uri_mut() = path.parse().expect("callers pass valid paths");

@@ -87,6 +87,10 @@ pub(crate) async fn find_content(context: &ApiContext, task: &TaskSpec) -> Optio
     if task.runtime != RuntimeKind::Container || image.is_empty() || !context.engine.is_configured() {
         return None;
     }
+    context.image_lookups.get(image, content_in_engine(context, image)).await
+}
+
+async fn content_in_engine(context: &ApiContext, image: &str) -> Option<ImageContent> {
     let local = match unregistered_image(context, image, IMAGE_PIN_WAIT).await {
         None if image.contains('@') => local_image(context, image, IMAGE_PIN_WAIT).await?,
         local => local?,
