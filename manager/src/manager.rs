@@ -11,6 +11,7 @@ mod quorum_alarm;
 mod raft_status;
 
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -82,23 +83,34 @@ pub type OpenLocalStream =
 
 /// A running manager. Clones are handles to the same manager.
 #[derive(Clone)]
-pub struct ManagerHandle {
+pub struct ManagerHandle(Arc<ManagerParts>);
+
+impl Deref for ManagerHandle {
+    type Target = ManagerParts;
+
+    fn deref(&self) -> &ManagerParts {
+        &self.0
+    }
+}
+
+/// The parts of a manager share one reference count, because each API request clones the handle several times.
+pub struct ManagerParts {
     forward: Forward,
     sessions: Sessions,
     gossip: GossipHandle,
     tasks: BackgroundTasks,
     identity: watch::Receiver<NodeIdentity>,
-    open_here: Arc<OnceLock<OpenLocalStream>>,
+    open_here: OnceLock<OpenLocalStream>,
     at_rest: watch::Sender<EncryptionAtRest>,
     has_notification_targets: watch::Sender<bool>,
     /// Version of the cluster's unlock key that this node currently uses. The daemon sets it, and the API displays it.
-    unlock_key_version: Arc<AtomicU64>,
+    unlock_key_version: AtomicU64,
     join_tokens: Arc<Mutex<TokenCheck>>,
     images: ImageDistributor,
     blobs: Arc<LocalBlobs>,
-    leases: Arc<Mutex<LeaseTable>>,
+    leases: Mutex<LeaseTable>,
     /// Time since which this manager knows no leader. `None` while it knows one.
-    no_leader_since: Arc<Mutex<Option<Timestamp>>>,
+    no_leader_since: Mutex<Option<Timestamp>>,
 }
 
 impl ManagerHandle {
@@ -145,22 +157,22 @@ impl ManagerHandle {
                 audit: Arc::default(),
                 load: sessions.load().clone(),
             };
-            let manager = Self {
+            let manager = Self(Arc::new(ManagerParts {
                 forward,
                 sessions,
                 gossip,
                 tasks,
                 identity: settings.identity,
-                open_here: Arc::default(),
+                open_here: OnceLock::new(),
                 at_rest: watch::Sender::default(),
                 has_notification_targets: watch::Sender::default(),
-                unlock_key_version: Arc::default(),
+                unlock_key_version: AtomicU64::default(),
                 join_tokens: Arc::default(),
                 images: ImageDistributor::default(),
                 blobs: LocalBlobs::new(settings.blob_folder),
-                leases: Arc::default(),
-                no_leader_since: Arc::default(),
-            };
+                leases: Mutex::default(),
+                no_leader_since: Mutex::default(),
+            }));
             let control = ControlLoop {
                 forward: manager.forward.clone(),
                 control: Arc::new(manager.clone()),

@@ -402,6 +402,10 @@ impl ApiHost for NodeHost {
         }
     }
 
+    fn node(&self) -> Option<NodeId> {
+        self.running().map(|running| running.node).or_else(|| self.status().node)
+    }
+
     fn manager(&self) -> Option<Arc<dyn ClusterControl>> {
         match self.phase() {
             NodePhase::Running(running) => {

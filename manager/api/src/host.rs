@@ -47,8 +47,11 @@ use crate::process::ProcessTaskServer;
 /// `init`, `join`, `restore`, `unlock` and `leave` run to completion, even if the client disconnects or the API stops
 /// waiting for them. They can be called at any time and concurrently: the implementation runs one after the other.
 pub trait ApiHost: Send + Sync + 'static {
-    /// Returns the current state of this node. Never waits.
+    /// Returns the current state of this node. Never waits, but examines files and disks for its warnings.
     fn status(&self) -> HostStatus;
+
+    /// Returns the ID in `status`, without the cost of the rest.
+    fn node(&self) -> Option<NodeId>;
 
     /// Returns the interface to the cluster, or `None` if this node is not an active manager. Never waits.
     fn manager(&self) -> Option<Arc<dyn ClusterControl>>;

@@ -86,7 +86,7 @@ impl NodeEngines {
     /// Returns all nodes that are ready according to the state of this manager: first this node, then the others by
     /// hostname.
     pub fn ready_nodes(&self) -> Vec<Arc<Node>> {
-        let me = self.host.status().node;
+        let me = self.host.node();
         let tables = self.control.local_tables();
         let is_available = |node: &&Arc<Node>| node.status.state == NodeState::Ready || Some(node.id) == me;
         let sorted: BTreeMap<(bool, String, NodeId), Arc<Node>> = tables
@@ -102,7 +102,7 @@ impl NodeEngines {
     pub async fn get(&self, node: NodeId, uri: &str) -> ApiResult {
         let mut request = with_uri(Request::new(empty_body()), uri)?;
         let connection = ApiClientConnection::new(Arc::new(()));
-        if self.host.status().node == Some(node) {
+        if self.host.node() == Some(node) {
             let target = RequestTarget::parse(request.uri())?;
             return self.engine.forward(&target, request, connection).await;
         }

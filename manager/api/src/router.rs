@@ -140,7 +140,7 @@ impl Router {
         let segments = known.as_ref().map_or(&[][..], |target| &target.segments);
         let (route, name) = routes::find(method.as_str(), segments).unzip();
         let begin = || {
-            let node = self.context.host.status().node.map(|node| node.to_string()).unwrap_or_default();
+            let node = self.context.host.node().map(|node| node.to_string()).unwrap_or_default();
             let mut note =
                 PendingAuditRecord::begin(&self.context.audit, &caller, id, node, method.as_str(), &path);
             if let Some(target) = &known {
@@ -219,7 +219,7 @@ impl Router {
         let tables = control.map(|control| control.local_tables());
         // A worker forwards the requests of its tasks to a manager, which checks them.
         if let (CallerIdentity::Task { grant, node: None }, Some(_)) = (&caller.who, &tables) {
-            let who = CallerIdentity::Task { grant: *grant, node: self.context.host.status().node };
+            let who = CallerIdentity::Task { grant: *grant, node: self.context.host.node() };
             return ApiCaller { from: String::new(), who }.check(tables.as_ref(), now);
         }
         caller.check(tables.as_ref(), now)

@@ -14,7 +14,7 @@ use model::policy::access::ACCESS_LABEL;
 use model::time::Timestamp;
 
 use super::proposal::Proposer;
-use crate::audit::user_name;
+use crate::audit::{cached_user_name, user_name};
 use crate::http::error::ApiError;
 use crate::http::request::{RequestTarget, shortened};
 
@@ -206,10 +206,13 @@ impl ApiCaller {
     pub async fn author(&self) -> String {
         let who = self.audit_who();
         match who.uid.filter(|_| who.name.is_empty()) {
-            Some(uid) => {
-                let named = tokio::task::spawn_blocking(move || user_name(uid)).await;
-                named.unwrap_or_else(|_| uid.to_string())
-            }
+            Some(uid) => match cached_user_name(uid) {
+                Some(name) => name,
+                None => {
+                    let named = tokio::task::spawn_blocking(move || user_name(uid)).await;
+                    named.unwrap_or_else(|_| uid.to_string())
+                }
+            },
             None if who.name.is_empty() => who.kind,
             None => who.name,
         }

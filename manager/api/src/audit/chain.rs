@@ -4,9 +4,8 @@
 //! The checksum reveals changed, truncated and removed lines. It does not protect against an attacker who can write the
 //! file and recomputes all following checksums.
 
-use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::digest::{Context, SHA256};
 use model::engine_api::access::AuditRecord;
-use model::identity::token::to_hex;
 
 /// Length of a checksum in hexadecimal digits.
 const CHECK_DIGITS: usize = 32;
@@ -62,10 +61,10 @@ fn split(line: &str) -> Option<(&str, LineChecksum)> {
 }
 
 fn checksum(body: &str, before: &LineChecksum) -> LineChecksum {
-    let hash = digest(&SHA256, format!("{}\n{body}", before.0).as_bytes());
-    let mut text = to_hex(hash.as_ref());
-    text.truncate(CHECK_DIGITS);
-    LineChecksum(text)
+    let mut hash = Context::new(&SHA256);
+    [&before.0, "\n", body].iter().for_each(|part| hash.update(part.as_bytes()));
+    let start = u128::from_be_bytes(*hash.finish().as_ref().first_chunk().expect("the hash is longer"));
+    LineChecksum(format!("{start:0CHECK_DIGITS$x}"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The files of the audit log. New records are written to `audit.jsonl`. Older files are named `audit.1.jsonl`,
 //! `audit.2.jsonl`, and so on.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -13,6 +13,7 @@ use model::error_chain::Report;
 use super::AuditError;
 use super::chain::{self, LineChecksum, LineFault};
 use super::select::AuditFilter;
+use super::user_names::user_name;
 
 /// Size at which a new file of the audit log is started.
 const AUDIT_FILE_BYTES_MAX: u64 = 8 << 20;
@@ -28,7 +29,6 @@ pub struct AuditFiles {
     file: File,
     bytes: u64,
     last: LineChecksum,
-    names: BTreeMap<u32, String>,
     file_bytes_max: u64,
 }
 
@@ -56,14 +56,7 @@ impl AuditFiles {
             .map_err(failed)?;
         let (mut file, bytes) = create(&path(folder, 0)).map_err(failed)?;
         let end = end_of(&mut file, bytes).map_err(failed)?;
-        let mut files = Self {
-            folder: folder.into(),
-            file,
-            bytes,
-            last: end.check,
-            names: BTreeMap::new(),
-            file_bytes_max,
-        };
+        let mut files = Self { folder: folder.into(), file, bytes, last: end.check, file_bytes_max };
         if bytes == 0 {
             files.last = last_check(&path(folder, 1));
         }
@@ -77,7 +70,9 @@ impl AuditFiles {
 
     pub fn append(&mut self, mut record: AuditRecord) -> Result<(), AuditError> {
         let failed = |action, folder: &Path, source| AuditError { action, path: path(folder, 0), source };
-        self.name(&mut record);
+        if let Some(uid) = record.who.uid.filter(|_| record.who.name.is_empty()) {
+            record.who.name = user_name(uid);
+        }
         let (mut line, check) = chain::format_line(&record, &self.last);
         line.push('\n');
         if self.bytes > 0 && self.bytes + line.len() as u64 > self.file_bytes_max {
@@ -116,25 +111,6 @@ impl AuditFiles {
         (self.file, self.bytes) = create(&path(&self.folder, 0))?;
         Ok(())
     }
-
-    /// Adds the name of the system user to a record, if the request came through the local socket. The names are
-    /// cached, because looking them up can be slow.
-    fn name(&mut self, record: &mut AuditRecord) {
-        const NAMES_MAX: usize = 1_024;
-        let Some(uid) = record.who.uid.filter(|_| record.who.name.is_empty()) else { return };
-        if self.names.len() >= NAMES_MAX {
-            self.names.clear();
-        }
-        let name = self.names.entry(uid).or_insert_with(|| user_name(uid));
-        record.who.name.clone_from(name);
-    }
-}
-
-/// Returns the name of a user of this machine, or the ID if the user has no name. Can block, for example while a
-/// directory server is queried.
-pub fn user_name(uid: u32) -> String {
-    let user = nix::unistd::User::from_uid(nix::unistd::Uid::from_raw(uid)).ok().flatten();
-    user.map_or_else(|| uid.to_string(), |user| user.name)
 }
 
 fn create(path: &Path) -> io::Result<(File, u64)> {

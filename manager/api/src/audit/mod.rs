@@ -3,7 +3,7 @@
 //! - `chain`: the format of a line. Detects changed and missing lines.
 //! - `file`: writes, rotates and reads the files, which have a limited size.
 //! - `redact`: removes secrets from error texts.
-//! - `select`: filters the records for a query.
+//! - `select`: filters the records for a query. `user_names`: finds the names of local users.
 //!
 //! One task writes all records. Requests may wait for a free slot in its queue, but never for the disk. Not here:
 //! deciding which requests are recorded (`api::access`).
@@ -12,6 +12,7 @@ mod chain;
 mod file;
 pub mod redact;
 pub mod select;
+mod user_names;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -25,8 +26,8 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::error;
 
 use self::file::AuditFiles;
-pub use self::file::user_name;
 use self::select::AuditFilter;
+pub use self::user_names::{cached_user_name, user_name};
 
 /// Maximum number of audit records that can wait for the writer. When the queue is full, the responses to the
 /// recorded requests are delayed.

@@ -58,7 +58,7 @@ pub(crate) async fn take(context: &ApiContext, call: ApiCall) -> ApiResult {
     let turn = acquire_permit(context)?;
     let control = context.control()?;
     let tables = control.read().await?;
-    let meta = describe(&tables, control.raft_status().term, context.host.status().node, control.now());
+    let meta = describe(&tables, control.raft_status().term, context.host.node(), control.now());
     info!(version = %meta.version, "backup started");
     let folder = context.host.blob_folder();
     let (blobs, incomplete) = backup_blobs::collect(&*control, &tables, &folder).await;

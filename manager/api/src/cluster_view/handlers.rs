@@ -135,7 +135,7 @@ async fn container(context: &ApiContext, engines: &NodeEngines, mut call: ApiCal
     };
     let (node, container) = match context.container_locations.find(name) {
         Some(found) => found,
-        None => query_nodes(engines, context.host.status().node, name).await?,
+        None => query_nodes(engines, context.host.node(), name).await?,
     };
     let Some(node) = control.local_tables().nodes.get(node).cloned() else {
         return Err(ApiError::no_such_container(format!("{container}. Its node was removed")));

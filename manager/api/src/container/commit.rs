@@ -21,7 +21,7 @@ pub(crate) async fn commit(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let Some((node, container)) = find(context, &tables, &name)? else {
         return forward_to_engine(context, call).await;
     };
-    if context.host.status().node != Some(node) {
+    if context.host.node() != Some(node) {
         let node = tables.nodes.get(node).map_or_else(|| node.to_string(), |node| node.hostname_or_id());
         return Err(ApiError::conflict(format!(
             "container {} is on node {node}, and only the engine there can create an image from it. Run `docker commit {} IMAGE` on {node}",

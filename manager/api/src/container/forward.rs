@@ -124,7 +124,7 @@ pub(crate) async fn forward_to_container(
     found: TaskContainerRequest,
     mut call: ApiCall,
 ) -> ApiResult {
-    if context.host.status().node != Some(found.node.id) {
+    if context.host.node() != Some(found.node.id) {
         return forward_to_node(context, control, found, call).await;
     }
     if let Some(task) = found.process {

@@ -15,7 +15,7 @@ pub(crate) async fn record_build(context: &ApiContext, call: ApiCall) -> ApiResu
         return Err(ApiError::invalid("the parameter `id` must be the complete ID of an image"));
     }
     let control = context.control()?;
-    let node = context.host.status().node.ok_or_else(|| ApiError::unavailable("this node is leaving"))?;
+    let node = context.host.node().ok_or_else(|| ApiError::unavailable("this node is leaving"))?;
     let (_, query) = call.target.raw.split_once('?').unwrap_or_default();
     let path = format!("/{}?{query}", BUILT_PATH.join("/"));
     let recorded = remote::call::<()>(control.open_engine(node), Method::POST, &path, &context.tasks).await;

@@ -47,7 +47,7 @@ struct ImagePush {
 
 pub(crate) async fn push(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
-    let manager = context.host.status().node.ok_or_else(|| ApiError::unavailable("this node is leaving"))?;
+    let manager = context.host.node().ok_or_else(|| ApiError::unavailable("this node is leaving"))?;
     let image = pinned_image(context, call.query().get("image")).await?;
     let tables = control.local_tables();
     let nodes = receivers(&tables, call.query(), manager)?;

@@ -16,7 +16,7 @@ use crate::network::container_spec::{attach, for_engine, networks};
 use crate::network::handlers::find_exact;
 
 pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult {
-    if context.host.status().node.is_none() || !context.engine.is_configured() {
+    if context.host.node().is_none() || !context.engine.is_configured() {
         return forward_to_engine(context, call).await;
     }
     let bytes = read_whole_body(call.take_body(), &context.large_bodies).await?;

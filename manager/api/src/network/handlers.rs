@@ -110,7 +110,7 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(&*context.host, &query).await?;
     let shown = |network: &Network| {
         let verbose = query.flag("verbose");
-        let containers = context.host.status().node.map(|node| containers(&view.tables, network, node));
+        let containers = context.host.node().map(|node| containers(&view.tables, network, node));
         let shown = ApiNetwork {
             containers: containers.unwrap_or_default(),
             ..with_usage(&view.tables, network, verbose)

@@ -248,7 +248,7 @@ impl TcpApiServer {
         }
         let record = AuditRecord {
             time: SystemClock.now().to_rfc3339(),
-            node: self.router.context.host.status().node.map(|node| node.to_string()).unwrap_or_default(),
+            node: self.router.context.host.node().map(|node| node.to_string()).unwrap_or_default(),
             who: AuditWho { kind: "stranger".into(), ..AuditWho::default() },
             from: SocketAddr::new(addr.ip().to_canonical(), addr.port()).to_string(),
             action: "connect".into(),

@@ -36,6 +36,8 @@ use crate::service::rules::{self, NODE_NETWORKS, RequestedSpec, history, rollout
 
 /// Maximum number of random names that are tried for a service that was created without a name.
 const RANDOM_NAME_ATTEMPTS_MAX: usize = 16;
+/// With up to this number of nodes and tasks, a forecast is too short to be worth another thread.
+const QUICK_FORECAST_OBJECTS_MAX: usize = 1_000;
 
 const FILTER_KEYS: [&str; 6] = ["id", "label", "mode", "name", "runtime", "selector"];
 const MODES: [&str; 4] = ["global", "global-job", "replicated", "replicated-job"];
@@ -194,7 +196,8 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
 /// Returns a warning if tasks of the service that a request has just written fit on no node.
 async fn forecast(context: &ApiContext, service: String) -> Option<String> {
     let tables = context.control().ok()?.local_tables();
-    let forecast = context.compute(move || {
+    let is_quick = tables.nodes.len() + tables.tasks.len() <= QUICK_FORECAST_OBJECTS_MAX;
+    let forecast = move || {
         let service = lookup::service(&tables, &service).ok()?;
         let missing_main =
             main_service_name(&service.spec().labels).filter(|main| tables.service_by_name(main).is_none());
@@ -203,8 +206,8 @@ async fn forecast(context: &ApiContext, service: String) -> Option<String> {
             None => FreeResources::default().forecast(&tables, &service)?,
         };
         Some(format!("service {}: {warning}", service.name()))
-    });
-    forecast.await.ok()?
+    };
+    if is_quick { forecast() } else { context.compute(forecast).await.ok()? }
 }
 
 pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {

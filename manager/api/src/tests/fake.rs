@@ -366,6 +366,10 @@ impl ApiHost for FakeHost {
         self.status.lock().unwrap().clone()
     }
 
+    fn node(&self) -> Option<NodeId> {
+        self.status().node
+    }
+
     fn manager(&self) -> Option<Arc<dyn ClusterControl>> {
         self.cluster.lock().unwrap().clone().map(|cluster| cluster as Arc<dyn ClusterControl>)
     }
