@@ -12,6 +12,7 @@
 # etcd       database cluster that tests deploy from a Compose file
 # age, zstd  read backups of volumes without Swarm
 # jq         the examples of entry programs use it
+# strace     counts the system calls of the traffic process
 # pebble     ACME server for tests of certificates
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
@@ -46,6 +47,7 @@ need nginx nginx-light
 need etcd etcd-server
 need curl curl
 need jq jq
+need strace strace
 need wrk wrk
 need age age
 need zstd zstd

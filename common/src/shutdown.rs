@@ -53,7 +53,8 @@ impl BackgroundTasks {
     }
 
     fn spawn_boxed_until_stopped(&self, future: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        let token = self.token.clone();
+        // The task locks its token at each wake-up. Threads would wait for each other if all tasks shared one token.
+        let token = self.token.child_token();
         self.spawn(async move {
             tokio::select! {
                 () = token.cancelled() => {}

@@ -12,6 +12,7 @@ mod options;
 mod rollouts;
 mod scaling;
 mod spread;
+mod system_calls;
 mod traffic;
 
 use std::collections::BTreeSet;

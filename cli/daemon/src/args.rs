@@ -108,6 +108,10 @@ pub struct Args {
     #[arg(long, hide = true, requires = "lab")]
     pub simulate_next_version: bool,
 
+    /// Number of threads of the traffic process, for tests on small machines
+    #[arg(long, hide = true, value_name = "NUMBER", requires = "lab")]
+    pub traffic_threads: Option<usize>,
+
     /// Socket on which the daemon serves its API. `main` copies the global option `--host` to this field.
     #[arg(skip)]
     pub host: Option<DaemonSocket>,

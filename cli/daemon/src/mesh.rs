@@ -83,7 +83,8 @@ async fn follow_members(gossip: GossipHandle, mesh: Mesh) {
 pub fn traffic_starter(args: &Args) -> TrafficStarter {
     let flags = [(args.log_format == LogFormat::Json, JSON_LOG), (args.simulate_next_version, NEXT_VERSION)];
     let flags = flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag.to_owned());
-    let options: Vec<String> = [args.log_level.clone()].into_iter().chain(flags).collect();
+    let threads = args.traffic_threads.map(|threads| format!("{}{threads}", process::THREADS_OPTION));
+    let options: Vec<String> = [args.log_level.clone()].into_iter().chain(flags).chain(threads).collect();
     let state_dir = args.state_dir();
     Arc::new(move |node, socket| process::spawn(&state_dir, node, &options, socket).map(Some))
 }

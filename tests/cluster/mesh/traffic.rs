@@ -1,9 +1,12 @@
 //! The traffic process: connections continue without daemons, and the daemon replaces a process that has failed.
+//! Also tests its threads, and counts its system calls.
 
+use std::io::BufRead;
 use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::netns;
@@ -17,6 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::load::{MeshLoad, PEER};
+use super::system_calls::SystemCallCounter;
 use super::{TARGET, get, published_address, web_service};
 use crate::doctor::doctor;
 
@@ -51,6 +55,11 @@ async fn start(options: Vec<NodeOptions>) -> TestCluster {
         .await
         .unwrap();
     cluster
+}
+
+fn with_threads(threads: usize) -> Vec<NodeOptions> {
+    let threads = format!("--traffic-threads={threads}");
+    options(1, 2).into_iter().map(|node| node.with_argument("--lab").with_argument(&threads)).collect()
 }
 
 async fn echoes(stream: &mut TcpStream, bytes: usize) -> Result<(), String> {
@@ -170,6 +179,77 @@ async fn killed_traffic_process_is_replaced_and_removed_node_loses_its_links() {
         run_swarm(&cluster.nodes[0], &["node", "rm", "--force", cluster.id(ENTRY)], "").await.unwrap();
     assert_eq!(removed.code, Some(0), "{removed:?}");
     expect_reset(&mut open).await;
+}
+
+#[tokio::test]
+async fn several_threads_keep_data_apart_and_lose_no_request() {
+    let cluster = start(with_threads(4)).await;
+    session(&cluster).await;
+    let doors = [ENTRY, WITH_TASKS].map(|index| published_address(&cluster, index, WEB));
+    let load = MeshLoad::start(Command::new(PEER), (8, 8), &doors);
+    // Each client has another length, and the longest transfers move to the bulk lanes of their links.
+    let transfer = async |client: usize| {
+        let door = published_address(&cluster, [ENTRY, WITH_TASKS][client % 2], ECHO);
+        let mut stream = TcpStream::connect(door).await.unwrap();
+        for bytes in [1 + client, (client + 1) << 16, 100 + client] {
+            echoes(&mut stream, bytes).await.unwrap();
+        }
+    };
+    join_all((0..24).map(transfer)).await;
+    cluster.client(0).change_service("web", |spec| spec.env(&["VERSION=2"])).await.unwrap();
+    cluster.wait_for_update_state("web", &["completed"], SOON).await.unwrap();
+    load.finish().await.unwrap().expect_no_failure();
+
+    let links = format!("ss -Htn state established dst {}", cluster.nodes[WITH_TASKS].addr());
+    let links = Command::new("sh").args(["-c", &links]).output().unwrap().stdout;
+    assert!(links.lines().count() >= 4, "each thread has a link");
+    for index in [ENTRY, WITH_TASKS] {
+        let process = wait_for_processes(&cluster, index, 1).await[0];
+        let threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap();
+        let threads: Vec<_> = threads
+            .map(|thread| std::fs::read_to_string(thread.unwrap().path().join("status")).unwrap())
+            .collect();
+        assert!(threads.len() > 4, "the main thread and four others");
+        assert!(threads.iter().all(|status| status.contains("Seccomp:\t2")), "all threads are confined");
+        let log = cluster.nodes[index].log();
+        assert!(!log.contains("panicked"), "{log}");
+    }
+}
+
+/// The budgets are for all traffic processes together, and have a tolerance of a tenth.
+#[tokio::test]
+async fn forwarding_meets_its_budget_of_system_calls() {
+    const REQUESTS: usize = 200;
+    if !SystemCallCounter::is_available("forwarding_meets_its_budget_of_system_calls") {
+        return;
+    }
+    let cluster = start(with_threads(1)).await;
+    session(&cluster).await;
+    let processes = [ENTRY, WITH_TASKS].map(|index| cluster.nodes[index].traffic_processes()[0]);
+    #[rustfmt::skip]
+    let cases = [ // node of the client, new connection for each request, system calls for each request
+        (WITH_TASKS, false, 4.0),
+        (ENTRY,      false, 8.0),
+        (ENTRY,      true,  46.0),
+    ];
+    for (index, reconnects, budget) in cases {
+        let door = published_address(&cluster, index, ECHO);
+        let mut stream = TcpStream::connect(door).await.unwrap();
+        echoes(&mut stream, 10).await.unwrap();
+        let counter = SystemCallCounter::start(&processes).await.unwrap();
+        for _ in 0..REQUESTS {
+            if reconnects {
+                stream.shutdown().await.unwrap();
+                stream.read_to_end(&mut Vec::new()).await.unwrap();
+                stream = TcpStream::connect(door).await.unwrap();
+            }
+            echoes(&mut stream, 10).await.unwrap();
+        }
+        let (calls, table) = counter.finish().unwrap();
+        let each = calls as f64 / REQUESTS as f64;
+        eprintln!("{each} system calls, budget {budget}");
+        assert!((each / budget - 1.0).abs() <= 0.1, "{each} system calls instead of {budget}:\n{table}");
+    }
 }
 
 #[tokio::test]

@@ -36,6 +36,8 @@ use crate::dns::RESOLV_CONF;
 
 /// First argument of the program when it runs as the traffic process.
 pub const ENTRY: &str = "traffic-process";
+/// Option that replaces the number of threads, for tests on small machines. The number follows.
+pub const THREADS_OPTION: &str = "--threads=";
 /// Name of the control socket in the state directory.
 pub const SOCKET_NAME: &str = "traffic.sock";
 /// Name of the process, and of its user if the machine has such a user.
@@ -82,12 +84,14 @@ pub fn main(
         return Err(io::ErrorKind::InvalidInput.into());
     };
     apply_options(options);
+    let requested_threads =
+        options.iter().find_map(|option| option.strip_prefix(THREADS_OPTION)?.parse().ok());
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let settings = TrafficSettings {
         node: node.parse().map_err(|_| io::ErrorKind::InvalidInput)?,
         program: program(),
         daemon_user: geteuid().as_raw(),
-        threads: std::thread::available_parallelism()
-            .map_or(1, |cores| (cores.get() / 2).clamp(1, THREADS_MAX)),
+        threads: requested_threads.unwrap_or(cores / 2).clamp(1, THREADS_MAX),
         sockets_max: FileShares::current().mesh_sockets,
         tracked_connections: File::open("/proc/net/nf_conntrack").ok(),
         redirect_log,

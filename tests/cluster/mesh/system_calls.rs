@@ -1,0 +1,61 @@
+//! Counts the system calls of running processes with `strace`.
+
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+use anyhow::Context;
+use harness::cluster::SOON;
+use harness::run;
+use harness::skip::skipped;
+use harness::wait::wait_until;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// Calls that wait for events are not counted, because their number depends on when the events arrive.
+const COUNTED: &str = "trace=!/^epoll_p?wait";
+
+pub struct SystemCallCounter {
+    strace: Child,
+    table: PathBuf,
+}
+
+impl SystemCallCounter {
+    pub fn is_available(test: &str) -> bool {
+        let is_root = nix::unistd::geteuid().is_root();
+        let has_strace = Command::new("strace").arg("-V").output().is_ok();
+        if !is_root {
+            skipped(test, "root", "only root can trace a process of another user");
+        } else if !has_strace {
+            skipped(test, "strace", "it is not installed");
+        }
+        is_root && has_strace
+    }
+
+    pub async fn start(processes: &[i32]) -> anyhow::Result<Self> {
+        let table = run::folder().join("system-calls");
+        let mut command = Command::new("strace");
+        command.args(["--summary-only", "--summary-columns=calls,name", "-e", COUNTED, "-o"]).arg(&table);
+        command.args(processes.iter().map(|process| format!("--attach={process}")));
+        let strace = command.stderr(Stdio::null()).spawn()?;
+        let tracer = format!("TracerPid:\t{}\n", strace.id());
+        let is_traced = |process| {
+            std::fs::read_to_string(format!("/proc/{process}/status"))
+                .is_ok_and(|status| status.contains(&tracer))
+        };
+        wait_until("strace has attached", SOON, async || match processes.iter().all(is_traced) {
+            true => Ok(()),
+            false => Err("a process is not traced".into()),
+        })
+        .await?;
+        Ok(Self { strace, table })
+    }
+
+    /// Returns the number of all calls, and a table of them.
+    pub fn finish(mut self) -> anyhow::Result<(u64, String)> {
+        kill(Pid::from_raw(self.strace.id().try_into()?), Signal::SIGINT)?;
+        self.strace.wait()?;
+        let table = std::fs::read_to_string(&self.table)?;
+        let total = table.lines().find_map(|line| line.strip_suffix("total")?.trim().parse().ok());
+        Ok((total.with_context(|| format!("no total in {table:?}"))?, table))
+    }
+}
