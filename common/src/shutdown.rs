@@ -1,12 +1,22 @@
 //! Orderly shutdown of background tasks (tokio tasks, not tasks of a service): each one has an owner, which signals it
 //! to stop and waits for its end.
 
-use std::future::Future;
+use std::cell::Cell;
+use std::future::{Future, poll_fn};
 
 use futures_util::future::BoxFuture;
 use tokio::task::JoinHandle;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use tokio_util::task::TaskTracker;
+
+thread_local! {
+    static WAKE_UPS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Returns how often background tasks have run on this thread. CI has a budget for this number in an idle node.
+pub fn wake_ups() -> u64 {
+    WAKE_UPS.get()
+}
 
 /// Owner of a group of background tasks. Clones refer to the same group.
 #[derive(Clone, Debug, Default)]
@@ -39,8 +49,11 @@ impl BackgroundTasks {
     /// Spawns a boxed future. Tokio's code is compiled again for each type of future, so all tasks with the same output
     /// share one type.
     #[expect(clippy::disallowed_methods, reason = "the only place that spawns tasks")]
-    fn spawn_boxed<T: Send + 'static>(&self, future: BoxFuture<'static, T>) -> JoinHandle<T> {
-        tokio::spawn(self.tracker.track_future(future))
+    fn spawn_boxed<T: Send + 'static>(&self, mut future: BoxFuture<'static, T>) -> JoinHandle<T> {
+        tokio::spawn(self.tracker.track_future(poll_fn(move |context| {
+            WAKE_UPS.set(WAKE_UPS.get() + 1);
+            future.as_mut().poll(context)
+        })))
     }
 
     /// Spawns a background task that is dropped when the group stops. The future must therefore tolerate cancellation

@@ -42,6 +42,13 @@ pub struct MachineLayout {
     pub volumes: PathBuf,
 }
 
+/// How often the processes of a machine have had something to do.
+#[derive(Clone, Copy, Default)]
+pub struct ProcessWakeUps {
+    pub daemon: u64,
+    pub traffic: u64,
+}
+
 pub trait SearchMachines {
     fn layout(&self, node: usize) -> MachineLayout;
 
@@ -76,6 +83,11 @@ pub trait SearchMachines {
     fn has_entry_address(&self, node: usize) -> bool;
 
     fn connect(&self, node: usize, port: u16) -> io::Result<TcpStream>;
+
+    /// Returns `None` if the machines cannot count them.
+    fn wake_ups(&self, _node: usize) -> Option<ProcessWakeUps> {
+        None
+    }
 }
 
 pub fn hostname(node: usize) -> String {
@@ -84,8 +96,15 @@ pub fn hostname(node: usize) -> String {
 
 /// Sends a request such as `GET /info`. The server closes the connection after its response.
 pub fn send_request(socket: &Path, request: &str) -> io::Result<UnixStream> {
+    send_json(socket, request, "")
+}
+
+/// Like `send_request`, with a body.
+pub fn send_json(socket: &Path, request: &str, body: &str) -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(socket)?;
-    stream.write_all(format!("{request} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+    stream.write_all(
+        format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes(),
+    )?;
     Ok(stream)
 }
 

@@ -72,6 +72,16 @@ fn one_node_keeps_the_entry_address() {
 }
 
 #[test]
+fn one_node_meets_its_budgets() {
+    passes("budgets-of-one-node", &[]);
+}
+
+#[test]
+fn three_managers_meet_their_budgets() {
+    passes("budgets-of-three-managers", &[]);
+}
+
+#[test]
 fn counterexample_is_found_and_reduced() {
     let Some((has_passed, output)) = search("two-writers", &[]) else { return };
     let reduced =

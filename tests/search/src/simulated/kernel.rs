@@ -4,7 +4,9 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::mem::MaybeUninit;
 use std::net::TcpListener;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,6 +19,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
 use nix::unistd::{Pid, getpid, gettid};
+use rustix::fs::{CWD, Mode, OFlags, RawDir, openat};
 
 /// A tmpfs with all files of the simulation.
 pub const ROOT: &str = "/run";
@@ -82,21 +85,47 @@ impl SimulatedKernel {
 }
 
 /// Waits until all other threads and processes sleep. Their work therefore takes little virtual time, also on a busy machine.
+///
+/// Allocates no memory, because the number of its attempts would change the counts of budgets.
 pub fn wait_for_other_threads() {
-    let entries = |folder: PathBuf| fs::read_dir(folder).into_iter().flatten().flatten();
-    let is_busy = |thread: fs::DirEntry| {
-        let mut start = [0; 64];
-        let _ = File::open(thread.path().join("stat")).and_then(|file| file.read_at(&mut start, 0)); // it may have ended
-        thread.file_name() != "1" && start.windows(3).any(|state| state == b") R" || state == b") D")
-    };
     loop {
-        let children = fs::read_to_string("/proc/1/task/1/children").unwrap_or_default();
-        let processes = children.split_whitespace().chain(["1"]);
-        if !processes.flat_map(|process| entries(format!("/proc/{process}/task").into())).any(is_busy) {
+        let mut children = [0; 1024];
+        let children = read_start(CWD, "/proc/1/task/1/children", &mut children);
+        let mut processes = str::from_utf8(children).unwrap_or_default().split_whitespace().chain(["1"]);
+        // An error means that the process has ended.
+        if !processes.any(|process| has_busy_thread(process).unwrap_or(false)) {
             return;
         }
         std::thread::sleep(BUSY_PAUSE);
     }
+}
+
+fn has_busy_thread(process: &str) -> io::Result<bool> {
+    let threads = open(open(open(CWD, "/proc")?, process)?, "task")?;
+    let mut buffer = [MaybeUninit::uninit(); 4096];
+    let mut entries = RawDir::new(&threads, &mut buffer);
+    while let Some(entry) = entries.next().transpose()? {
+        let name = entry.file_name().to_str().unwrap_or_default();
+        if !matches!(name, "1" | "." | "..")
+            && let Ok(thread) = open(&threads, name)
+            && read_start(thread, "stat", &mut [0; 64])
+                .windows(3)
+                .any(|state| state == b") R" || state == b") D")
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn open(folder: impl AsFd, path: &str) -> io::Result<File> {
+    Ok(openat(folder, path, OFlags::CLOEXEC, Mode::empty())?.into())
+}
+
+/// Returns no bytes if the file no longer exists.
+fn read_start<'a>(folder: impl AsFd, path: &str, buffer: &'a mut [u8]) -> &'a [u8] {
+    let length = open(folder, path).and_then(|file| file.read_at(buffer, 0)).unwrap_or_default();
+    &buffer[..length]
 }
 
 pub fn processor_time(of: UsageWho) -> io::Result<Duration> {

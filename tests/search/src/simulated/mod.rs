@@ -30,7 +30,8 @@ use self::kernel::{ROOT, SimulatedKernel, processor_time, wait_for_other_threads
 use self::node::VirtualNode;
 use self::process::{VirtualProcess, advance_time, uptime, wall_time};
 use crate::machines::{
-    CLOCK_JUMP, MOMENT, MachineFault, MachineLayout, NODES, SearchMachines, read_response, send_request,
+    CLOCK_JUMP, MOMENT, MachineFault, MachineLayout, NODES, ProcessWakeUps, SearchMachines, read_response,
+    send_request,
 };
 use crate::program::{Rows, RunningProgram};
 
@@ -196,6 +197,10 @@ impl SearchMachines for SimulatedMachines {
 
     fn connect(&self, node: usize, port: u16) -> io::Result<TcpStream> {
         TcpStream::connect((self.layout(node).address, port))
+    }
+
+    fn wake_ups(&self, node: usize) -> Option<ProcessWakeUps> {
+        Some(self.nodes[node].wake_ups)
     }
 }
 

@@ -17,7 +17,7 @@ use super::engine::{ModelEngine, SharedEngine};
 use super::kernel::{ROOT, SimulatedKernel};
 use super::process::{VirtualClock, VirtualProcess, uptime};
 use super::subnet::{ModelInterface, ModelSubnet};
-use crate::machines::{MachineLayout, hostname};
+use crate::machines::{MachineLayout, ProcessWakeUps, hostname};
 
 pub struct VirtualNode {
     pub engine: SharedEngine,
@@ -26,6 +26,7 @@ pub struct VirtualNode {
     pub traffic: Option<VirtualProcess>,
     pub interface: ModelInterface,
     pub is_slow: bool,
+    pub wake_ups: ProcessWakeUps,
     index: usize,
     folder: PathBuf,
     /// Set when the daemon wants a traffic process. `run` starts it later, because tokio does not permit dropping the
@@ -55,6 +56,7 @@ impl VirtualNode {
             traffic: None,
             interface: ModelInterface { node: index, subnet },
             is_slow: false,
+            wake_ups: ProcessWakeUps::default(),
             index,
             folder,
             traffic_request: Arc::default(),
@@ -73,8 +75,8 @@ impl VirtualNode {
 
     pub fn start_daemon(&mut self) -> anyhow::Result<()> {
         let line = format!(
-            "daemon --lab --runtime container --node-name {} --state-dir {1}/state --secrets-dir {1}/secrets \
-             --engine unix://{1}/engine.sock",
+            "daemon --lab --runtime container --runtime fake --node-name {} --state-dir {1}/state \
+             --secrets-dir {1}/secrets --engine unix://{1}/engine.sock",
             hostname(self.index),
             self.folder.display()
         );
@@ -109,14 +111,14 @@ impl VirtualNode {
         let _entered = self.span.enter();
         let is_stalled = self.is_slow && uptime().as_millis() % 1_000 >= 250;
         if let Some(daemon) = self.daemon.as_mut().filter(|_| !is_stalled) {
-            daemon.run();
+            self.wake_ups.daemon += u64::from(daemon.run());
         }
         if let Some((node, socket)) = self.traffic_request.lock().expect("no holder panics").take() {
             self.traffic = Some(VirtualProcess::start(forward_traffic(node, socket.into())));
         }
         self.traffic.take_if(|traffic| traffic.has_ended());
         if let Some(traffic) = &mut self.traffic {
-            traffic.run();
+            self.wake_ups.traffic += u64::from(traffic.run());
         }
     }
 

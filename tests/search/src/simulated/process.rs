@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
+use common::shutdown::{BackgroundTasks, wake_ups};
 use model::time::{Clock, Monotonic, Timestamp};
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tokio::task::JoinHandle;
@@ -63,13 +63,16 @@ impl VirtualProcess {
         Self { runtime: Some(runtime), main, ran_until: uptime() }
     }
 
-    /// Runs the tasks that timers and sockets have woken since the last call.
-    pub fn run(&mut self) {
+    /// Runs the tasks that timers and sockets have woken since the last call. Returns `true` if there were any, apart from
+    /// the tasks of libraries.
+    pub fn run(&mut self) -> bool {
+        let before = wake_ups();
         let passed = uptime() - std::mem::replace(&mut self.ran_until, uptime());
         self.runtime().block_on(async {
             tokio::time::advance(passed).await;
             tokio::task::yield_now().await;
         });
+        wake_ups() > before
     }
 
     pub fn has_ended(&self) -> bool {

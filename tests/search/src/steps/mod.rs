@@ -1,12 +1,14 @@
 //! Carries out the steps of a scenario, and tells the checks what users have requested.
 //!
 //! - Here: steps about the stack, and `check`. `data`: volumes. `nodes`: the cluster and its faults. `attacks`: operators.
+//! - `budgets`: the cost of an action.
 //! - A node is `n1` to `n4`, or `@db` for the node of the newest task of a service. `@entry` has the entry address.
 //!   `n4` stands in for absent nodes.
 //! - After the word `operator`, an operator runs the command instead of an admin.
 //! - A step that is impossible at the moment does nothing, so that any part of a scenario is a scenario, too.
 
 mod attacks;
+mod budgets;
 mod data;
 mod nodes;
 
@@ -84,6 +86,8 @@ impl ScenarioRun {
             ["restore-cluster"] => self.restore_cluster(),
             ["vault"] => self.create_vault(user),
             ["attack", way] => self.attack(user, way),
+            ["switch-off-absent"] => self.switch_off_absent(),
+            ["budget", action, times, ref budgets @ ..] => self.check_budget(action, times.parse()?, budgets),
             _ => bail!("unknown step"),
         }
     }

@@ -166,7 +166,7 @@ impl ScenarioRun {
     }
 
     /// Repeats a command until it succeeds, for example after the election of a leader. Returns its output.
-    fn insist(&mut self, node: usize, line: &str) -> anyhow::Result<String> {
+    pub(super) fn insist(&mut self, node: usize, line: &str) -> anyhow::Result<String> {
         let deadline = self.machines.now() + PATIENCE;
         loop {
             let output = self.swarm(node, line)?;
