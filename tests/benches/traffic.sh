@@ -4,7 +4,8 @@
 #   tests/benches/traffic.sh NAME=PROGRAM...      for example: new=target/release/swarm previous=/tmp/swarm
 #
 # Needs root, Redis and Python. Each variant has two network namespaces: the client runs in the first one, and Redis in
-# the second one. The variants take turns in each round, and the table contains the medians.
+# the second one. A second table compares a client on the node of Redis with a direct connection. The variants take turns
+# in each round, and the tables contain the medians.
 set -euo pipefail
 rounds=${ROUNDS:-3} folder=$(mktemp -d) prefix=traffic$$
 chmod 711 "$folder"
@@ -72,6 +73,14 @@ measure() {
     awk -F'"' -v column="$2" '/GET/ { print $(2 * column) }'
 }
 
+# same_node NAME PORT: prints the requests per second of a client on the node of Redis.
+same_node() {
+  on "${1}2" timeout 120 redis-benchmark -h 10.99.0.2 -p "$2" --csv -t get -c 32 -n 100000 2>/dev/null |
+    awk -F'"' '/GET/ { print $4 }'
+}
+
+median() { sort -n "$folder/$1" | awk '{ all[NR] = $1 } END { printf "| %.0f ", all[int((NR + 1) / 2)] }'; }
+
 # memory NAME: prints the MiB by which the programs of both nodes grow for 10,000 open connections.
 memory() {
   on "${1}1" python3 - "${target[$1]}" "$folder/$1" <<'PYTHON'
@@ -100,6 +109,10 @@ for _ in $(seq "$rounds"); do
     size=1048576 measure "$name" 2 -c 1 -n 1000 >>"$folder/$name.throughput"
     measure "$name" 2 -c 32 -n 15000 -k 0 >>"$folder/$name.connections"
     measure "$name" 2 -c 1 -n 10000 | awk '{ print 1e6 / $1 }' >>"$folder/$name.latency"
+    if [ "$name" != vxlan ]; then
+      same_node "$name" 6379 >>"$folder/$name.direct"
+      same_node "$name" 7000 >>"$folder/$name.published"
+    fi
   done
 done
 for name in "${names[@]}"; do memory "$name" >"$folder/$name.memory"; done
@@ -108,8 +121,8 @@ echo '| | requests/s | MiB/s | new connections/s | one request, µs | 10,000 con
 echo '|---|---:|---:|---:|---:|---:|'
 for name in "${names[@]}"; do
   printf '| %s ' "$name"
-  for figure in requests throughput connections latency memory; do
-    sort -n "$folder/$name.$figure" | awk '{ all[NR] = $1 } END { printf "| %.0f ", all[int((NR + 1) / 2)] }'
-  done
+  for figure in requests throughput connections latency memory; do median "$name.$figure"; done
   echo '|'
 done
+printf '\n| same node, requests/s | direct | published port |\n|---|---:|---:|\n'
+for name in "${names[@]:1}"; do echo "| $name $(median "$name.direct")$(median "$name.published")|"; done
