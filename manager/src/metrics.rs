@@ -25,6 +25,7 @@ const LOAD_METRIC_SERVICES_MAX: usize = 1_000;
 pub static PROPOSALS: DurationHistogram = DurationHistogram::new();
 pub static PROPOSALS_FAILED: Counter = Counter::new();
 pub static SNAPSHOTS: Counter = Counter::new();
+pub static LOG_WRITTEN_BYTES: Counter = Counter::new();
 
 pub static PASSES: DurationHistogram = DurationHistogram::new();
 pub static DECISIONS: DurationHistogram = DurationHistogram::new();
@@ -76,6 +77,8 @@ fn write_raft(page: &mut MetricsPage, view: &ManagerMetrics<'_>) {
         index(raft.snapshot),
     );
     page.gauge("swarm_raft_log_bytes", "Size of the Raft log file", view.log_bytes);
+    let help = "Size of the entries that this manager has written to its Raft log";
+    page.counter("swarm_raft_log_written_bytes_total", help, LOG_WRITTEN_BYTES.get());
     page.counter("swarm_raft_snapshots_total", "Snapshots created by this manager", SNAPSHOTS.get());
     let help = "Time until a proposal is committed and applied on the leader";
     page.duration_histogram("swarm_raft_proposal_seconds", help, &PROPOSALS);

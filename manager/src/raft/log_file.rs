@@ -26,6 +26,7 @@ use super::failure::is_disk_full;
 use super::log_disk::LogDisk;
 use super::seal::{DecryptError, RecordCipher, RecordLocation};
 use super::types::{LogEntry, LogId, Vote, entry_bytes};
+use crate::metrics;
 
 /// Size of the page cache for the file of the Raft log.
 const LOG_FILE_CACHE_BYTES_MAX: usize = 4 << 20;
@@ -201,7 +202,9 @@ impl LogFile {
                     LogWrite::Entry(entry) => {
                         let index = entry.log_id.index();
                         next.next_index = index + 1;
-                        entries.insert(index, self.sealed_entry(entry).as_slice())?;
+                        let record = self.sealed_entry(entry);
+                        entries.insert(index, record.as_slice())?;
+                        metrics::LOG_WRITTEN_BYTES.add(record.len() as u64);
                     }
                     LogWrite::TruncateFrom(index) => {
                         next.next_index = next.next_index.min(*index);

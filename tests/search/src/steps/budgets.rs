@@ -1,11 +1,10 @@
 //! The step `budget`: counts the cost of an action, and compares it with the numbers in the scenario.
 //!
-//! Times are too noisy for CI, but counts in virtual time are not. Allocations are those of all simulated machines. All
-//! other counts are those of the first manager.
+//! Times are too noisy for CI, but counts in virtual time are not. Wake-ups and snapshots are those of the first manager.
+//! The other counts cover all simulated machines.
 
 use std::alloc::System;
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -21,8 +20,8 @@ static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 /// Permitted deviation from a budget. A lower count also fails, because a loose budget would hide the next regression.
 const TOLERANCE: f64 = 0.1;
 const MINUTE: Duration = Duration::from_secs(60);
-/// Time in which three managers complete a write.
-const WRITE_TIME: Duration = MOMENT.saturating_mul(2);
+/// Time in which three managers complete a write, with a large margin.
+const WRITE_TIME: Duration = MOMENT.saturating_mul(4);
 const TASKS_TIME: Duration = Duration::from_secs(10);
 /// A proposal of this size is far larger than all other allocations of its write.
 const LARGE_BYTES: usize = 100_000;
@@ -120,8 +119,7 @@ impl ScenarioRun {
 
     fn counts(&self) -> anyhow::Result<Counts> {
         let memory = ALLOCATOR.stats();
-        // The file grows in large steps, but only its used pages occupy blocks.
-        let log_bytes = 512 * fs::metadata(self.machines.layout(0).state.join("raft/log"))?.blocks();
+        let log_bytes = manager::metrics::LOG_WRITTEN_BYTES.get();
         let allocations = (memory.allocations + memory.reallocations) as u64;
         let wake_ups = self.machines.wake_ups(0).context("budgets need simulated machines")?;
         let counts =
