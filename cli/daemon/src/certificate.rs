@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use common::frame::{MessageError, expect_message, write_message};
+use manager::api::ApiError;
 use model::error_chain::Report;
 use model::identity::{IdentityError, InvalidUnlockKey, JoinToken, KeyError, NodeIdentity, NodeKey};
 use model::limits::FRAME_BYTES_MAX;
@@ -42,6 +43,17 @@ pub enum CertificateRequestError {
     Lock(#[from] InvalidUnlockKey),
     #[error("connection to a manager failed")]
     ConnectionFailed(#[from] MessageError),
+}
+
+impl CertificateRequestError {
+    pub fn into_api_error(self) -> ApiError {
+        let text = Report(&self).to_string();
+        match self {
+            Self::Token(_) | Self::Rejected(_) | Self::Resolve { .. } => ApiError::invalid(text),
+            Self::Join(_) | Self::NotIssued(_) | Self::ConnectionFailed(_) => ApiError::unavailable(text),
+            Self::Key(_) | Self::InvalidCertificate(_) | Self::Lock(_) => ApiError::internal(text),
+        }
+    }
 }
 
 /// Requests the first certificate with a join token. Tries the managers at `remotes` in turn, in several rounds, until

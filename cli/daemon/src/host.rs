@@ -21,7 +21,6 @@ use manager::api::{
 };
 use model::engine_api::mesh::MeshView;
 use model::engine_api::system::{DebugInfo, GossipMember};
-use model::error_chain::Report;
 use model::identity::UnlockKey;
 use model::limits::{JOIN_WAIT, RECOVERY_GRACE};
 use model::object::{AccessRole, NodeId, NodeRole, TaskId, TaskState};
@@ -33,7 +32,7 @@ use transport::identity_file::{IdentityFile, LockedIdentity, StoredIdentity};
 use transport::{OpenStreamError, TransportStream, identity_file};
 
 use super::address::{self, NodeAddresses};
-use super::certificate::{self, CertificateRequestError};
+use super::certificate;
 use super::encryption_keys::manage_encryption_keys;
 use super::new_cluster::{self, NewCluster};
 use super::recovery::{self, MissingFile};
@@ -278,14 +277,14 @@ impl NodeHost {
             Ok(admitted) => admitted,
             Err(error) => {
                 self.delete_partial_state();
-                return Err(certificate_error(error));
+                return Err(error.into_api_error());
             }
         };
         let lock = match certificate::lock_of(&issued) {
             Ok(lock) => lock.unwrap_or_default(),
             Err(error) => {
                 self.delete_partial_state();
-                return Err(certificate_error(error));
+                return Err(error.into_api_error());
             }
         };
         let mut file = NodeFile::new(addresses, issued.liveness);
@@ -581,21 +580,6 @@ fn phase_after_error(error: &anyhow::Error) -> NodePhase {
 fn choose(listen: &str, advertise: &str) -> Result<NodeAddresses, ApiError> {
     address::choose(listen, advertise, &address::machine_interfaces())
         .map_err(|error| ApiError::invalid(error.to_string()))
-}
-
-fn certificate_error(error: CertificateRequestError) -> ApiError {
-    let text = Report(&error).to_string();
-    match error {
-        CertificateRequestError::Token(_)
-        | CertificateRequestError::Rejected(_)
-        | CertificateRequestError::Resolve { .. } => ApiError::invalid(text),
-        CertificateRequestError::Join(_)
-        | CertificateRequestError::NotIssued(_)
-        | CertificateRequestError::ConnectionFailed(_) => ApiError::unavailable(text),
-        CertificateRequestError::Key(_)
-        | CertificateRequestError::InvalidCertificate(_)
-        | CertificateRequestError::Lock(_) => ApiError::internal(text),
-    }
 }
 
 #[cfg(test)]
