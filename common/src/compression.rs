@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 const LEVEL: i32 = 1;
 /// First bytes of all compressed data.
 const MAGIC: [u8; 4] = zstd::zstd_safe::MAGICNUMBER.to_le_bytes();
-/// Limits the memory of a reader to 2 to the power of this number of bytes. `LEVEL` needs 19.
+/// Base-2 logarithm of the largest window, in bytes, that a reader accepts. `LEVEL` needs at least 19.
 const WINDOW_LOG_MAX: u32 = 23;
 
 pub fn compress(bytes: &[u8]) -> Vec<u8> {

@@ -13,7 +13,7 @@ thread_local! {
     static WAKE_UPS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Returns how often background tasks have run on this thread. CI has a budget for this number in an idle node.
+/// Returns how often background tasks have run on this thread. Simulations use it to detect wake-ups.
 pub fn wake_ups() -> u64 {
     WAKE_UPS.get()
 }
@@ -66,7 +66,7 @@ impl BackgroundTasks {
     }
 
     fn spawn_boxed_until_stopped(&self, future: BoxFuture<'static, ()>) -> JoinHandle<()> {
-        // The task locks its token at each wake-up. Threads would wait for each other if all tasks shared one token.
+        // Checking a token for cancellation takes its lock. Each task has its own token, so threads do not wait for it.
         let token = self.token.child_token();
         self.spawn(async move {
             tokio::select! {

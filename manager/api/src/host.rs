@@ -50,7 +50,7 @@ pub trait ApiHost: Send + Sync + 'static {
     /// Returns the current state of this node. Never waits, but examines files and disks for its warnings.
     fn status(&self) -> HostStatus;
 
-    /// Returns the ID in `status`, without the cost of the rest.
+    /// Returns the ID of this node. `status` also contains the ID, but takes much longer.
     fn node(&self) -> Option<NodeId>;
 
     /// Returns the interface to the cluster, or `None` if this node is not an active manager. Never waits.

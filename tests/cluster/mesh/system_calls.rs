@@ -50,7 +50,7 @@ impl SystemCallCounter {
         Ok(Self { strace, table })
     }
 
-    /// Returns the number of all calls, and a table of them.
+    /// Returns the total number of system calls, and a table with the number of each kind.
     pub fn finish(mut self) -> anyhow::Result<(u64, String)> {
         kill(Pid::from_raw(self.strace.id().try_into()?), Signal::SIGINT)?;
         self.strace.wait()?;

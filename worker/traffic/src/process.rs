@@ -36,7 +36,7 @@ use crate::dns::RESOLV_CONF;
 
 /// First argument of the program when it runs as the traffic process.
 pub const ENTRY: &str = "traffic-process";
-/// Option that replaces the number of threads, for tests on small machines. The number follows.
+/// Command-line option that sets the number of threads. Tests use it to start several threads on a small machine.
 pub const THREADS_OPTION: &str = "--threads=";
 /// Name of the control socket in the state directory.
 pub const SOCKET_NAME: &str = "traffic.sock";

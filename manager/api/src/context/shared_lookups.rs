@@ -1,6 +1,6 @@
 //! Lets concurrent requests share a slow lookup, such as that of an image in the Docker Engine.
 //!
-//! This is no cache: a request only uses a lookup that began after the request arrived. It therefore sees everything that
+//! This is not a cache: a request only uses a lookup that began after the request arrived. It therefore sees everything that
 //! its client has done before, such as building the image again.
 
 use std::sync::atomic::{AtomicU64, Ordering};

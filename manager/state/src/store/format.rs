@@ -81,7 +81,7 @@ pub fn read_leading_tables(stream: &mut dyn Read, level_max: FeatureLevel) -> Re
     Ok(tables)
 }
 
-/// Writes only the tasks. Together with the other tables, `read_tasks` restores the state.
+/// Writes the tasks, without the other tables. `read_tasks` reads this format.
 pub fn write_tasks(tasks: &ObjectTable<Task>, stream: &mut dyn Write) -> io::Result<()> {
     write_record(stream, &(tasks.len() as u64))?;
     write_table(stream, tasks)

@@ -83,7 +83,7 @@ impl Tables {
         objects(&self.services, self.indexes.publishing(protocol, port))
     }
 
-    /// Returns the ports that `services_publishing` finds services for, with each of these services.
+    /// Returns all entries of the index that `services_publishing` reads: a port, and a service that publishes it.
     pub fn published_ports(&self) -> impl Iterator<Item = (PortProtocol, u16, ServiceId)> {
         self.indexes.ports()
     }

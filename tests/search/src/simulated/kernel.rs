@@ -86,7 +86,7 @@ impl SimulatedKernel {
 
 /// Waits until all other threads and processes sleep. Their work therefore takes little virtual time, also on a busy machine.
 ///
-/// Allocates no memory, because the number of its attempts would change the counts of budgets.
+/// Must not allocate memory: budget tests count allocations, and the number of attempts varies.
 pub fn wait_for_other_threads() {
     loop {
         let mut children = [0; 1024];

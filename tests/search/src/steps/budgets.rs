@@ -129,7 +129,7 @@ impl ScenarioRun {
 
     /// Creates a snapshot on the first manager, and returns its size.
     fn snapshot_bytes(&mut self) -> anyhow::Result<f64> {
-        // Each change of this setting causes a snapshot.
+        // A manager writes a snapshot whenever this setting changes.
         let interval = 10_000 + self.count("snapshots");
         self.insist(0, &format!("update --snapshot-interval {interval}"))?;
         self.pass_quietly(2 * WRITE_TIME)?;
