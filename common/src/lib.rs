@@ -17,6 +17,7 @@ pub mod blob;
 pub mod chunk_reader;
 pub mod clock;
 pub mod compression;
+#[cfg(target_os = "linux")]
 pub mod confine;
 pub mod disk;
 pub mod frame;

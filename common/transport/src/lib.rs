@@ -22,6 +22,7 @@ pub mod quic;
 #[cfg(test)]
 mod test_identities;
 pub mod tls;
+#[cfg(target_os = "linux")]
 pub mod traffic_tls;
 
 use std::net::SocketAddr;

@@ -15,9 +15,13 @@ use tokio::time::timeout;
 use crate::tls::{TlsClient, TlsIo};
 
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
-/// Files with the CA certificates of the machine, on common Linux distributions.
-const CA_FILES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
+/// Files with the CA certificates of the machine, on common Linux distributions and on macOS.
+const CA_FILES: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
 
 #[derive(Clone)]
 pub struct OutsideClient(Option<TlsClient>);
