@@ -23,7 +23,7 @@ pub struct Args {
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let this = json!({
-        "Version": env!("CARGO_PKG_VERSION"),
+        "Version": model::program::version(),
         "ApiVersion": API_VERSION,
         "Os": std::env::consts::OS,
         "Arch": image_architecture(std::env::consts::ARCH),

@@ -21,9 +21,11 @@ pub fn level_max() -> FeatureLevel {
 }
 
 pub fn version() -> &'static str {
+    // Tests of upgrades replace this text in a copy of the program, instead of building another version.
+    static STAMP: &str = concat!("swarm-version=", env!("CARGO_PKG_VERSION"));
     if simulates_next_version() {
         concat!(env!("CARGO_PKG_VERSION"), "+next")
     } else {
-        env!("CARGO_PKG_VERSION")
+        std::hint::black_box(STAMP).trim_start_matches("swarm-version=")
     }
 }

@@ -26,7 +26,6 @@ use crate::host::{ApiHost, HostStatus, LocalState};
 use crate::http::error::NO_LEADER;
 use crate::http::response::{self, ApiResult};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) const SERVER_NAME: &str = concat!("Swarm/", env!("CARGO_PKG_VERSION"), " (linux)");
 const TWO_MANAGERS: &str = "Running Swarm in a two-manager configuration. This configuration provides no fault tolerance, and poses a high risk to lose control over the cluster. Refer to https://docs.docker.com/engine/swarm/admin_guide/ to configure the Swarm for fault-tolerance.";
 
@@ -59,7 +58,7 @@ pub(crate) async fn version(context: &ApiContext, _: ApiCall) -> ApiResult {
     let api_version = context.engine.reported_version().to_string();
     let ours = Component {
         name: "Swarm".into(),
-        version: VERSION.into(),
+        version: model::program::version().into(),
         details: [
             ("ApiVersion", api_version.as_str()),
             ("MinAPIVersion", API_VERSION_MIN),
@@ -73,9 +72,9 @@ pub(crate) async fn version(context: &ApiContext, _: ApiCall) -> ApiResult {
     let mut components = vec![ours];
     components.extend(engine.components);
     response::json(&VersionInfo {
-        platform: PlatformName { name: format!("Swarm {VERSION}") },
+        platform: PlatformName { name: format!("Swarm {}", model::program::version()) },
         components,
-        version: VERSION.into(),
+        version: model::program::version().into(),
         api_version,
         min_api_version: API_VERSION_MIN.into(),
         go_version: engine.go_version,
@@ -182,7 +181,7 @@ fn machine(status: &HostStatus, swarm: SwarmInfo) -> Info {
     Info {
         id: status.node.map(|node| node.to_string()).unwrap_or_else(|| status.hostname.clone()),
         name: status.hostname.clone(),
-        server_version: VERSION.into(),
+        server_version: model::program::version().into(),
         os_type: platform.os,
         architecture: platform.architecture,
         kernel_version: kernel_version(),
