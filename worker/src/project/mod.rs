@@ -155,6 +155,23 @@ impl ProjectFolders {
         self.delete_now(&name, &format!("{name}.old"))
     }
 
+    /// Returns the names of the folders that are data. A folder without a task only exists if it has changed.
+    pub fn changed_folders(&self) -> io::Result<BTreeSet<String>> {
+        let used = self.used_folders(None)?;
+        let mut changed = BTreeSet::new();
+        for entry in unless_missing(fs::read_dir(&self.root))?.into_iter().flatten() {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            if ProjectFolderName::parse(&name).is_some() && !used.contains(&name) {
+                changed.insert(name);
+            }
+        }
+        for task in self.tasks()? {
+            let folders = self.changes(task, true)?.into_iter().flat_map(|changes| changes.folders);
+            changed.extend(folders.filter(|(_, files)| !files.is_empty()).map(|(name, _)| name));
+        }
+        Ok(changed)
+    }
+
     /// Returns the tasks that have claimed folders.
     pub fn tasks(&self) -> io::Result<Vec<TaskId>> {
         let mut tasks = Vec::new();

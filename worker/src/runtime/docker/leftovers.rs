@@ -6,15 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bollard::query_parameters::{
-    ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
+    ListVolumesOptions, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
 use model::limits::ENGINE_STEP_TIME_MAX;
 use model::object::NodeId;
+use model::object::data_stamp::FoundData;
 
 use super::bridge::NodeNetwork;
 use super::engine::{EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::{anonymous_volumes, marks_disposable, remove_unused};
 use super::{names, watch};
+use crate::folder::stamp;
 use crate::runtime::RunError;
 
 /// Selects the containers of a node to remove.
@@ -24,6 +26,42 @@ pub enum LeftoverScope {
     Tasks,
     /// Also containers that users have started on cluster networks, and all anonymous volumes. For disposable clusters.
     AllContainers,
+}
+
+pub struct LeftoverVolume {
+    pub name: String,
+    /// `true` if a task has used the data, and the data has not continued on another node.
+    pub is_current: bool,
+}
+
+/// Lists all volumes of the engine at `socket`. Needs no manager, because the users of a worker cannot query one.
+pub async fn list_volumes(socket: &Path, node: Option<NodeId>) -> Result<Vec<LeftoverVolume>, RunError> {
+    let engine = Arc::new(EngineClient::at(socket));
+    // Anonymous volumes have no stamp.
+    let mut anonymous = BTreeSet::new();
+    if let Some(node) = node {
+        for container in watch::list(&engine, node, None).await? {
+            let labels = container.labels.as_ref();
+            let is_running = container.state == Some(bollard::models::ContainerSummaryStateEnum::RUNNING);
+            if is_running && names::task_of(labels, node).is_some() && !marks_disposable(labels) {
+                anonymous.extend(anonymous_volumes(container.mounts.as_deref()).into_values());
+            }
+        }
+    }
+    let list = async |client: bollard::Docker| client.list_volumes(None::<ListVolumesOptions>).await;
+    let listed = engine.call(EngineCallKind::Query, ENGINE_STEP_TIME_MAX, list).await?;
+    let volumes = listed.volumes.into_iter().flatten().map(super::named_volumes::volume);
+    let is_current = |folder: &Path| match stamp::find(folder) {
+        Ok(FoundData::Stamped(stamp)) => !stamp.is_retired,
+        Ok(FoundData::Missing | FoundData::Unstamped) => false,
+        Ok(FoundData::Unverifiable) | Err(_) => true,
+    };
+    Ok(volumes
+        .map(|volume| LeftoverVolume {
+            is_current: anonymous.contains(&volume.name) || (volume.is_plain && is_current(&volume.folder)),
+            name: volume.name,
+        })
+        .collect())
 }
 
 /// Removes the containers that `node` has left in the engine at `socket`, because its daemon can no longer remove them

@@ -53,7 +53,7 @@ pub use self::images::{
     write_metrics as write_image_metrics,
 };
 use self::images::{ImagePuller, LocalImage};
-pub use self::leftovers::{LeftoverScope, remove_leftovers, remove_volumes};
+pub use self::leftovers::{LeftoverScope, LeftoverVolume, list_volumes, remove_leftovers, remove_volumes};
 use self::log_rotation::LogRotation;
 pub use self::named_volumes::{EngineVolume, NamedVolumes};
 use self::watch::KnownContainers;

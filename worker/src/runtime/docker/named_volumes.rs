@@ -148,7 +148,7 @@ impl NamedVolumes {
     }
 }
 
-fn volume(found: Volume) -> EngineVolume {
+pub(super) fn volume(found: Volume) -> EngineVolume {
     let labels = Labels::from_iter(found.labels);
     let driver = DriverConfig { name: found.driver, options: found.options.into_iter().collect() };
     // Options can make a volume any path or disk of the node.
