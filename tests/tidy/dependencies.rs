@@ -4,7 +4,7 @@ use super::{SourceFile, Violations};
 
 /// The folder and the name of each crate, and the crates of the workspace on which it may depend.
 #[rustfmt::skip]
-const CRATES: [(&str, &str, &[&str]); 13] = [
+const CRATES: [(&str, &str, &[&str]); 14] = [
     ("common/model",     "model",         &[]),
     ("common",           "common",        &["model"]),
     ("common/transport", "transport",     &["model", "common"]),
@@ -15,9 +15,10 @@ const CRATES: [(&str, &str, &[&str]); 13] = [
     ("manager",          "manager",       &["model", "common", "transport", "gossip", "cluster-state", "cluster-volumes", "cluster-api"]),
     ("worker/traffic",   "traffic",       &["model", "common", "transport"]),
     ("worker",           "worker",        &["model", "common", "transport", "traffic"]),
-    ("cli/daemon",       "daemon",        &["model", "common", "transport", "gossip", "manager", "traffic", "worker"]),
+    ("cli/daemon",       "daemon",        &["model", "common", "transport", "gossip", "manager", "traffic", "worker", "install"]),
+    ("cli/install",      "install",       &["model", "common"]),
     ("cli/dashboard",    "dashboard",     &["model"]),
-    ("cli",              "swarm",         &["model", "common", "transport", "daemon", "dashboard"]),
+    ("cli",              "swarm",         &["model", "common", "transport", "daemon", "dashboard", "install"]),
 ];
 
 const PURE_CRATES: [&str; 2] = ["common/model", "manager/state"];

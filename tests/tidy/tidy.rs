@@ -43,7 +43,8 @@ const IMPURE_AS_MACRO: [&str; 4] = ["info", "warn", "debug", "error"];
 const IMPURE_IN_PATH: [&str; 2] = ["env", "process"];
 
 /// External crates that only their owner may use: the name of the crate, and the files and folders of its owner.
-const OWNERS: [(&str, &[&str]); 27] = [
+const OWNERS: [(&str, &[&str]); 28] = [
+    ("minisign_verify", &["cli/install/src/release.rs"]),
     ("instant_acme", &["manager/src/effects/acme/"]),
     ("rusty_s3", &["manager/volumes/"]),
     ("jiff", &["manager/volumes/src/s3_request.rs"]),

@@ -8,6 +8,7 @@ mod leave;
 mod ready;
 mod removed;
 mod sealed;
+mod upgraded;
 
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;

@@ -56,6 +56,7 @@ impl TestNode {
             generic: BTreeMap::new(),
         };
         let setup = NodeSetup {
+            installation: None,
             folder: self.state(),
             describer,
             runtimes,

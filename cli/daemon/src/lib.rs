@@ -11,6 +11,7 @@
 //!   of this node's users to managers. `images`: exchanges images with other nodes.
 //! - `api_socket`: the Unix sockets of the API. `task_sockets`: those of tasks.
 //! - `args`: options of `swarm daemon`. `describe`: description of the node. `view`: state of the node in the API.
+//! - `reboot`, `program`: reboot the machine, and upgrade the program, for a manager.
 //! - `log`, `metrics`, `traces`, `crash`, `build`: diagnostics.
 
 mod address;
@@ -34,6 +35,7 @@ mod mesh;
 mod metrics;
 mod new_cluster;
 mod port;
+mod program;
 mod reboot;
 mod recovery;
 mod restore;
@@ -199,7 +201,9 @@ async fn daemon(
     };
     let audit = Audit::start(folder.audit_folder(), &tasks)?;
     let (api_streams, streams_of_nodes) = mpsc::channel(NODE_API_STREAMS_WAITING_MAX);
+    let installation = install::upgrade::Installation::of_this_daemon();
     let setup = NodeSetup {
+        installation,
         folder,
         describer,
         runtimes,
@@ -242,6 +246,9 @@ async fn daemon(
     // Waits until the node has resumed its membership in the cluster. The API is already available during this time,
     // and reports the state `pending`.
     resume.await;
+    if let Some(installation) = installation {
+        tasks.spawn_until_stopped(host.clone().report_to_supervisor(installation));
+    }
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         warn!(%error, "could not notify the service manager");
     }

@@ -51,6 +51,7 @@ use super::disk_space;
 use super::images::{image_fetcher, image_nodes};
 use super::managers::managers_to_try;
 use super::mesh::{MeshParts, TrafficStarter};
+use super::program::InstalledProgram;
 use super::reboot::{self, MachineBoot};
 use super::runtimes::{self, Runtimes};
 use super::state::{NodeFile, StateFolder};
@@ -70,6 +71,7 @@ pub struct NodeSetup {
     pub runtimes: Vec<RuntimeKind>,
     pub start_traffic: TrafficStarter,
     pub entry_network: Arc<dyn EntryNetwork>,
+    pub installation: Option<install::upgrade::Installation>,
     pub boot: Option<MachineBoot>,
     /// Stores the secrets and configs of this node's tasks as files in memory.
     pub files: Arc<TaskFiles>,
@@ -206,6 +208,10 @@ impl RunningNode {
             .with_storage(storage.clone());
         if let Some(images) = &images {
             containers = containers.with_image_fetcher(image_fetcher(images.clone()));
+        }
+        if let Some(installation) = setup.installation {
+            let program = InstalledProgram { installation, folder: setup.folder.clone() };
+            containers = containers.with_program(Arc::new(program));
         }
         let running = Arc::new(Self {
             node: identity.node,

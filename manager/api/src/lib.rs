@@ -67,6 +67,7 @@ pub use container::serve::TaskContainerServer;
 pub use engine::describe::{EngineInfo, EngineQueryError, describe_engine, ping_engine};
 pub use engine::fetch::{ImageFetch, ImageFetchFailure, ImageFetcher};
 pub use engine::image_content::{ImageLookupError, image_content};
+pub use engine::program::NodeProgram;
 pub use engine::proxy::EngineSettings;
 pub use engine::remote as node_engine;
 pub use engine::storage::NodeStorage;

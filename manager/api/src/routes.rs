@@ -12,8 +12,8 @@ use model::object::AccessRole;
 
 use super::access::caller::ApiCaller;
 use super::cluster::{
-    backup, client_certs, disks, domains, entry, load, membership, nodes, notifications, reboot, registries,
-    status, system, upgrade,
+    backup, client_certs, disks, domains, entry, load, membership, nodes, notifications, program, reboot,
+    registries, status, system, upgrade,
 };
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
@@ -217,6 +217,9 @@ routes! {
     POST   "swarm/x/rotate-data-keys"      Admin    Always   Request membership::rotate_data_keys;
     GET    "swarm/x/upgrade"               Viewer   Rejected Request upgrade::status;
     POST   "swarm/x/upgrade/finish"        Admin    Always   Request upgrade::finish;
+    GET    "swarm/x/nodes/*/program"       Admin    Rejected Request program::forward;
+    POST   "swarm/x/nodes/*/program"       Admin    Always   Handler program::forward;
+    GET    "swarm/x/managers"              Viewer   Rejected Request status::managers;
     GET    "swarm/x/digest"                Admin    Rejected Request upgrade::digest;
     GET    "swarm/x/client-certs"          Admin    Rejected Request client_certs::list;
     POST   "swarm/x/client-certs"          Admin    Always   Request client_certs::create;
@@ -384,7 +387,7 @@ mod tests {
                 GET swarm/x/overview, GET swarm/x/application, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, GET swarm/x/jobs, GET swarm/x/jobs/j, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
-                GET swarm/x/entry, GET swarm/x/reboot, \
+                GET swarm/x/entry, GET swarm/x/reboot, GET swarm/x/managers, \
                 GET swarm/x/http, GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
             (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
                 POST secrets/create, POST secrets/s/update, DELETE secrets/s, \
@@ -404,7 +407,7 @@ mod tests {
                 POST swarm/x/jobs, POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
                 POST swarm/x/rotate-data-keys, GET swarm/x/client-certs, POST swarm/x/client-certs, \
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
-                POST swarm/x/images/built, GET swarm/x/disks, \
+                POST swarm/x/images/built, GET swarm/x/disks, GET swarm/x/nodes/n/program, POST swarm/x/nodes/n/program, \
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \
                 GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \

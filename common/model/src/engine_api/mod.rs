@@ -26,6 +26,7 @@ pub mod notification;
 pub mod overview;
 pub mod payload;
 pub mod problem;
+pub mod program;
 pub mod reboot;
 pub mod registry;
 pub mod secret_provider;

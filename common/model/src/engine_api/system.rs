@@ -131,6 +131,12 @@ pub struct RaftStatus {
     pub members: Vec<RaftMemberStatus>,
 }
 
+impl RaftStatus {
+    pub fn has_voter(&self, node_id: &str) -> bool {
+        self.members.iter().any(|member| member.voter && member.node_id == node_id)
+    }
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RaftMemberStatus {

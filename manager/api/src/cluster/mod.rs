@@ -10,6 +10,7 @@ pub(crate) mod load;
 pub(crate) mod membership;
 pub(crate) mod nodes;
 pub(crate) mod notifications;
+pub(crate) mod program;
 pub(crate) mod reboot;
 pub(crate) mod registries;
 mod requests;

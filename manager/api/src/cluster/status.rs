@@ -3,6 +3,7 @@
 
 use cluster_state::problems::find_for_production;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use model::engine_api::program::ManagerList;
 use model::metrics;
 
 use crate::access::redact;
@@ -70,4 +71,19 @@ pub(crate) async fn cut(context: &ApiContext, _: ApiCall) -> ApiResult {
 pub(crate) async fn heal(context: &ApiContext, _: ApiCall) -> ApiResult {
     context.host.inject_fault(LabFault::Heal)?;
     Ok(response::empty_ok())
+}
+
+/// Never waits for a leader, because clients select a manager with this request before each command.
+pub(crate) async fn managers(context: &ApiContext, _: ApiCall) -> ApiResult {
+    let control = context.control()?;
+    let tables = control.local_tables();
+    let cluster = tables.cluster().ok_or_else(ApiError::manager_not_ready)?;
+    let addresses =
+        tables.managers().filter_map(|node| Some((node.id.to_string(), node.manager.clone()?.addr)));
+    response::json(&ManagerList {
+        cluster_id: cluster.id.to_string(),
+        node_id: context.host.node().ok_or_else(ApiError::manager_not_ready)?.to_string(),
+        has_leader: control.leader().is_some(),
+        addresses: addresses.collect(),
+    })
 }

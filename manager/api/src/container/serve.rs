@@ -28,6 +28,7 @@ use tracing::debug;
 use transport::TransportStream;
 
 use crate::engine::fetch::{self, FETCH_PATH, ImageFetcher};
+use crate::engine::program::{self, NodeProgram, PROGRAM_PATH};
 use crate::engine::proxy::{EngineError, EngineProxy, EngineSettings};
 use crate::engine::storage::{self, BUILT_PATH, DISK_PATH, NodeStorage};
 use crate::http::connection::ApiClientConnection;
@@ -54,6 +55,7 @@ pub struct TaskContainerServer {
     /// Receives images from other nodes. `None` if this node cannot do this.
     fetcher: Option<ImageFetcher>,
     storage: Option<Arc<dyn NodeStorage>>,
+    program: Option<Arc<dyn NodeProgram>>,
     /// Answers the requests for tasks that run as processes.
     processes: Option<ProcessTaskServer>,
     tasks: BackgroundTasks,
@@ -81,6 +83,7 @@ impl TaskContainerServer {
             is_task_container,
             fetcher: None,
             storage: None,
+            program: None,
             processes: None,
             tasks,
             permits: Arc::new(Semaphore::new(ENGINE_STREAMS_MAX)),
@@ -95,6 +98,11 @@ impl TaskContainerServer {
     /// Also answers the requests about the disk of this node.
     pub fn with_storage(self, storage: Arc<dyn NodeStorage>) -> Self {
         Self { storage: Some(storage), ..self }
+    }
+
+    /// Also lets managers upgrade this node.
+    pub fn with_program(self, program: Arc<dyn NodeProgram>) -> Self {
+        Self { program: Some(program), ..self }
     }
 
     /// Also gives managers access to the tasks of this node that run as processes.
@@ -145,6 +153,9 @@ impl TaskContainerServer {
             }
         }
         let request = request.map(|body| body.map_err(Into::into).boxed());
+        if target.segments == PROGRAM_PATH {
+            return program::serve(self.program.clone(), &target.query, request).await;
+        }
         if let Some(processes) = &self.processes
             && let Some(task) = processes.find(&target.segments)
         {

@@ -29,7 +29,7 @@ const WITHOUT_PROPOSAL: &[&str] = &[
     "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/built", "swarm/x/images/**",
     // connections, files of managers, and queries
     "swarm/x/services/*/connect", "swarm/x/tasks/*/connect", "swarm/x/blobs", "swarm/x/blobs/missing",
-    "swarm/x/volumes/restore/prepare", "swarm/x/notifications/*/test",
+    "swarm/x/volumes/restore/prepare", "swarm/x/notifications/*/test", "swarm/x/nodes/*/program",
 ];
 
 /// Endpoints of admins that only propose after real nodes or storage have responded. `cargo tidy` checks that they, too, can

@@ -21,10 +21,7 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let Some(cluster) = view.tables.cluster() else { return Vec::new() };
     let labels = &cluster.spec.labels.policy().node_age;
     let Some(age_max) = labels.max else { return Vec::new() };
-    let is_voting = |node: NodeId| {
-        let mut voters = view.raft.members.iter().filter(|member| member.voter);
-        (view.is_reachable)(node) && voters.any(|voter| voter.node_id == node.to_string())
-    };
+    let is_voting = |node: NodeId| (view.is_reachable)(node) && view.raft.has_voter(&node.to_string());
     let view = MaintenanceView { tables: view.tables, now: view.now, is_voting: &is_voting };
     let current = cluster.node_replacement.as_ref();
     let grace = GRACE_TIME.min(age_max);

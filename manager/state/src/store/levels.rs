@@ -40,7 +40,7 @@ pub fn check_features(tables: &Tables, changes: &[ProposedChange]) -> Result<(),
     match changes.iter().filter_map(ProposedChange::feature).max() {
         Some(Feature { level: needed, name }) if needed > level => Err(Rejection::Level {
             reason: format!(
-                "{name} needs feature level {needed}, but the cluster has level {level}. `swarm upgrade` shows how to \
+                "{name} needs feature level {needed}, but the cluster has level {level}. `swarm upgrade --status` shows how to \
                  raise the level"
             ),
         }),

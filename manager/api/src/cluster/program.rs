@@ -1,0 +1,62 @@
+//! Endpoint `/swarm/x/nodes/{id}/program`: shows, uploads and switches the program of a node (`swarm upgrade`).
+//!
+//! A POST request uploads a release file. With `?switch=VERSION`, it restarts the node with this version instead. The node
+//! decides which programs it accepts (`engine::program`). The manager only protects the quorum.
+
+use cluster_state::store::Tables;
+use hyper::Method;
+use model::error_chain::Report;
+use model::limits::ENGINE_STREAM_OPEN_WAIT;
+use model::object::Node;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tokio::time::timeout;
+use transport::OpenStreamError;
+
+use crate::context::{ApiCall, ApiContext};
+use crate::engine::exchange::{exchange, start_http, with_uri};
+use crate::engine::program::{PROGRAM_PATH, UPLOAD_TIME_MAX};
+use crate::host::ClusterControl;
+use crate::http::error::ApiError;
+use crate::http::response::ApiResult;
+use crate::lookup;
+
+pub(crate) async fn forward(context: &ApiContext, call: ApiCall) -> ApiResult {
+    let control = context.control()?;
+    let node = lookup::node(&control.local_tables(), &call.name)?;
+    let version = utf8_percent_encode(call.query().get("switch"), NON_ALPHANUMERIC).to_string();
+    if call.method() == Method::POST && !version.is_empty() {
+        check_restart(&*control, &control.read().await?, &node)?;
+    }
+    let failed = |reason: String| {
+        ApiError::unavailable(format!("cannot reach node {}: {reason}", node.hostname_or_id()))
+    };
+    let opened = timeout(ENGINE_STREAM_OPEN_WAIT, control.open_engine(node.id)).await;
+    let stream =
+        opened.unwrap_or(Err(OpenStreamError::Timeout)).map_err(|error| failed(error.to_string()))?;
+    let request = with_uri(call.request, &format!("/{}?switch={version}", PROGRAM_PATH.join("/")))?;
+    let sending = async {
+        let sender = start_http(tokio::io::join(stream.recv, stream.send), &context.tasks).await?;
+        exchange(sender, request, call.connection, &context.tasks).await
+    };
+    let response = timeout(UPLOAD_TIME_MAX, sending).await.map_err(|_| failed("timed out".into()))?;
+    response.map_err(|error| failed(Report(&error).to_string()))
+}
+
+fn check_restart(control: &dyn ClusterControl, tables: &Tables, node: &Node) -> Result<(), ApiError> {
+    if tables.reboot().is_some() {
+        return Err(ApiError::conflict(
+            "nodes are being rebooted. Wait for the end with `swarm node reboot`",
+        ));
+    }
+    let raft = control.raft_status();
+    let votes = |manager: &Node| control.reachable(manager.id) && raft.has_voter(&manager.id.to_string());
+    let missing = tables.managers().find(|other| other.id != node.id && !votes(other));
+    match missing.filter(|_| node.manager.is_some()) {
+        Some(missing) => Err(ApiError::conflict(format!(
+            "cannot restart manager {} while manager {} is unreachable. Start that manager, or demote it",
+            node.hostname_or_id(),
+            missing.hostname_or_id()
+        ))),
+        None => Ok(()),
+    }
+}
