@@ -8,28 +8,29 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::command::{
     audit, backup, ca, client_cert, context, cp, dashboard, debug, doctor, documents, entry, events, exec,
-    gossip, help, http, image, info, init, job, join, join_token, leave, load, mesh, network, node, notify,
-    payload, port_forward, raft, registry, restore, rollout, run, service, stack, task, unlock, unlock_key,
-    update, upgrade, version, volume,
+    gossip, help, http, image, info, init, job, join, join_token, leave, load, machine, mesh, network, node,
+    notify, payload, port_forward, raft, registry, restore, rollout, run, service, stack, task, uninstall,
+    unlock, unlock_key, update, upgrade, version, volume,
 };
 use crate::context::DaemonSelection;
 use crate::context::endpoint::{DaemonAddress, TlsFiles};
-use crate::{exit, lab, overview};
+use crate::{exit, overview};
 
 /// Run services on a cluster of Linux machines
 ///
 /// Create a cluster with `swarm init`, add machines with `swarm join`, and list them with `swarm node ls`.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "swarm", version, after_help = exit::HELP, subcommand_required = true, arg_required_else_help = true)]
+#[command(name = "swarm", version = model::program::version(), after_help = exit::HELP, subcommand_required = true, arg_required_else_help = true)]
 #[command(infer_long_args = false, disable_help_subcommand = true, max_term_width = 120)]
 pub struct Arguments {
-    /// Address of the daemon to connect to [default: the current context, or this user's local socket]
+    /// Daemon to connect to: unix:///PATH, ssh://USER@HOST or tcp://HOST:PORT
+    /// [default: the current context, or this user's local socket]
     #[arg(
         short = 'H',
         long,
         env = "SWARM_HOST",
         hide_env_values = true,
-        value_name = "unix:///PATH|tcp://HOST:PORT",
+        value_name = "ADDRESS",
         display_order = 900
     )]
     pub host: Option<DaemonAddress>,
@@ -294,10 +295,21 @@ pub enum Command {
         command: context::Command,
     },
 
+    Uninstall(uninstall::Args),
+
+    /// Run one step of an installation on this machine
+    #[command(hide = true, subcommand_required = true, arg_required_else_help = true)]
+    Machine {
+        #[command(subcommand)]
+        command: machine::Command,
+    },
+
+    #[cfg(target_os = "linux")]
     Daemon(Box<DaemonArgs>),
 
     /// Run a disposable cluster on this machine
-    Lab(lab::Args),
+    #[cfg(target_os = "linux")]
+    Lab(crate::lab::Args),
 
     Version(version::Args),
 
@@ -333,6 +345,7 @@ Examples:
   swarm daemon
   swarm --host unix:///tmp/n1/swarm.sock daemon --state-dir /tmp/n1 --engine none --node-name n1
   SWARM_LOG=debug swarm daemon --log-format json")]
+#[cfg(target_os = "linux")]
 pub struct DaemonArgs {
     #[command(flatten)]
     pub daemon: daemon::Args,

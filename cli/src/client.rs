@@ -1,10 +1,12 @@
-//! Client of the daemon's API: sends one HTTP request over a Unix socket or TLS, and returns one typed response or an
+//! Client of the daemon's API: sends one HTTP request over a Unix socket, TLS or SSH, and returns one typed response or an
 //! error.
 //!
 //! Each request uses its own connection, so there is no connection state to clean up. Every wait and every size is
 //! bounded. Not here: the use of the responses (`command/`), and the JSON types (`model::engine_api`).
 
+pub mod connect;
 pub mod last_known;
+mod local_socket;
 mod responsive;
 pub mod retry;
 pub mod stream;
@@ -12,12 +14,12 @@ pub mod transfer;
 pub mod upgrade;
 
 use std::future::Future;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use common::http_client::{self, HttpError, ResponseBody};
-use common::paths::{self, DaemonSocket};
+use common::paths::DaemonSocket;
 use dashboard::cluster_options::ClusterOptions;
 use http_body_util::Full;
 use hyper::{Method, Request, Response, StatusCode, header};
@@ -25,8 +27,6 @@ use model::engine_api::{ApiErrorKind, ErrorBody};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::net::{TcpStream, UnixStream};
-use transport::tls::TlsIo;
 
 use crate::context::endpoint::DaemonEndpoint;
 use crate::exit::ExitReason;
@@ -63,6 +63,10 @@ pub enum ClientError {
         os_text(cause)
     )]
     AccessDenied { host: String, cause: io::Error },
+    #[error("cannot connect to {host}: {cause}")]
+    SshFailed { host: String, cause: io::Error },
+    #[error("cannot use any manager of the context {context}:{reasons}")]
+    NoManager { context: String, reasons: String },
     #[error("Error response from daemon: {message}")]
     ErrorResponse { status: StatusCode, kind: ApiErrorKind, message: String },
     #[error("{method} {path}: cannot convert the request to JSON")]
@@ -93,6 +97,8 @@ impl ClientError {
             Self::ErrorResponse { status, kind, .. } => exit_for_response(*status, *kind),
             Self::TimedOut { .. } | Self::Unresponsive { .. } => ExitReason::TimedOut,
             Self::Unreachable { .. }
+            | Self::SshFailed { .. }
+            | Self::NoManager { .. }
             | Self::TlsFailed { .. }
             | Self::AccessDenied { .. }
             | Self::InvalidRequest { .. }
@@ -115,6 +121,8 @@ impl ClientError {
         match self {
             Self::ErrorResponse { .. } => self.exit() == ExitReason::NoManager,
             Self::Unreachable { .. }
+            | Self::SshFailed { .. }
+            | Self::NoManager { .. }
             | Self::TimedOut { .. }
             | Self::Unresponsive { .. }
             | Self::ConnectionFailed { .. } => true,
@@ -285,30 +293,6 @@ impl ApiClient {
         let stream = self.connect().await?;
         let response = http_client::send(stream, request).await.map_err(|error| broken(error.into()))?;
         read_response(response, &method, path).await
-    }
-
-    async fn connect(&self) -> Result<Box<dyn TlsIo>, ClientError> {
-        let text = self.endpoint.to_string();
-        let unreachable = |cause| ClientError::Unreachable { host: text.clone(), cause };
-        match &self.endpoint {
-            DaemonEndpoint::Socket(host) => {
-                let denied = |cause| ClientError::AccessDenied { host: text.clone(), cause };
-                paths::check_fallback_socket(host.socket()).map_err(denied)?;
-                let stream = UnixStream::connect(host.socket()).await;
-                let stream = stream.map_err(|cause| match cause.kind() {
-                    ErrorKind::PermissionDenied => denied(cause),
-                    _ => unreachable(cause),
-                })?;
-                Ok(Box::new(stream))
-            }
-            DaemonEndpoint::Tcp { host, port, tls, .. } => {
-                let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(unreachable)?;
-                // Disables Nagle's algorithm, because small requests and responses alternate.
-                let _ = stream.set_nodelay(true);
-                let secured = tls.connect(host, stream).await;
-                secured.map_err(|cause| ClientError::TlsFailed { host: text, cause })
-            }
-        }
     }
 }
 

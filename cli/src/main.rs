@@ -8,8 +8,9 @@
 //! - `client`: requests to the daemon. `context`: address of the daemon. `start`: starts a daemon in the background.
 //! - `stack/`: loads Compose files. `load_view/`: tables and graphs of the cluster's load.
 //! - `dashboard/`: serves the dashboard to the browser. `lab/`: a disposable cluster of several nodes on this machine.
+//! - `setup/`: installs Swarm on other machines. `releases`: downloads releases.
 //!
-//! The crate `daemon` runs the node.
+//! The crate `daemon` runs the node. On other systems than Linux, the program is only a client.
 
 mod arguments;
 mod client;
@@ -17,6 +18,7 @@ mod command;
 mod context;
 mod dashboard;
 mod exit;
+#[cfg(target_os = "linux")]
 mod lab;
 mod load_view;
 mod output;
@@ -25,20 +27,20 @@ mod parse;
 mod polling;
 mod progress;
 mod prompt;
+mod releases;
 mod service_spec;
+mod setup;
 mod stack;
 mod start;
 
 use std::process::ExitCode;
 
-use anyhow::Context;
 use clap::error::ErrorKind;
-use common::paths::DaemonSocket;
 use model::error_chain::Report;
 
-use arguments::{Arguments, ClusterCommand, Command, DaemonArgs};
+use arguments::{Arguments, ClusterCommand, Command};
 use client::ApiClient;
-use context::endpoint::DaemonAddress;
+use context::endpoint::DaemonEndpoint;
 use context::store::ContextStore;
 use exit::{CommandFailure, ExitReason};
 use output::note;
@@ -46,6 +48,7 @@ use output::note;
 fn main() -> ExitCode {
     // The daemon also starts this program as its traffic process and as the supervisor of a process task. This check
     // comes first, because each process task has its own supervisor, which must start fast and use little memory.
+    #[cfg(target_os = "linux")]
     if let Some(code) = daemon::run_child_process() {
         return code;
     }
@@ -69,6 +72,7 @@ fn report_result(result: anyhow::Result<ExitCode>) -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             note(&Report(error.as_ref()).to_string());
+            #[cfg(target_os = "linux")]
             if let Some(hint) = lab::hint(&error) {
                 note(&hint);
             }
@@ -79,18 +83,19 @@ fn report_result(result: anyhow::Result<ExitCode>) -> ExitCode {
 
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let selection = arguments.daemon_selection();
+    // The current context does not matter for a new cluster.
+    if let Command::Cluster(command) | Command::Swarm { command } = &arguments.command
+        && let ClusterCommand::Init(args) = &**command
+        && let Some(machine) = &args.machine
+    {
+        client::block_on(command::init::run_over_ssh(args.clone(), machine.clone()))?;
+        return Ok(ExitCode::SUCCESS);
+    }
     match arguments.command {
-        Command::Daemon(args) => {
-            let host = match selection.host {
-                None => None,
-                Some(DaemonAddress::Socket(host)) => Some(host),
-                Some(DaemonAddress::Tcp(..)) => {
-                    let text = "--host must be a local socket for `swarm daemon`. Use --api-addr HOST:PORT to serve the API on TCP";
-                    return Err(CommandFailure::usage(text).into());
-                }
-            };
-            return run_daemon(*args, host);
-        }
+        #[cfg(target_os = "linux")]
+        Command::Daemon(args) => return run_daemon(*args, selection),
+        Command::Machine { command } => command::machine::run(command)?,
+        Command::Uninstall(args) => client::block_on(command::uninstall::run(args, &selection))?,
         Command::Context { command } => command::context::run(command, &selection)?,
         Command::Stack { command: command::stack::Command::Config(args) } => {
             client::block_on(command::stack::run_config(args))?
@@ -98,11 +103,13 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Dashboard(args) => {
             let client = ApiClient::for_endpoint(context::endpoint(&selection)?);
             let context = context::selected_context(&selection, &ContextStore::of_this_user())?;
-            let context = context.filter(|name| name != context::DEFAULT);
-            let name = context.or_else(|| Some(lab::name_of(client.endpoint().socket()?)?.to_string()));
+            let name = context.filter(|name| name != context::DEFAULT);
+            #[cfg(target_os = "linux")]
+            let name = name.or_else(|| Some(lab::name_of(client.endpoint().socket()?)?.to_string()));
             let options = context::options_in_new_terminal(&selection)?;
             client::block_on(command::dashboard::run(args, &client, name, options))?
         }
+        #[cfg(target_os = "linux")]
         Command::Lab(args) => {
             // An unusable context does not matter here, because these commands find the daemons of a lab themselves.
             let endpoint = context::endpoint(&selection).ok();
@@ -115,13 +122,31 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
             let client = ApiClient::for_endpoint(context::endpoint(&selection)?);
             let client = client.with_options(context::options_in_new_terminal(&selection)?);
             let client = if only_displays_state(&command) { client.or_last_known_state() } else { client };
+            check_single_node(&command, client.endpoint())?;
             return client::block_on(async {
+                client.prepare().await?;
                 let result = run_api_command(command, &client).await;
                 client.explain_missing_leader(result).await
             });
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses a command that changes the connected node if the context can connect to several nodes.
+fn check_single_node(command: &Command, endpoint: &DaemonEndpoint) -> Result<(), CommandFailure> {
+    use ClusterCommand::{Init, Join, Leave, Restore, Unlock};
+    if let Command::Cluster(command) | Command::Swarm { command } = command
+        && matches!(**command, Init(_) | Join(_) | Leave(_) | Restore(_) | Unlock(_))
+        && let DaemonEndpoint::Context(context) = endpoint
+        && let [first, _, ..] = &context.managers()[..]
+    {
+        return Err(CommandFailure::usage(format!(
+            "this command changes one node, but the context {} has several. Select one, for example with --host {first}",
+            context.name
+        )));
+    }
+    Ok(())
 }
 
 /// Returns `true` if a command prints the state of objects in the cluster and ends. Without a leader, such a command
@@ -204,10 +229,12 @@ async fn run_api_command(command: Command, client: &ApiClient) -> anyhow::Result
         Command::Gossip { command } => command::gossip::run(command, client).await?,
         Command::Debug { command } => command::debug::run(command, client).await?,
         Command::Version(args) => command::version::run(args, client).await?,
+        #[cfg(target_os = "linux")]
+        Command::Daemon(_) | Command::Lab(_) => unreachable!("`run` handles these commands"),
         Command::Context { .. }
-        | Command::Daemon(_)
         | Command::Dashboard(_)
-        | Command::Lab(_)
+        | Command::Machine { .. }
+        | Command::Uninstall(_)
         | Command::Completion(_)
         | Command::Man(_)
         | Command::Help(_) => {
@@ -229,7 +256,19 @@ fn print_help(path: &[&str]) -> ExitCode {
     ExitReason::Usage.into()
 }
 
-fn run_daemon(args: DaemonArgs, host: Option<DaemonSocket>) -> anyhow::Result<ExitCode> {
+#[cfg(target_os = "linux")]
+fn run_daemon(args: arguments::DaemonArgs, selection: context::DaemonSelection) -> anyhow::Result<ExitCode> {
+    use anyhow::Context;
+    use context::endpoint::DaemonAddress;
+
+    let host = match selection.host {
+        None => None,
+        Some(DaemonAddress::Socket(host)) => Some(host),
+        Some(DaemonAddress::Tcp(..) | DaemonAddress::Ssh(_)) => {
+            let text = "--host must be a local socket for `swarm daemon`. Use --api-addr HOST:PORT to serve the API on TCP";
+            return Err(CommandFailure::usage(text).into());
+        }
+    };
     if args.new_session {
         nix::unistd::setsid().context("cannot start a new session")?;
     }

@@ -35,6 +35,7 @@ const OTHER_COMMANDS: &[&str] = &[
     "raft",
     "registry",
     "task",
+    "uninstall",
     "unlock",
     "unlock-key",
     "update",

@@ -44,6 +44,8 @@ const PAGES: &[&str] = &[
     "troubleshooting",
     "migrating",
 ];
+/// Pages whose commands install servers. `tests/servers/lifecycle.sh` runs the same commands with another application.
+const PAGES_FOR_SERVERS: &[&str] = &["installing", "tutorial"];
 
 /// Returns why this machine cannot run blocks with the marker `needs=…`, or `None` if it can.
 fn missing(need: &str) -> Option<&'static str> {
@@ -229,5 +231,8 @@ fn every_page_has_a_test() {
         .unwrap()
         .flatten()
         .filter_map(|page| Some(page.path().file_stem()?.to_str()?.to_owned()));
-    assert_eq!(pages.collect::<BTreeSet<_>>(), PAGES.iter().map(|page| (*page).to_owned()).collect());
+    assert_eq!(
+        pages.collect::<BTreeSet<_>>(),
+        PAGES.iter().chain(PAGES_FOR_SERVERS).map(|page| (*page).to_owned()).collect()
+    );
 }

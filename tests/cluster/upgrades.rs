@@ -39,7 +39,7 @@ async fn upgrade_and_downgrade_lose_no_write() {
 
         let load = start_load(&cluster, 2..5);
         install(&mut cluster, &up[last_manager..], NEXT).await;
-        expect_output(&cluster, &["upgrade"], 0, "All managers support level 2").await;
+        expect_output(&cluster, &["upgrade", "--status"], 0, "All managers support level 2").await;
         expect_output(&cluster, &["doctor"], 0, "The cluster has feature level 1. All managers support")
             .await;
         install(&mut cluster, &down, OLD).await;
@@ -178,7 +178,7 @@ async fn expect_that_a_silent_manager_prevents_the_level(cluster: &mut TestClust
 }
 
 async fn use_the_new_level(cluster: &mut TestCluster) {
-    expect_output(cluster, &["upgrade"], 0, "feature level 2. 1 worker still has an older").await;
+    expect_output(cluster, &["upgrade", "--status"], 0, "feature level 2. 1 worker still has an older").await;
     expect_output(cluster, &["node", "promote", "w2"], 1, "does not support feature level 2").await;
     cluster.client(0).create_service(&service_of_the_next_version()).await.unwrap();
     let tasks = cluster.wait_for_running("next", 4, SOON).await.unwrap();

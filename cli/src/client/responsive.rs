@@ -10,6 +10,7 @@ use hyper::Method;
 use tokio::time::{sleep, timeout};
 
 use super::{ApiClient, ClientError};
+use crate::context::endpoint::DaemonEndpoint;
 use std::time::Duration;
 
 /// How often the CLI checks that the daemon still responds, while it waits for the response to a request.
@@ -26,13 +27,23 @@ impl ApiClient {
         path: &str,
         exchange: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        tokio::select! {
+        let result = tokio::select! {
             answer = timeout(self.request_timeout, exchange) => match answer {
                 Ok(answer) => answer,
                 Err(_) => Err(ClientError::TimedOut { method, path: path.into(), waited: self.request_timeout }),
             },
             () = self.wait_until_unresponsive() => Err(ClientError::Unresponsive { host: self.endpoint.to_string() }),
+        };
+        // A manager that is frozen, cut off, locked or demoted still accepts connections.
+        if let DaemonEndpoint::Context(context) = &self.endpoint
+            && result.as_ref().is_err_and(|error| {
+                error.is_transient()
+                    || matches!(error, ClientError::ErrorResponse { status, .. } if status.is_server_error())
+            })
+        {
+            context.deselect();
         }
+        result
     }
 
     /// Pings the daemon regularly, and returns when it does not respond in time.

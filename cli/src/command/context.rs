@@ -6,6 +6,7 @@ use model::identity::certificate::certificates_from_pem;
 use serde_json::{Value, json};
 
 use crate::context::endpoint::DaemonAddress;
+use crate::context::machines::KnownMachines;
 use crate::context::store::{ContextStore, StoredContext, TlsContent};
 use crate::context::{DEFAULT, DaemonSelection, selected_context};
 use crate::exit::{CommandFailure, join_errors};
@@ -34,13 +35,15 @@ pub enum Command {
 
 /// Create a context
 ///
-/// The certificate files are copied into the context. The context has the same format as in Docker.
+/// The certificate files are copied into the context. A context learns the addresses of the other managers, and
+/// uses them if a manager does not respond.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Keys of --docker:
-  host=tcp://HOST:PORT or unix:///PATH, ca=FILE, cert=FILE, key=FILE
+  host=ssh://USER@HOST, tcp://HOST:PORT or unix:///PATH (can be repeated), ca=FILE, cert=FILE, key=FILE
 
 Examples:
+  swarm context create prod --docker host=ssh://root@m1,host=ssh://root@m2
   swarm context create prod --docker host=tcp://m1:2376,ca=alice/ca.pem,cert=alice/cert.pem,key=alice/key.pem
   swarm context use prod")]
 pub struct CreateContextArgs {
@@ -130,26 +133,27 @@ pub fn run(command: Command, selection: &DaemonSelection) -> anyhow::Result<()> 
 }
 
 fn create(args: &CreateContextArgs, store: &ContextStore) -> anyhow::Result<()> {
-    let (host, tls) = match (&args.docker, &args.from) {
+    let (known, tls) = match (&args.docker, &args.from) {
         (Some(text), _) => parse_docker_endpoint(text)?,
         (None, Some(from)) => {
             let found = store.find(from)?;
             let file = |name: &str| std::fs::read_to_string(found.tls_folder().join(name)).ok();
             let tls = TlsContent { ca: file("ca.pem"), certificate: file("cert.pem"), key: file("key.pem") };
-            (found.host().to_owned(), tls)
+            (found.machines(), tls)
         }
         (None, None) => {
             return Err(CommandFailure::usage("no endpoint: use --docker host=tcp://HOST:PORT,…").into());
         }
     };
-    store.create(&args.name, &args.description, &host, &tls)?;
+    store.create(&args.name, &args.description, &known.machines[0].host, &tls)?;
+    store.update_machines(&args.name, |stored| *stored = known)?;
     print_line(&args.name)?;
     note(&format!("Successfully created context \"{}\"", args.name));
     Ok(())
 }
 
-fn parse_docker_endpoint(text: &str) -> anyhow::Result<(String, TlsContent)> {
-    let (mut host, mut tls) = (None, TlsContent::default());
+fn parse_docker_endpoint(text: &str) -> anyhow::Result<(KnownMachines, TlsContent)> {
+    let (mut addresses, mut tls) = (Vec::new(), TlsContent::default());
     let usage = |text: String| anyhow::Error::from(CommandFailure::usage(text));
     for field in csv::fields(text).map_err(usage)? {
         let (key, value) =
@@ -160,7 +164,7 @@ fn parse_docker_endpoint(text: &str) -> anyhow::Result<(String, TlsContent)> {
                 .map_err(|error| usage(format!("cannot read {value}: {error}")))
         };
         match key.trim() {
-            "host" => host = Some(value.to_owned()),
+            "host" => addresses.push(value.parse().map_err(|error| usage(format!("{value}: {error}")))?),
             "ca" => tls.ca = read()?,
             "cert" => tls.certificate = read()?,
             "key" => tls.key = read()?,
@@ -175,9 +179,13 @@ fn parse_docker_endpoint(text: &str) -> anyhow::Result<(String, TlsContent)> {
             }
         }
     }
-    let host = host.ok_or_else(|| usage("host=… is missing in --docker".into()))?;
-    let address: DaemonAddress = host.parse().map_err(|error| usage(format!("{host}: {error}")))?;
-    if let DaemonAddress::Tcp(..) = address {
+    if addresses.is_empty() {
+        return Err(usage("host=… is missing in --docker".into()));
+    }
+    if addresses.len() > 1 && addresses.iter().any(|address| matches!(address, DaemonAddress::Socket(_))) {
+        return Err(usage("a context with a local socket cannot have further addresses".into()));
+    }
+    if addresses.iter().any(|address| matches!(address, DaemonAddress::Tcp(..))) {
         let all = [("ca", &tls.ca), ("cert", &tls.certificate), ("key", &tls.key)];
         if let Some((missing, _)) = all.into_iter().find(|(_, content)| content.is_none()) {
             return Err(usage(format!(
@@ -190,7 +198,7 @@ fn parse_docker_endpoint(text: &str) -> anyhow::Result<(String, TlsContent)> {
             }
         }
     }
-    Ok((address.to_string(), tls))
+    Ok((KnownMachines::at(addresses.iter().map(ToString::to_string)), tls))
 }
 
 fn ls(args: &ListContextsArgs, selection: &DaemonSelection, store: &ContextStore) -> anyhow::Result<()> {
@@ -208,7 +216,7 @@ fn ls(args: &ListContextsArgs, selection: &DaemonSelection, store: &ContextStore
             "Name": found.meta.name,
             "Current": is_current(&found.meta.name),
             "Description": found.meta.metadata.description,
-            "DockerEndpoint": found.host(),
+            "DockerEndpoint": found.machines().managers().join(","),
             "Error": found.host().parse::<DaemonAddress>().err().map(|error| error.to_string()).unwrap_or_default(),
         })
     }));
@@ -274,7 +282,7 @@ mod tests {
             ("tcp://m1",                           "is not KEY=VALUE"),
             ("colour=red",                         "unknown key 'colour'"),
             ("host=tcp://m1:2376",                 "ca=FILE is missing"),
-            ("host=ssh://m1",                      "ssh://m1: the daemon's address"),
+            ("host=ftp://m1",                      "ftp://m1: the daemon's address"),
             ("host=tcp://m1,skip-tls-verify=true", "skip-tls-verify is not supported"),
         ];
         for (text, expected) in cases {
@@ -282,8 +290,8 @@ mod tests {
             assert!(error.contains(expected), "{text}: {error}");
         }
         assert_eq!(
-            parse_docker_endpoint("host=unix:///run/a.sock").expect("valid endpoint").0,
-            "unix:///run/a.sock"
+            parse_docker_endpoint("host=unix:///run/a.sock").expect("valid endpoint").0.managers(),
+            ["unix:///run/a.sock"]
         );
     }
 }

@@ -37,6 +37,7 @@ pub async fn run(
     name: Option<String>,
     options: ClusterOptions,
 ) -> anyhow::Result<()> {
+    client.prepare().await?;
     let role = request_role(client).await?;
     let cluster = match name {
         Some(name) => name,
@@ -46,7 +47,8 @@ pub async fn run(
     let server = DashboardServer::start(client.clone(), cluster, options, role, args.port).await?;
     print_line(&format!("Dashboard: {}", server.address()))?;
     note("Press Ctrl-C to stop.");
-    if !args.no_open {
+    // Only Linux shows which user has opened a connection, which the opening address needs.
+    if !args.no_open && cfg!(target_os = "linux") {
         browser::open(&server.opening_address());
     }
     tokio::select! {

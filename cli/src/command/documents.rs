@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap_complete::Shell as Completer;
+use install::InstalledFile;
 
 use crate::arguments;
 use crate::output::{print, print_line};
@@ -45,9 +46,7 @@ pub fn completion(args: CompletionArgs) -> anyhow::Result<()> {
         CompletionShell::Zsh => Completer::Zsh,
         CompletionShell::Fish => Completer::Fish,
     };
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut arguments::tree(), "swarm", &mut script);
-    print(&String::from_utf8_lossy(&script))?;
+    print(&String::from_utf8_lossy(&completion_script(shell)))?;
     Ok(())
 }
 
@@ -59,11 +58,45 @@ pub fn man(args: ManArgs) -> anyhow::Result<()> {
         }
         _ => {}
     }
-    // Hides the topics of `swarm help`, which are subcommands, so that they get no manual pages of their own.
-    let program =
-        arguments::tree().mut_subcommand("help", |help| help.mut_subcommands(|topic| topic.hide(true)));
-    clap_mangen::generate_to(program, folder)
-        .with_context(|| format!("cannot write manual pages to {}", folder.display()))?;
+    for (name, page) in manual_pages()? {
+        std::fs::write(folder.join(name), page)
+            .with_context(|| format!("cannot write manual pages to {}", folder.display()))?;
+    }
     print_line(&format!("Manual pages written to {}.", folder.display()))?;
     Ok(())
+}
+
+/// Returns the manual pages and completions of an installation without a package.
+pub fn installed_files() -> anyhow::Result<Vec<InstalledFile>> {
+    let completions = [
+        ("bash-completion/completions/swarm", Completer::Bash),
+        ("zsh/site-functions/_swarm", Completer::Zsh),
+        ("fish/vendor_completions.d/swarm.fish", Completer::Fish),
+    ];
+    let completions = completions.map(|(path, shell)| (path.to_owned(), completion_script(shell)));
+    let pages = manual_pages()?.into_iter().map(|(name, page)| (format!("man/man1/{name}"), page));
+    let file = |(path, text)| InstalledFile::text(format!("/usr/local/share/{path}"), text);
+    Ok(pages.chain(completions).map(file).collect())
+}
+
+fn completion_script(shell: Completer) -> Vec<u8> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut arguments::tree(), "swarm", &mut script);
+    script
+}
+
+/// Returns the file name and the content of each page.
+fn manual_pages() -> anyhow::Result<Vec<(String, Vec<u8>)>> {
+    // Hides the topics of `swarm help`, which are subcommands, so that they get no manual pages of their own.
+    let mut program =
+        arguments::tree().mut_subcommand("help", |help| help.mut_subcommands(|topic| topic.hide(true)));
+    program.build();
+    let (mut waiting, mut pages) = (vec![&program], Vec::new());
+    while let Some(command) = waiting.pop() {
+        waiting.extend(command.get_subcommands().filter(|command| !command.is_hide_set()));
+        let (page, mut text) = (clap_mangen::Man::new(command.clone()), Vec::new());
+        page.render(&mut text)?;
+        pages.push((page.get_filename(), text));
+    }
+    Ok(pages)
 }

@@ -32,6 +32,10 @@ pub struct Args {
 pub enum Subject {
     /// Start a cluster on one or several machines
     QuickStart,
+    /// Take an application to HTTPS, backups and notifications
+    Tutorial,
+    /// Install and remove Swarm, and work from a laptop
+    Installing,
     /// Deploy an application
     Stacks,
     /// Run, update and scale services
@@ -74,6 +78,8 @@ pub fn run(args: Args) -> anyhow::Result<()> {
     let text = match args.subject {
         None => overview(),
         Some(Subject::QuickStart) => page(include_str!("../../guide/quick-start.md")),
+        Some(Subject::Tutorial) => page(include_str!("../../guide/tutorial.md")),
+        Some(Subject::Installing) => page(include_str!("../../guide/installing.md")),
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
         Some(Subject::Rollouts) => page(include_str!("../../guide/rollouts.md")),

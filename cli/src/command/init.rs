@@ -10,22 +10,38 @@ use serde_json::{Value, json};
 use super::AvailabilityArg;
 use super::cluster_flags::ClusterFlags;
 use super::edit::text;
+use crate::client::connect::MANAGERS_PATH;
 use crate::client::{ApiClient, ClientError, escape};
+use crate::context::ssh::SshAddress;
+use crate::context::store::ContextStore;
 use crate::output::print;
 use crate::parse::address;
+use crate::setup::{self, SetupGoal, SetupProgress};
 use crate::start::{self, DaemonLaunch};
 
 /// Initialize a cluster
 ///
 /// Starts the daemon if it is not running, and prints the command with which other nodes join the cluster.
+///
+/// With an SSH address, checks that machine, installs Swarm with its systemd unit, creates the cluster there, and saves a
+/// context. Uses sudo if the user is not root. If the machine is a manager already, only saves the context.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
+  swarm init ssh://root@server1
   swarm init
   swarm init --advertise-addr 10.0.0.1
   swarm init --advertise-addr eth0:2377 --availability drain
   swarm init --force-new-cluster        # on a remaining manager, after a permanent loss of quorum")]
 pub struct Args {
+    /// Machine on which to install Swarm [default: use this machine, without an installation]
+    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", conflicts_with_all = ["listen_addr", "state_dir", "force_new_cluster"])]
+    pub machine: Option<SshAddress>,
+
+    /// Install missing packages, such as Docker, and open the ports of the firewall without asking
+    #[arg(short, long, requires = "machine")]
+    pub yes: bool,
+
     #[command(flatten)]
     pub place: LocalNodeFlags,
 
@@ -88,9 +104,13 @@ impl LocalNodeFlags {
     /// Starts the daemon if it is not running. If the daemon is on another machine, only checks that it responds.
     pub async fn ensure_daemon(&self, client: &ApiClient) -> anyhow::Result<()> {
         let Some(host) = client.endpoint().socket() else {
-            // A daemon on TCP runs on another machine, where this command cannot start it.
+            // The daemon runs on another machine, where this command cannot start it.
             return Ok(client.ping().await?);
         };
+        anyhow::ensure!(
+            cfg!(target_os = "linux"),
+            "nodes need Linux. Use `swarm init ssh://USER@HOST` or `swarm node add`"
+        );
         let state_dir = self.state_dir.clone().unwrap_or_else(paths::default_state_dir);
         start::ensure_daemon(client, &DaemonLaunch::this_program(host, &state_dir)?).await
     }
@@ -105,6 +125,44 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     print("To add a manager to this swarm, run 'swarm join-token manager' and follow the instructions.\n")?;
     if args.autolock {
         print(&unlock_text(client).await?)?;
+    }
+    Ok(())
+}
+
+pub async fn run_over_ssh(mut args: Args, address: SshAddress) -> anyhow::Result<()> {
+    let progress = SetupProgress::new();
+    let goal = SetupGoal::Init { advertise_addr: &args.place.advertise_addr };
+    let machine = setup::prepare(std::slice::from_ref(&address), goal, args.yes, &progress).await?.remove(0);
+    let client = machine.server.client();
+    if machine.report.node_id.is_empty() {
+        // Many servers have several addresses, among which the daemon does not choose.
+        if let Some(ip) =
+            machine.server.ssh_ip.filter(|ip| !ip.is_loopback() && args.place.advertise_addr.is_empty())
+        {
+            args.place.advertise_addr = ip.to_string();
+        }
+        client.post("/swarm/init", &request(&args)).await?;
+        progress.show(&machine, "created the cluster");
+    } else {
+        progress.show(&machine, "is already a manager, and keeps its settings");
+        crate::output::note(&format!(
+            "To create a new cluster there instead, first run `swarm uninstall {address}`."
+        ));
+    }
+    let swarm: Value = client.get("/swarm").await?;
+    if args.autolock && swarm["Spec"]["EncryptionConfig"]["AutoLockManagers"] == true {
+        print(&unlock_text(&client).await?)?;
+    }
+    let name = ContextStore::of_this_user().use_cluster(&address, &client.get(MANAGERS_PATH).await?)?;
+    print(&format!(
+        "Commands now use the context {name}. Add machines with `swarm node add ssh://USER@HOST`.\n"
+    ))?;
+    for variable in ["SWARM_HOST", "SWARM_CONTEXT"] {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            crate::output::note(&format!(
+                "Warning: the environment variable {variable} overrides this context."
+            ));
+        }
     }
     Ok(())
 }

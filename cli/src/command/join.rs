@@ -23,7 +23,7 @@ pub struct Args {
     pub remote: String,
 
     /// Token for entry into the cluster
-    #[arg(long, value_name = "TOKEN")]
+    #[arg(long, value_name = "TOKEN", env = "SWARM_JOIN_TOKEN", hide_env_values = true)]
     pub token: String,
 
     #[command(flatten)]

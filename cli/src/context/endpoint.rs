@@ -4,11 +4,14 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::Arc;
 
 use anyhow::Context;
 use common::paths::{DaemonSocket, DaemonSocketError};
 use transport::tls::TlsClient;
 
+use super::managers::ContextManagers;
+use super::ssh::SshAddress;
 use super::store;
 use crate::exit::CommandFailure;
 
@@ -18,6 +21,7 @@ pub enum DaemonAddress {
     Socket(DaemonSocket),
     /// Host name or IP address, and port, of a daemon that serves its API over TCP.
     Tcp(String, u16),
+    Ssh(SshAddress),
 }
 
 /// Default port of the API over TLS, the same as in Docker.
@@ -29,40 +33,52 @@ pub enum DaemonAddressError {
     Socket(#[from] DaemonSocketError),
     #[error("invalid daemon address: the TCP form is tcp://HOST:PORT")]
     NotTcp,
+    #[error("invalid address: the SSH form is ssh://[USER@]HOST[:PORT]")]
+    NotSsh,
 }
 
 impl FromStr for DaemonAddress {
     type Err = DaemonAddressError;
 
     fn from_str(text: &str) -> Result<Self, DaemonAddressError> {
+        if text.starts_with("ssh://") {
+            return text.parse().map(Self::Ssh);
+        }
         let Some(place) = text.strip_prefix("tcp://").or_else(|| text.strip_prefix("https://")) else {
             return Ok(Self::Socket(text.parse()?));
         };
-        let place = place.strip_suffix('/').unwrap_or(place);
-        let (host, port) = match place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            Some((host, "")) => (host, None),
-            Some((host, rest)) => (host, Some(rest.strip_prefix(':').ok_or(DaemonAddressError::NotTcp)?)),
-            // An IPv6 address without brackets leaves a colon in `port`, which is then invalid.
-            None => match place.split_once(':') {
-                Some((host, port)) => (host, Some(port)),
-                None => (place, None),
-            },
-        };
-        let port = port.map_or(Ok(PORT), str::parse).map_err(|_| DaemonAddressError::NotTcp)?;
-        let plain = |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
-        if host.is_empty() || port == 0 || !host.chars().all(plain) {
-            return Err(DaemonAddressError::NotTcp);
-        }
-        Ok(Self::Tcp(host.into(), port))
+        let (host, port) = host_and_port(place).ok_or(DaemonAddressError::NotTcp)?;
+        Ok(Self::Tcp(host, port.unwrap_or(PORT)))
     }
+}
+
+pub(super) fn host_and_port(place: &str) -> Option<(String, Option<u16>)> {
+    let place = place.strip_suffix('/').unwrap_or(place);
+    let (host, port) = match place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, "")) => (host, None),
+        Some((host, rest)) => (host, Some(rest.strip_prefix(':')?)),
+        // An IPv6 address without brackets leaves a colon in `port`, which is then invalid.
+        None => match place.split_once(':') {
+            Some((host, port)) => (host, Some(port)),
+            None => (place, None),
+        },
+    };
+    let port = port.map(str::parse).transpose().ok()?;
+    let plain = |letter: char| letter.is_ascii_alphanumeric() || "-._:".contains(letter);
+    let is_valid = !host.is_empty() && !host.starts_with('-') && port != Some(0) && host.chars().all(plain);
+    is_valid.then(|| (host.into(), port))
+}
+
+pub(super) fn url_host(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.into() }
 }
 
 impl fmt::Display for DaemonAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Socket(host) => host.fmt(f),
-            Self::Tcp(host, port) if host.contains(':') => write!(f, "tcp://[{host}]:{port}"),
-            Self::Tcp(host, port) => write!(f, "tcp://{host}:{port}"),
+            Self::Tcp(host, port) => write!(f, "tcp://{}:{port}", url_host(host)),
+            Self::Ssh(address) => address.fmt(f),
         }
     }
 }
@@ -138,13 +154,22 @@ impl TlsFiles {
 #[derive(Clone, Debug)]
 pub enum DaemonEndpoint {
     Socket(DaemonSocket),
-    Tcp { host: String, port: u16, tls: TlsClient, files: TlsFiles },
+    Tcp {
+        host: String,
+        port: u16,
+        tls: TlsClient,
+        files: TlsFiles,
+    },
+    Ssh(SshAddress),
+    /// Any manager of a context.
+    Context(Arc<ContextManagers>),
 }
 
 impl DaemonEndpoint {
     pub fn at(address: &DaemonAddress, tls: &TlsFiles) -> anyhow::Result<Self> {
         Ok(match address {
             DaemonAddress::Socket(host) => Self::Socket(host.clone()),
+            DaemonAddress::Ssh(address) => Self::Ssh(address.clone()),
             DaemonAddress::Tcp(host, port) => {
                 let files = tls.clone().with_defaults();
                 let tls = files.client().with_context(|| format!("cannot connect to {address}"))?;
@@ -153,19 +178,29 @@ impl DaemonEndpoint {
         })
     }
 
-    /// Returns the local socket, or `None` for a daemon on TCP. Only a daemon with a local socket can be started by
+    /// Returns the local socket, or `None` for a remote daemon. Only a daemon with a local socket can be started by
     /// `swarm`.
     pub fn socket(&self) -> Option<&DaemonSocket> {
         match self {
             Self::Socket(host) => Some(host),
-            Self::Tcp { .. } => None,
+            Self::Tcp { .. } | Self::Ssh(_) | Self::Context(_) => None,
         }
     }
-}
 
-impl DaemonEndpoint {
-    /// Returns the options with which `docker` or `swarm` connects to this daemon.
-    pub fn docker_options(&self) -> Vec<OsString> {
+    /// Returns the address of the connected machine, if the connection uses SSH.
+    pub fn ssh_address(&self) -> Option<SshAddress> {
+        match self {
+            Self::Ssh(address) => Some(address.clone()),
+            Self::Context(context) => context.selected()?.ssh_address(),
+            Self::Socket(_) | Self::Tcp { .. } => None,
+        }
+    }
+
+    /// Returns the options with which another `swarm` command connects to this daemon.
+    pub fn options(&self) -> Vec<OsString> {
+        if let Self::Context(context) = self {
+            return vec!["--context".into(), (&context.name).into()];
+        }
         let mut options: Vec<OsString> = vec!["--host".into(), self.to_string().into()];
         if let Self::Tcp { files, .. } = self {
             options.push("--tlsverify".into());
@@ -187,6 +222,11 @@ impl fmt::Display for DaemonEndpoint {
         match self {
             Self::Socket(host) => host.fmt(f),
             Self::Tcp { host, port, .. } => DaemonAddress::Tcp(host.clone(), *port).fmt(f),
+            Self::Ssh(address) => address.fmt(f),
+            Self::Context(context) => match context.selected() {
+                Some(selected) => selected.fmt(f),
+                None => write!(f, "context {}", context.name),
+            },
         }
     }
 }
@@ -212,7 +252,7 @@ mod tests {
             ("tcp://m 1:2",           Err(DaemonAddressError::NotTcp)),
             ("tcp://fd00::5",         Err(DaemonAddressError::NotTcp)),
             ("tcp://fd00:1:2376",     Err(DaemonAddressError::NotTcp)),
-            ("ssh://m1",              Err(DaemonAddressError::Socket(DaemonSocketError::NotUnix))),
+            ("ftp://m1",              Err(DaemonAddressError::Socket(DaemonSocketError::NotUnix))),
             ("unix:///run/a.sock",    Ok(DaemonAddress::Socket(DaemonSocket::from_socket("/run/a.sock")))),
         ];
         for (text, expected) in cases {

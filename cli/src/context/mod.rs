@@ -1,10 +1,13 @@
-//! Selects the daemon that a command connects to: a local socket, or a TCP address with the client certificates for it.
+//! Selects the daemon that a command connects to: a local socket, an SSH address, or a TCP address with certificates.
 //!
 //! The first of these settings applies: `--host`, `--context`, `SWARM_HOST`, `SWARM_CONTEXT`, the context selected with
 //! `swarm context use`, the local socket of the current user's daemon. `store` reads and writes contexts on disk.
-//! `endpoint` contains the address of a daemon and the certificates.
+//! `endpoint` contains the address of a daemon and the certificates. `machines`, `managers`: the addresses of a context.
 
 pub mod endpoint;
+pub mod machines;
+pub mod managers;
+pub mod ssh;
 pub mod store;
 
 use anyhow::Context as _;
@@ -67,7 +70,7 @@ pub fn options_in_new_terminal(selection: &DaemonSelection) -> anyhow::Result<Cl
                 vec!["--host".into(), DaemonAddress::Tcp(host, port).to_string()]
             }
             endpoint => {
-                let options = endpoint.docker_options();
+                let options = endpoint.options();
                 options.iter().map(|option| option.to_string_lossy().into_owned()).collect()
             }
         },
@@ -88,8 +91,12 @@ pub fn endpoint(selection: &DaemonSelection) -> anyhow::Result<DaemonEndpoint> {
             let found = store.find(&name)?;
             let address: DaemonAddress =
                 found.host().parse().with_context(|| format!("invalid address in context {name}"))?;
-            DaemonEndpoint::at(&address, &found.tls_files())
-                .with_context(|| format!("cannot use context {name}"))
+            let first = DaemonEndpoint::at(&address, &found.tls_files())
+                .with_context(|| format!("cannot use context {name}"))?;
+            if found.belongs_to_docker || first.socket().is_some() {
+                return Ok(first);
+            }
+            Ok(DaemonEndpoint::Context(managers::ContextManagers::of(&found).into()))
         }
     }
 }

@@ -11,11 +11,14 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
+use model::engine_api::program::ManagerList;
 use model::identity::token::{root_digest, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::DEFAULT;
-use super::endpoint::TlsFiles;
+use super::endpoint::{DaemonAddress, TlsFiles};
+use super::machines::KnownMachines;
+use super::ssh::SshAddress;
 use crate::exit::{CommandFailure, ExitReason};
 
 /// Maximum size of one file of a CLI context.
@@ -34,6 +37,8 @@ pub struct ContextMetadata {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ContextDescription {
     pub description: String,
+    #[serde(flatten)]
+    pub known: KnownMachines,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,6 +69,11 @@ pub struct StoredContext {
 impl StoredContext {
     pub fn host(&self) -> &str {
         self.meta.endpoints.get(ENDPOINT).map_or("", |endpoint| &endpoint.host)
+    }
+
+    pub fn machines(&self) -> KnownMachines {
+        let known = &self.meta.metadata.known;
+        if known.machines.is_empty() { KnownMachines::at([self.host().into()]) } else { known.clone() }
     }
 
     pub fn tls_folder(&self) -> PathBuf {
@@ -167,7 +177,10 @@ impl ContextStore {
         let found = StoredContext {
             meta: ContextMetadata {
                 name: name.into(),
-                metadata: ContextDescription { description: description.into() },
+                metadata: ContextDescription {
+                    description: description.into(),
+                    known: KnownMachines::default(),
+                },
                 endpoints: [(ENDPOINT.into(), EndpointMeta { host: host.into(), skip_tls_verify: false })]
                     .into(),
             },
@@ -188,6 +201,46 @@ impl ContextStore {
             }
         }
         write(&found.meta_folder().join("meta.json"), &serde_json::to_string(&found.meta)?)
+    }
+
+    pub fn update_machines(&self, name: &str, change: impl FnOnce(&mut KnownMachines)) -> anyhow::Result<()> {
+        let lock = std::fs::File::open(&self.own_folder)?;
+        lock.lock()?;
+        let mut found = self.find(name)?;
+        let mut known = found.machines();
+        change(&mut known);
+        if found.belongs_to_docker || known == found.machines() {
+            return Ok(());
+        }
+        if let Some(first) = known.managers().first() {
+            found.meta.endpoints.entry(ENDPOINT.into()).or_default().host = (*first).into();
+        }
+        found.meta.metadata.known = known;
+        write(&found.meta_folder().join("meta.json"), &serde_json::to_string(&found.meta)?)
+    }
+
+    /// Selects the SSH context of the cluster that has sent `list`, and returns its name. A new context is named after the host.
+    pub fn use_cluster(&self, address: &SshAddress, list: &ManagerList) -> anyhow::Result<String> {
+        let is_same = |found: &StoredContext| {
+            found.meta.metadata.known.cluster_id == list.cluster_id && found.host().starts_with("ssh://")
+        };
+        let name = match self.all().into_iter().find(is_same) {
+            Some(found) => found.meta.name,
+            None => {
+                let name = self.free_name(&address.host);
+                self.create(&name, "", &address.to_string(), &TlsContent::default())?;
+                name
+            }
+        };
+        self.update_machines(&name, |known| known.learn(&DaemonAddress::Ssh(address.clone()), list))?;
+        self.set_current(&name)?;
+        Ok(name)
+    }
+
+    fn free_name(&self, wanted: &str) -> String {
+        let base = if check_name(wanted).is_ok() { wanted } else { "cluster" };
+        let mut names = [base.into()].into_iter().chain((2_u32..).map(|number| format!("{base}-{number}")));
+        names.find(|name| self.find(name).is_err()).expect("there are fewer contexts than numbers")
     }
 
     pub fn remove(&self, name: &str, force: bool) -> anyhow::Result<()> {

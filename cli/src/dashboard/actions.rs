@@ -22,8 +22,12 @@ pub struct ActionOutcome {
 pub async fn run(endpoint: &DaemonEndpoint, line: &str) -> Option<ActionOutcome> {
     let arguments = dashboard::action::arguments(line)?;
     // Starts this program again. This path is valid even after an update has replaced the program's file.
-    let mut command = Command::new("/proc/self/exe");
-    command.args(endpoint.docker_options()).args(arguments).stdin(Stdio::null());
+    let mut command = Command::new(if cfg!(target_os = "linux") {
+        "/proc/self/exe".into()
+    } else {
+        std::env::current_exe().ok()?
+    });
+    command.args(endpoint.options()).args(arguments).stdin(Stdio::null());
     Some(command.output().await.map_or_else(not_started, |output| {
         let text = [output.stdout, output.stderr].concat();
         ActionOutcome {

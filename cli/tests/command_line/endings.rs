@@ -81,7 +81,7 @@ fn usage_errors_send_no_request() {
         (&["join", "m:2377"],                            "--token <TOKEN>"),
         (&["join-token", "x"],                           "possible values: worker, manager"),
         (&["update"],                                    "Update the cluster"),
-        (&["-H", "ssh://1.2.3.4:5", "info"],             "unix:///path/to/socket"),
+        (&["-H", "ftp://127.0.0.1:5", "info"],             "unix:///path/to/socket"),
         (&["-H", "tcp://1.2.3.4:5", "--tlscacert", "/nowhere/ca.pem", "info"], "client-cert create"),
     ];
     for (arguments, expected) in cases {

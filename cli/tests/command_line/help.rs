@@ -20,6 +20,7 @@ const COMMANDS: &[&str] = &[
     "mesh", "mesh ls", "mesh inspect", "mesh top", "service stats", "node stats", "top",
     "network", "network create", "network ls", "network inspect", "network rm", "network update",
     "rollout status", "rollout promote", "rollout abort",
+    "node add", "upgrade", "uninstall",
     "job", "job ls", "job history", "job run",
     "image", "image ls", "image push", "image rm",
     "config", "config create", "config rotate", "config history", "config ls", "config inspect", "config rm",
@@ -66,7 +67,10 @@ fn help_command_displays_guide_pages_and_command_help() {
     assert!(page.code == 0 && page.stdout.starts_with("# Networking\n"), "{page:?}");
     let unknown = ran(&["help", "networks"]);
     assert_eq!((unknown.code, unknown.stdout.as_str()), (125, ""));
-    assert!(unknown.stderr.contains("Topics: quick-start, stacks, services, "), "{unknown:?}");
+    assert!(
+        unknown.stderr.contains("Topics: quick-start, tutorial, installing, stacks, services, "),
+        "{unknown:?}"
+    );
     for arguments in [&["help"][..], &["completion", "bash"], &["completion", "zsh"], &["completion", "fish"]]
     {
         assert!(ran(arguments).stdout.contains("troubleshooting"), "{arguments:?} should list the topics");

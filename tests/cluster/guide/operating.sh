@@ -1,4 +1,4 @@
-cannot_run 'deploy/install.sh' 'installs a systemd unit, which tests/servers/run.sh does on virtual machines'
+cannot_run 'swarm upgrade --undo' 'needs systemd and a release, which tests/servers/lifecycle.sh has'
 cannot_run 'swarm dashboard' 'opens a browser, which the tests in dashboard.rs control'
 cannot_run 'swarm node reboot' 'reboots the machine, which tests/servers/reboot.sh does with virtual ones'
 publish nginx

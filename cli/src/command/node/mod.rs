@@ -1,5 +1,6 @@
 //! `swarm node`: manages the nodes of the cluster.
 
+mod add;
 mod df;
 mod drain;
 mod inspect;
@@ -22,6 +23,7 @@ use crate::exit::{CommandFailure, ExitReason};
 pub enum Command {
     #[command(visible_alias = "list")]
     Ls(ls::Args),
+    Add(add::Args),
     Inspect(inspect::Args),
     Ps(ps::Args),
     Stats(stats::NodeArgs),
@@ -39,6 +41,7 @@ pub enum Command {
 pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
     match command {
         Command::Ls(args) => ls::run(args, client).await,
+        Command::Add(args) => add::run(args, client).await,
         Command::Inspect(args) => inspect::run(args, client).await,
         Command::Ps(args) => ps::run(args, client).await,
         Command::Stats(args) => stats::run_nodes(args, client).await,

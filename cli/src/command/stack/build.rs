@@ -4,16 +4,19 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::Context;
 use model::engine_api::image::EngineImage;
 use model::engine_api::stack::StackService;
 use model::random::{Random, SystemRandom};
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
+use tokio::net::UnixListener;
+use tokio::process::Command;
 
 use super::images;
 use crate::client::{ApiClient, escape};
@@ -66,7 +69,18 @@ pub async fn run(
         let folder = TemporaryFolder::create()?;
         let id_file = folder.0.join("id");
         let existing: Vec<Value> = client.get("/images/json?all=1").await?;
-        build_image(client, mode, build, &id_file)?;
+        if let Some(daemon) = client.endpoint().socket() {
+            build_image(daemon.socket(), mode, build, &id_file).await?;
+        } else {
+            // `docker` cannot use sudo or the contexts of this program.
+            let socket = folder.0.join("api");
+            let listener =
+                UnixListener::bind(&socket).context("cannot create a socket for `docker build`")?;
+            tokio::select! {
+                built = build_image(&socket, mode, build, &id_file) => built?,
+                error = client.serve_local_socket(listener) => return Err(error.into()),
+            }
+        }
         let id = fs::read_to_string(&id_file)
             .with_context(|| format!("`docker build` returned no ID for {}", build.image))?;
         let pinned = pinned(client, mode, build, id.trim(), &existing).await?;
@@ -96,8 +110,8 @@ fn arguments(mode: BuildMode, build: &ImageBuild) -> Vec<String> {
 }
 
 /// Runs `docker build`. Its output goes to standard error, because standard output is for the result of the deployment.
-fn build_image(
-    client: &ApiClient,
+async fn build_image(
+    socket: &Path,
     mode: BuildMode,
     build: &ImageBuild,
     id_file: &Path,
@@ -105,14 +119,15 @@ fn build_image(
     note(&format!("building {} for {}", build.image, build.services.join(", ")));
     let mut command = Command::new("docker");
     command
-        .args(client.endpoint().docker_options())
+        .args(["--host", &format!("unix://{}", socket.display())])
         .args(["build", "--iidfile"])
         .arg(id_file)
         .args(arguments(mode, build))
         .envs(&build.variables)
-        // `docker` must build on the daemon that `docker_options` selects. These variables could select another daemon.
+        // `docker` must build on the daemon at `socket`. These variables could select another daemon.
         .env_remove("DOCKER_HOST")
         .env_remove("DOCKER_CONTEXT")
+        .env_remove("DOCKER_TLS_VERIFY")
         .stdin(if build.dockerfile.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(std::io::stderr());
     let mut running = command.spawn().map_err(|error| match error.kind() {
@@ -124,9 +139,9 @@ fn build_image(
         _ => anyhow::Error::from(error).context("cannot run `docker build`"),
     })?;
     if let (Some(mut input), Some(dockerfile)) = (running.stdin.take(), &build.dockerfile) {
-        let _ = input.write_all(dockerfile.as_bytes()); // if `docker` has failed, its exit code shows this
+        let _ = input.write_all(dockerfile.as_bytes()).await; // if `docker` has failed, its exit code shows this
     }
-    let status = running.wait().context("cannot wait for `docker build`")?;
+    let status = running.wait().await.context("cannot wait for `docker build`")?;
     if status.success() {
         return Ok(());
     }

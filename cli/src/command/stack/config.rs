@@ -2,9 +2,7 @@
 
 use std::fmt::Display;
 
-use common::clock::SystemClock;
 use model::object::AccessRole;
-use model::time::Clock;
 
 use super::files::FileFlags;
 use super::{grant, project};
@@ -42,7 +40,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
         warnings.iter().for_each(|warning| warn(warning));
         grant::apply(&mut request.services, Some(AccessRole::Viewer))?;
         project::add_files(None, &name, project, &mut request, false).await?;
-        daemon::check_stack(&name, request, SystemClock.now())?;
+        // These rules are part of the daemon.
+        #[cfg(target_os = "linux")]
+        daemon::check_stack(&name, request, model::time::Clock::now(&common::clock::SystemClock))?;
         loaded
     };
     print(&stack::to_yaml(&loaded.file, !args.skip_interpolation))?;

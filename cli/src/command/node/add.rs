@@ -1,0 +1,98 @@
+//! `swarm node add`: installs Swarm on machines over SSH, and joins them to the cluster.
+
+use anyhow::Context;
+use model::engine_api::swarm::{JoinRequest, Swarm};
+use model::engine_api::system::GossipMember;
+use serde_json::Value;
+
+use crate::client::ApiClient;
+use crate::command::NodeRoleArg;
+use crate::command::edit::text;
+use crate::context::endpoint::DaemonEndpoint;
+use crate::context::machines::KnownMachine;
+use crate::context::ssh::SshAddress;
+use crate::parse::address::LISTEN_DEFAULT;
+use crate::setup::{self, CheckedServer, ExistingCluster, SetupGoal, SetupProgress};
+
+/// Add machines over SSH
+///
+/// Checks each machine, installs the cluster's version of Swarm with its systemd unit, and joins the cluster. Uses sudo
+/// if the user is not root. After an interruption, the same command continues.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  swarm node add --role manager ssh://root@server2 ssh://root@server3
+  swarm node add --yes ssh://admin@server4:2222")]
+pub struct Args {
+    /// Machines to add
+    #[arg(required = true, value_name = "ssh://[USER@]HOST[:PORT]")]
+    pub machines: Vec<SshAddress>,
+
+    /// Role of the new nodes
+    #[arg(long, value_enum, default_value = "worker")]
+    pub role: NodeRoleArg,
+
+    /// Install missing packages, such as Docker, and open the ports of the firewall without asking
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
+    let tokens = client.get::<Swarm>("/swarm").await?.join_tokens.unwrap_or_default();
+    let token = if args.role == NodeRoleArg::Manager { tokens.manager } else { tokens.worker };
+    anyhow::ensure!(!token.is_empty(), "cannot add nodes: this requires the role admin");
+    let cluster = describe_cluster(client).await?;
+    let progress = SetupProgress::new();
+    // Raft adds one manager at a time.
+    for machine in &setup::prepare(&args.machines, SetupGoal::Join(&cluster), args.yes, &progress).await? {
+        let host = machine.server.address.to_string();
+        let mut node_id = machine.report.node_id.clone();
+        let mut is_manager = machine.report.is_manager;
+        if node_id.is_empty() {
+            progress.show(machine, "joining");
+            node_id = join(machine, &cluster, &token).await.with_context(|| format!("{host} cannot join"))?;
+            is_manager = args.role == NodeRoleArg::Manager;
+            progress.show(machine, &format!("joined as a {}", args.role.as_str()));
+        } else {
+            progress.show(
+                machine,
+                if is_manager {
+                    "is already a manager"
+                } else {
+                    "is already a worker, which `swarm node promote` can change"
+                },
+            );
+        }
+        if let (DaemonEndpoint::Context(context), Some(_)) = (client.endpoint(), &cluster.manager) {
+            let added = KnownMachine { host, node_id, is_manager };
+            context.update(|known| known.add(added.clone()))?;
+        }
+    }
+    Ok(())
+}
+
+async fn describe_cluster(client: &ApiClient) -> anyhow::Result<ExistingCluster> {
+    let version: Value = client.get("/version").await?;
+    let members: Vec<GossipMember> = client.get("/swarm/x/gossip").await?;
+    let alive = members.iter().filter(|member| member.state == "alive");
+    Ok(ExistingCluster {
+        version: text(&version, &["Version"]).parse().context("the manager has an invalid version")?,
+        nodes: client.get("/nodes").await?,
+        addresses: alive.filter_map(|member| member.addr.parse().ok()).collect(),
+        manager: client.endpoint().ssh_address(),
+    })
+}
+
+/// Sends the token through the API, so that it appears in no process list. Returns the ID of the new node.
+async fn join(machine: &CheckedServer, cluster: &ExistingCluster, token: &str) -> anyhow::Result<String> {
+    let request = JoinRequest {
+        listen_addr: LISTEN_DEFAULT.into(),
+        advertise_addr: machine.report.address.map(|ip| ip.to_string()).unwrap_or_default(),
+        remote_addrs: cluster.manager_addresses().iter().map(ToString::to_string).collect(),
+        join_token: token.into(),
+        ..JoinRequest::default()
+    };
+    let client = machine.server.client();
+    client.post("/swarm/join", &request).await?;
+    super::resolve(&client, "self").await
+}

@@ -1,0 +1,62 @@
+//! Tests the port of the cluster before the installation: from each new machine to all others, and from a manager back.
+
+use std::net::SocketAddr;
+
+use anyhow::{Context, ensure};
+use futures_util::future::try_join_all;
+use install::ports::NODE_PORT;
+use tokio::io::AsyncReadExt;
+
+use super::{CheckedServer, ExistingCluster};
+use crate::context::ssh::{START_LINE, SshPrompts, SshStream};
+
+impl ExistingCluster {
+    /// Returns the addresses of the managers that work.
+    pub fn manager_addresses(&self) -> Vec<SocketAddr> {
+        let managers = self.nodes.iter().filter_map(|node| node.manager_status.as_ref());
+        let reachable = managers.filter(|manager| manager.reachability == "reachable");
+        reachable.filter_map(|manager| manager.addr.parse().ok()).collect()
+    }
+}
+
+pub async fn check(new: &[&CheckedServer], cluster: &ExistingCluster) -> anyhow::Result<()> {
+    let responders = try_join_all(new.iter().map(|machine| start_responder(machine))).await?;
+    let of_new: Vec<SocketAddr> = responders.iter().map(|(address, _)| *address).collect();
+    let to_all = probe_arguments(&[&cluster.addresses[..], &of_new].concat());
+    let outputs = try_join_all(new.iter().map(|machine| machine.server.swarm(&to_all))).await?;
+    let mut closed: Vec<_> = new.iter().map(|machine| &machine.server.address).zip(outputs).collect();
+    if let Some(manager) = &cluster.manager {
+        let script = format!("echo {}; exec swarm {}", START_LINE.trim_end(), probe_arguments(&of_new));
+        closed.push((manager, manager.start(&script, SshPrompts::Forbidden).await?.finish().await?));
+    }
+    // The daemons need the port.
+    try_join_all(responders.into_iter().map(|(_, responder)| responder.finish())).await?;
+    let mut problems = String::new();
+    for (from, ports) in closed {
+        problems.extend(ports.lines().map(|port| format!("{} cannot reach {port}\n", from.host)));
+    }
+    ensure!(
+        problems.is_empty(),
+        "{problems}Check these addresses, and permit the connections in the firewalls of the machines and of their provider"
+    );
+    Ok(())
+}
+
+async fn start_responder(
+    CheckedServer { server, report }: &CheckedServer,
+) -> anyhow::Result<(SocketAddr, SshStream)> {
+    let ip = report.address.with_context(|| {
+        format!("{} has no route to the managers. Connect it to their network", server.address)
+    })?;
+    let address = SocketAddr::new(ip, NODE_PORT);
+    let mut responder = server.start(&server.swarm_line(&format!("machine respond '{address}'"))).await?;
+    if let Err(error) = responder.read_u8().await {
+        let reason = responder.finish().await.err().unwrap_or(error);
+        return Err(reason).with_context(|| format!("{}: cannot listen on {address}", server.address));
+    }
+    Ok((address, responder))
+}
+
+fn probe_arguments(peers: &[SocketAddr]) -> String {
+    peers.iter().fold("machine probe".into(), |line, peer| format!("{line} '{peer}'"))
+}
