@@ -32,9 +32,9 @@ eventually() {
 }
 
 install_swarm() {
-  machines copy "$1" "$folder"/{swarm,compose.yaml} "$here"/../../deploy/{install.sh,swarm.service,swarm.env} /root
+  machines copy "$1" "$folder"/{swarm,compose.yaml} /root
   on "$1" 'mkdir -p image/{bin,www} && cp /bin/busybox image/bin && chroot image /bin/busybox --install -s /bin &&
-    echo web >image/www/index.html && tar -C image -c . | docker import - busybox:local && ./install.sh ./swarm'
+    echo web >image/www/index.html && tar -C image -c . | docker import - busybox:local && ./swarm machine install'
 }
 
 client() {

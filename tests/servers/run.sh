@@ -100,11 +100,11 @@ END
 step "installation with $firewall"
 machines up 2
 for machine in 1 2; do
-  machines copy "$machine" "$folder"/* "$here"/../../deploy/{install.sh,swarm.service,swarm.env} /root
+  machines copy "$machine" "$folder"/* /root
 done
 on_both "$enable_firewall"
 on_both 'mkdir -p image/{bin,www} && cp /bin/busybox image/bin && chroot image /bin/busybox --install -s /bin &&
-  echo web >image/www/index.html && tar -C image -c . | docker import - busybox:local && ./install.sh ./swarm'
+  echo web >image/www/index.html && tar -C image -c . | docker import - busybox:local && ./swarm machine install'
 on 1 swarm init --advertise-addr "$NET.1"
 on 1 swarm update --liveness wan
 on 2 swarm join --token "$(on 1 swarm join-token --quiet worker)" "$NET.1:2377"
