@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs all checks that take too long for CI. Needs root, QEMU, an idle computer, and about five hours.
+# Runs all checks that take too long for CI. Needs root, QEMU, an idle computer, and about six hours.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=.ci/requirements.sh
@@ -26,6 +26,19 @@ check deploy/fuzz.sh 60
 check cargo build --release --package swarm
 check tests/servers/run.sh ufw
 check tests/servers/run.sh firewalld
+
+# The test signs further versions, so it needs a release with a key of its own.
+folder=$(mktemp -d)
+trap 'rm -rf "$folder"' EXIT
+minisign -G -W -p "$folder/public" -s "$folder/secret" >/dev/null
+SWARM_PUBLIC_KEYS=$(tail -n 1 "$folder/public")
+export SWARM_PUBLIC_KEYS SWARM_SECRET_KEY=$folder/secret RELEASE=$folder/release
+export SWARM_DOWNLOAD_URL=http://localhost SWARM_MAINTAINER='Test <test@example.com>'
+# shellcheck source=deploy/release/tools.sh
+source deploy/release/tools.sh
+check deploy/release/build.sh "$RELEASE" linux-amd64
+check tests/servers/lifecycle.sh
+check env MACHINES=tests/servers/machines.sh tests/servers/lifecycle.sh
 
 for command in "${failed[@]}"; do echo "FAILED: $command"; done
 [ ${#failed[@]} -eq 0 ]

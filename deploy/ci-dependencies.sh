@@ -21,6 +21,7 @@
 # cargo-deny licences, bans and sources of the dependencies
 # docker.io  the docker command and the Docker Engine, which this script starts if necessary
 # openssl    creates a certificate for the commands of the guide
+# systemd, openssh-server, sudo, ufw, minisign  servers on which tests install and upgrade signed releases
 set -euo pipefail
 
 # Oldest and newest version that were tested with deny.toml.
@@ -52,6 +53,11 @@ need wrk wrk
 need age age
 need zstd zstd
 need pebble pebble
+need systemctl systemd
+need sshd openssh-server
+need sudo sudo
+need ufw ufw
+need minisign minisign
 need redis-server redis-server
 need redis-cli redis-tools
 # PostgreSQL's server programs are in a folder for each version, not in $PATH.

@@ -29,6 +29,7 @@ mod health;
 mod https;
 mod image_cleanup;
 mod images;
+mod installation;
 mod jobs;
 mod lab;
 mod live;

@@ -37,7 +37,7 @@ build() {
   ssh-keygen -q -t ed25519 -N '' -C '' -f "$image/key"
   mmdebstrap --variant=apt --dpkgopt=force-unsafe-io \
     --include="linux-image-cloud-amd64 systemd systemd-sysv udev dbus apparmor ufw firewalld openssh-server docker.io docker-cli
-      busybox-static curl procps nftables iproute2 ${PACKAGES:-}" "${SUITE:-trixie}" "$root" ${MIRROR:+"$MIRROR"}
+      busybox-static curl procps sudo openssl nftables iproute2 ${PACKAGES:-}" "${SUITE:-trixie}" "$root" ${MIRROR:+"$MIRROR"}
   install -D -m 600 "$image/key.pub" "$root/root/.ssh/authorized_keys"
   echo '/dev/vda / ext4 defaults 0 1' >"$root/etc/fstab"
   # The name and the address of a machine come from the command line of its kernel.

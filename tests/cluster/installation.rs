@@ -1,0 +1,33 @@
+//! Runs `tests/servers/lifecycle.sh` on containers with real systemd, sshd, ufw and engines.
+
+use std::fs::{self, File};
+
+use harness::skip::skipped;
+use harness::{binary, machine, netns, run};
+use tokio::process::Command;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/servers/lifecycle.sh");
+const PROGRAMS: &str = "systemctl sshd sudo ufw minisign dockerd pebble busybox jq curl";
+/// The steps that fit into CI. `deploy/check-release.sh` runs all steps, on virtual machines.
+const STEPS: &str = "installation_needs_consent first_server https commands_can_be_repeated \
+    commands_work_without_the_first_server invalid_releases_are_refused crashing_program upgrade_under_load \
+    uninstall_leaves_only_volumes";
+
+#[tokio::test]
+async fn cluster_is_installed_upgraded_and_removed_over_ssh() {
+    if let Err(reason) = netns::available() {
+        return skipped("installation", "namespaces", &reason);
+    }
+    let found = Command::new("bash").args(["-c", &format!("hash {PROGRAMS}")]).output().await.unwrap();
+    if !found.status.success() {
+        return skipped("installation", "servers", String::from_utf8_lossy(&found.stderr).trim());
+    }
+    let _permit = machine::permit_daemons(6).await;
+    let folder = run::folder();
+    let log = File::create(folder.join("output")).unwrap();
+    let mut script = Command::new("timeout");
+    script.args(["20m", SCRIPT]).args(STEPS.split(' '));
+    script.env("SWARM", binary::swarm()).env("DIR", &folder).env("GROUP", run::namespace_prefix());
+    let status = script.stdout(log.try_clone().unwrap()).stderr(log).status().await.unwrap();
+    assert!(status.success(), "{}", String::from_utf8_lossy(&fs::read(folder.join("output")).unwrap()));
+}
