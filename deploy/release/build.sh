@@ -25,16 +25,13 @@ compile() (
     RUSTFLAGS+=" --remap-path-prefix=$mapping"
     CFLAGS+=" -ffile-prefix-map=$mapping"
   done
-  options=()
-  for platform in $(printf '%s\n' "$@" | sort --unique); do
-    target=${TARGETS[$platform]:?unknown platform}
-    options+=(--target "${target/%-gnu/-gnu.$GLIBC}")
-  done
-  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --keep-going --package swarm "${options[@]}"
+  target=${TARGETS[$1]:?unknown platform}
+  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --package swarm --target "${target/%-gnu/-gnu.$GLIBC}"
 )
 
-# The program for this machine generates the manual pages of all platforms.
-compile linux-amd64 "${platforms[@]}"
+# The program for this machine generates the manual pages of all platforms. A single command for all platforms would give the
+# client for macOS the features of the daemon's libraries, which need Apple's SDK.
+for platform in linux-amd64 "${platforms[@]}"; do compile "$platform"; done
 native=$(program linux-amd64)
 version=$("$native" --version | cut -d ' ' -f 2)
 mkdir -p "$out"
