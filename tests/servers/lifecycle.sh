@@ -190,7 +190,9 @@ power_failure_during_an_upgrade() {
 uninstall_leaves_only_volumes() {
   swarm exec shop_db busybox touch /files/changed
   for data in shop_data 'shop_db\.' '[0-9a-f]\{64\}'; do refuses "only current copy of .*$data" swarm uninstall "${servers[2]}"; done
-  swarm uninstall "${servers[0]}"
+  on 1 touch /var/lib/swarm/raft.backup
+  prints 'Kept /var/lib/swarm/raft.backup' swarm uninstall "${servers[0]}"
+  on 1 'rm /var/lib/swarm/raft.backup && rmdir /var/lib/swarm'
   swarm uninstall "${servers[1]}"
   refuses 'last manager' swarm uninstall "${servers[2]}"
   prints 'Kept the volume shop_data' swarm uninstall --force "${servers[2]}"

@@ -14,11 +14,11 @@ use worker::runtime::files::TaskFiles;
 use super::ENGINE_SOCKET;
 use super::state::StateFolder;
 
-/// Files and folders in the state folder that contain no data of users. `raft.id` and similar names also match.
+/// Files and folders in the state folder that contain no data of users.
 #[rustfmt::skip]
-const STATE_NAMES: [&str; 14] = [
-    "audit", "blobs", "daemon", "foreign-host-ports", "foreign-ports", "identity", "image-records", "leases",
-    "lock", "node", "processes", "raft", "tasks", "traffic",
+const STATE_NAMES: [&str; 18] = [
+    "audit", "blobs", "daemon.log", "daemon.log.1", "foreign-host-ports", "foreign-ports", "identity.pem", "image-records",
+    "leases", "lock", "node.json", "processes", "raft", "raft.id", "raft.old", "raft.reserve", "tasks", "traffic.sock",
 ];
 
 pub fn node(state_dir: &Path) -> Option<NodeId> {
@@ -78,7 +78,7 @@ pub async fn remove_state(state_dir: &Path, engine: Option<&Path>) -> anyhow::Re
     for entry in fs::read_dir(state_dir).into_iter().flatten() {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if STATE_NAMES.contains(&name.split('.').next().unwrap_or_default()) || name.starts_with("crash-") {
+        if STATE_NAMES.contains(&name.trim_end_matches(".next")) || name.starts_with("crash-") {
             let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
             removed.with_context(|| format!("cannot remove {}", path.display()))?;
         } else if fs::remove_dir(&path).is_err() {
