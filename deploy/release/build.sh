@@ -37,13 +37,7 @@ version=$("$native" --version | cut -d ' ' -f 2)
 mkdir -p "$out"
 python3 deploy/release/licences.py >"$out/swarm-$version-licences.txt"
 for platform in "${platforms[@]}"; do
-  file=$(program "$platform")
-  # A change would invalidate the signature that the linker adds for macOS.
-  if [[ $platform == linux-* ]]; then
-    "$(rustc --print target-libdir)/../bin/rust-objcopy" --strip-all "$file" "$file-stripped"
-    file+=-stripped
-  fi
-  deploy/release/package.sh "$out" "$platform" "$file" "$native"
+  deploy/release/package.sh "$out" "$platform" "$(program "$platform")" "$native"
 done
 python3 deploy/release/guide.py "$native" "$out/guide"
 deploy/release/sign.sh "$out"
