@@ -62,7 +62,11 @@ installation_needs_consent() {
   is_unchanged 1
 }
 
-first_server() { swarm init --yes "${servers[0]}"; }
+first_server() {
+  swarm init --yes "${servers[0]}"
+  # With the default timeouts, three emulated managers on two processors keep losing their leader.
+  [[ $MACHINES == */containers.sh ]] || swarm update --liveness wan
+}
 
 closed_port_changes_nothing() {
   on 3 iptables --insert INPUT -p udp --dport 2377 -j DROP

@@ -24,6 +24,9 @@ use crate::context::ssh::SshPrompts;
 pub const MANAGERS_PATH: &str = "/swarm/x/managers";
 /// How long a manager may take before the client also tries the next one.
 const HEAD_START: Duration = Duration::from_secs(2);
+/// How long a connection to the selected manager may take. A new selection causes logins on all managers, which makes an
+/// overload worse.
+const RECONNECT_WAIT: Duration = Duration::from_secs(8);
 /// Maximum time for a login and the first response.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(25);
 
@@ -52,7 +55,7 @@ impl ApiClient {
             return open(&self.endpoint, SshPrompts::Forbidden).await;
         };
         if let Some(selected) = context.selected()
-            && let Ok(Ok(connection)) = timeout(HEAD_START * 2, open(&selected, SshPrompts::Forbidden)).await
+            && let Ok(Ok(connection)) = timeout(RECONNECT_WAIT, open(&selected, SshPrompts::Forbidden)).await
         {
             return Ok(connection);
         }
