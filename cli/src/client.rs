@@ -1,14 +1,15 @@
 //! Client of the daemon's API: sends one HTTP request over a Unix socket, TLS or SSH, and returns one typed response or an
 //! error.
 //!
-//! Each request uses its own connection, so there is no connection state to clean up. Every wait and every size is
-//! bounded. Not here: the use of the responses (`command/`), and the JSON types (`model::engine_api`).
+//! Each request uses its own connection, except over SSH (`reuse`). Every wait and every size is bounded.
+//! Not here: the use of the responses (`command/`), and the JSON types (`model::engine_api`).
 
 pub mod connect;
 pub mod last_known;
 mod local_socket;
 mod responsive;
 pub mod retry;
+mod reuse;
 pub mod stream;
 pub mod transfer;
 pub mod upgrade;
@@ -31,6 +32,7 @@ use serde::de::DeserializeOwned;
 use crate::context::endpoint::DaemonEndpoint;
 use crate::exit::ExitReason;
 use last_known::LeaderLost;
+use reuse::IdleConnection;
 
 /// How long the CLI waits for a response of the daemon. Longer than the daemon's own limit for a request.
 const CLIENT_REQUEST_TIME_MAX: Duration = Duration::from_secs(30);
@@ -41,6 +43,7 @@ const CLIENT_BODY_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Debug)]
 pub struct ApiClient {
     endpoint: DaemonEndpoint,
+    idle: IdleConnection,
     request_timeout: Duration,
     /// Set if GET requests may return an outdated state while there is no leader.
     leader_lost: Option<LeaderLost>,
@@ -174,6 +177,7 @@ impl ApiClient {
     pub fn for_endpoint(at: DaemonEndpoint) -> Self {
         Self {
             endpoint: at,
+            idle: IdleConnection::default(),
             request_timeout: CLIENT_REQUEST_TIME_MAX,
             leader_lost: None,
             options: ClusterOptions::default(),
@@ -286,13 +290,13 @@ impl ApiClient {
         body: Option<Vec<u8>>,
         registry_auth: Option<&str>,
     ) -> Result<Bytes, ClientError> {
-        let broken =
-            |source| ClientError::ConnectionFailed { method: method.clone(), path: path.into(), source };
-        let request = request(&method, path, body, registry_auth).map_err(|error| broken(error.into()))?;
-
-        let stream = self.connect().await?;
-        let response = http_client::send(stream, request).await.map_err(|error| broken(error.into()))?;
-        read_response(response, &method, path).await
+        let request = request(&method, path, body, registry_auth)
+            .map_err(|error| stream::broken(&method, path, error))?;
+        if let Some(response) = self.idle.send(self.endpoint.ssh_address(), &request).await {
+            return successful_body(Ok(response), &method, path);
+        }
+        let (endpoint, stream) = self.select_and_connect().await?;
+        successful_body(self.idle.send_on_new(endpoint.ssh_address(), stream, request).await, &method, path)
     }
 }
 
@@ -322,8 +326,16 @@ async fn read_response(
     method: &Method,
     path: &str,
 ) -> Result<Bytes, ClientError> {
+    successful_body(http_client::receive(response, CLIENT_BODY_BYTES_MAX).await, method, path)
+}
+
+fn successful_body(
+    received: Result<Response<Bytes>, HttpError>,
+    method: &Method,
+    path: &str,
+) -> Result<Bytes, ClientError> {
     let (method, path) = (method.clone(), path.to_owned());
-    match http_client::receive(response, CLIENT_BODY_BYTES_MAX).await {
+    match received {
         Ok(response) if response.status().is_success() => Ok(response.into_body()),
         Ok(response) => Err(error_from_response(response.status(), response.body())),
         Err(HttpError::TooLarge) => Err(ClientError::TooLarge { method, path }),
@@ -473,6 +485,7 @@ mod tests {
             std::future::pending::<()>().await;
         };
         let client = ApiClient {
+            idle: IdleConnection::default(),
             endpoint: DaemonEndpoint::Socket(DaemonSocket::from_socket(&socket)),
             request_timeout: Duration::from_millis(300),
             leader_lost: None,

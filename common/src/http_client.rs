@@ -1,4 +1,4 @@
-//! Sends one HTTP/1.1 request on a connection that the caller has opened.
+//! Sends HTTP/1.1 requests on a connection that the caller has opened.
 //!
 //! Data is transferred while the caller reads the response, so no background task is needed. Dropping the response closes
 //! the connection.
@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse};
-use http_body_util::{BodyExt, LengthLimitError, Limited};
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::upgrade::Upgraded;
@@ -25,6 +25,12 @@ pub type HttpConnection = BoxFuture<'static, hyper::Result<()>>;
 
 pub struct ResponseBody {
     body: Incoming,
+    connection: Fuse<HttpConnection>,
+}
+
+/// A connection for one request after the other.
+pub struct PersistentConnection {
+    sender: SendRequest<Full<Bytes>>,
     connection: Fuse<HttpConnection>,
 }
 
@@ -67,8 +73,8 @@ where
 }
 
 /// Receives the whole body of a response.
-pub async fn receive(
-    response: Response<ResponseBody>,
+pub async fn receive<B: Body<Data = Bytes, Error = hyper::Error>>(
+    response: Response<B>,
     bytes_max: usize,
 ) -> Result<Response<Bytes>, HttpError> {
     let (head, body) = response.into_parts();
@@ -96,6 +102,26 @@ async fn drive<T>(connection: &mut Fuse<HttpConnection>, wanted: impl Future<Out
         wanted.as_mut().poll(context)
     })
     .await
+}
+
+impl PersistentConnection {
+    pub async fn start(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> hyper::Result<Self> {
+        let (sender, connection) = start(WriteFirst { stream, has_written: false }).await?;
+        Ok(Self { sender, connection: connection.fuse() })
+    }
+
+    /// Sends a request, and receives the whole response.
+    pub async fn exchange(
+        &mut self,
+        request: Request<Full<Bytes>>,
+        bytes_max: usize,
+    ) -> Result<Response<Bytes>, HttpError> {
+        let exchange = async {
+            self.sender.ready().await?;
+            receive(self.sender.send_request(request).await?, bytes_max).await
+        };
+        drive(&mut self.connection, exchange).await
+    }
 }
 
 impl ResponseBody {

@@ -1,12 +1,13 @@
 //! Opens connections to a daemon. For a context with several addresses, selects a manager that works.
 //!
-//! Only a new connection goes to another manager. A request is never sent twice.
+//! Only a new connection goes to another manager. A request that changes something is never sent twice.
 
 use std::io::{ErrorKind, IsTerminal};
 use std::time::Duration;
 
-use common::{http_client, paths};
+use common::paths;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use hyper::Method;
 use model::engine_api::program::ManagerList;
@@ -15,8 +16,7 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 use transport::tls::TlsIo;
 
-use super::stream::broken;
-use super::{ApiClient, ClientError, parse, read_response, request};
+use super::{ApiClient, ClientError, parse};
 use crate::context::endpoint::DaemonEndpoint;
 use crate::context::managers::ContextManagers;
 use crate::context::ssh::SshPrompts;
@@ -40,38 +40,45 @@ impl ApiClient {
             DaemonEndpoint::Ssh(_) => return open(&self.endpoint, SshPrompts::Allowed).await.map(drop),
             DaemonEndpoint::Context(context) => context,
         };
-        let Err(error) = select(context).await else { return Ok(()) };
+        let Err(error) = select(self, context).await else { return Ok(()) };
         for endpoint in context.managers().iter().filter(|_| std::io::stderr().is_terminal()) {
             if matches!(endpoint, DaemonEndpoint::Ssh(_)) && open(endpoint, SshPrompts::Allowed).await.is_ok()
             {
-                return select(context).await.map(drop);
+                return select(self, context).await.map(drop);
             }
         }
         Err(error)
     }
 
     pub(super) async fn connect(&self) -> Result<Connection, ClientError> {
+        self.select_and_connect().await.map(|(_, connection)| connection)
+    }
+
+    pub(super) async fn select_and_connect(&self) -> Result<(DaemonEndpoint, Connection), ClientError> {
         let DaemonEndpoint::Context(context) = &self.endpoint else {
-            return open(&self.endpoint, SshPrompts::Forbidden).await;
+            return Ok((self.endpoint.clone(), open(&self.endpoint, SshPrompts::Forbidden).await?));
         };
         if let Some(selected) = context.selected()
             && let Ok(Ok(connection)) = timeout(RECONNECT_WAIT, open(&selected, SshPrompts::Forbidden)).await
         {
-            return Ok(connection);
+            return Ok((selected, connection));
         }
-        open(&select(context).await?, SshPrompts::Forbidden).await
+        let selected = select(self, context).await?;
+        let connection = open(&selected, SshPrompts::Forbidden).await?;
+        Ok((selected, connection))
     }
 }
 
 /// Selects the first manager of the cluster that responds and has a leader, or else any of its managers.
-async fn select(context: &ContextManagers) -> Result<DaemonEndpoint, ClientError> {
+async fn select(client: &ApiClient, context: &ContextManagers) -> Result<DaemonEndpoint, ClientError> {
     let endpoints = context.managers();
     let mut waiting = endpoints.iter();
     let mut probes = FuturesUnordered::new();
     let mut fallback = None;
     let mut reasons = String::new();
     loop {
-        probes.extend(waiting.next().map(|endpoint| async move { (endpoint, probe(endpoint).await) }));
+        probes
+            .extend(waiting.next().map(|endpoint| async move { (endpoint, probe(client, endpoint).await) }));
         let (endpoint, response) = match timeout(HEAD_START, probes.next()).await {
             Ok(Some(probed)) => probed,
             Err(_) if fallback.is_none() || waiting.len() > 0 => continue,
@@ -100,15 +107,17 @@ async fn select(context: &ContextManagers) -> Result<DaemonEndpoint, ClientError
     selected.ok_or_else(|| ClientError::NoManager { context: context.name.clone(), reasons })
 }
 
-async fn probe(endpoint: &DaemonEndpoint) -> Result<ManagerList, ClientError> {
-    let (method, path) = (Method::GET, MANAGERS_PATH);
-    let exchange = async {
-        let request = request(&method, path, None, None).map_err(|error| broken(&method, path, error))?;
-        let response = http_client::send(open(endpoint, SshPrompts::Forbidden).await?, request).await;
-        read_response(response.map_err(|error| broken(&method, path, error))?, &method, path).await
-    };
-    let body = timeout(PROBE_TIME_MAX, exchange).await;
-    parse(method, path, &body.map_err(|_| ClientError::Unresponsive { host: endpoint.to_string() })??)
+/// The future is boxed because `exchange` can call this function.
+fn probe(
+    client: &ApiClient,
+    endpoint: &DaemonEndpoint,
+) -> BoxFuture<'static, Result<ManagerList, ClientError>> {
+    let client = ApiClient { endpoint: endpoint.clone(), ..client.clone() };
+    Box::pin(async move {
+        let body = timeout(PROBE_TIME_MAX, client.exchange(Method::GET, MANAGERS_PATH, None, None)).await;
+        let body = body.map_err(|_| ClientError::Unresponsive { host: client.endpoint.to_string() })?;
+        parse(Method::GET, MANAGERS_PATH, &body?)
+    })
 }
 
 async fn open(endpoint: &DaemonEndpoint, prompts: SshPrompts) -> Result<Connection, ClientError> {
