@@ -64,6 +64,7 @@ installation_needs_consent() {
 
 first_server() {
   swarm init --yes "${servers[0]}"
+  cp -r config config-of-one-server
   # With the default timeouts, three emulated managers on two processors keep losing their leader.
   [[ $MACHINES == */containers.sh ]] || swarm update --liveness wan
 }
@@ -194,6 +195,10 @@ power_failure_during_an_upgrade() {
 uninstall_leaves_only_volumes() {
   swarm exec shop_db busybox touch /files/changed
   for data in shop_data 'shop_db\.' '[0-9a-f]\{64\}'; do refuses "only current copy of .*$data" swarm uninstall "${servers[2]}"; done
+  # A worker does not report its cluster, so it could belong to another one.
+  swarm node demote vm1
+  eventually prints false on 1 "swarm info --format '{{.Swarm.ControlAvailable}}'"
+  SWARM_CONFIG=$PWD/config-of-one-server refuses "add --host ${servers[0]}" swarm leave
   on 1 touch /var/lib/swarm/raft.backup
   prints 'Kept /var/lib/swarm/raft.backup' swarm uninstall "${servers[0]}"
   on 1 'rm /var/lib/swarm/raft.backup && rmdir /var/lib/swarm'

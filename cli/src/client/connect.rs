@@ -95,11 +95,17 @@ async fn select(client: &ApiClient, context: &ContextManagers) -> Result<DaemonE
             }
             Ok(_) => fallback = fallback.or(Some(endpoint)),
             // The command reports the reason itself, or needs no manager, such as `swarm unlock`.
-            Err(ClientError::ErrorResponse { .. }) if endpoints.len() == 1 => fallback = Some(endpoint),
-            Err(error) if endpoints.len() == 1 => return Err(error),
-            Err(ClientError::ErrorResponse { message, .. }) => {
-                reasons += &format!("\n  {endpoint}: {message}")
+            Err(ClientError::ErrorResponse { .. })
+                if endpoints.len() == 1 && !context.needs_cluster_id_from(endpoint) =>
+            {
+                fallback = Some(endpoint)
             }
+            Err(ClientError::ErrorResponse { message, .. }) => {
+                reasons += &format!(
+                    "\n  {endpoint}: {message}\n    To run a command on this machine, add --host {endpoint}"
+                )
+            }
+            Err(error) if endpoints.len() == 1 => return Err(error),
             Err(error) => reasons += &format!("\n  {}", Report(&error)),
         }
     }

@@ -48,6 +48,11 @@ impl ContextManagers {
         self.known().is_same_cluster(list)
     }
 
+    /// A machine that has moved to another cluster still accepts the login over SSH, but not the certificate for TLS.
+    pub fn needs_cluster_id_from(&self, endpoint: &DaemonEndpoint) -> bool {
+        matches!(endpoint, DaemonEndpoint::Ssh(_)) && !self.known().cluster_id.is_empty()
+    }
+
     pub fn learn(&self, from: &DaemonEndpoint, list: &ManagerList) {
         let address = from.to_string().parse().expect("the endpoint was created from an address");
         // Commands also work with a read-only context.
