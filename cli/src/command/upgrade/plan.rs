@@ -19,6 +19,13 @@ pub struct UpgradeStep {
     pub to: Version,
 }
 
+impl NodeProgram {
+    fn newest_of_last_switch(&self) -> Option<Version> {
+        let switch = self.status.last_switch.as_ref()?;
+        [&switch.from, &switch.to].into_iter().filter_map(|version| Version::parse(version).ok()).max()
+    }
+}
+
 impl UpgradeStep {
     /// Returns the versions whose files the node needs.
     pub fn uploads(&self) -> Vec<&Version> {
@@ -45,10 +52,8 @@ pub fn upgrade(nodes: &[NodeProgram], to: &Version, is_requested: bool) -> anyho
 /// Returns the steps that undo the newest upgrade, and the nodes that have its version but no previous program. Nodes that
 /// this upgrade has not changed keep their version, although they may have a previous program from an earlier upgrade.
 pub fn undo(nodes: &[NodeProgram]) -> anyhow::Result<(Vec<UpgradeStep>, Vec<&NodeProgram>)> {
-    let switches = nodes.iter().filter_map(|node| node.status.last_switch.as_ref());
-    let versions = switches.flat_map(|switch| [&switch.from, &switch.to]);
-    let newest = versions.filter_map(|version| Version::parse(version).ok()).max();
-    let newest = newest.context("there is no upgrade to undo")?;
+    let reports = nodes.iter().filter_map(|node| Some((node.newest_of_last_switch()?, &node.name)));
+    let (newest, reporter) = reports.max().context("there is no upgrade to undo")?;
     let (mut steps, mut staying) = (Vec::new(), Vec::new());
     for node in nodes.iter().filter(|node| node.version == newest) {
         match node.status.previous.parse() {
@@ -62,7 +67,7 @@ pub fn undo(nodes: &[NodeProgram]) -> anyhow::Result<(Vec<UpgradeStep>, Vec<&Nod
         let earlier = is_common
             .then(|| format!(". To undo the upgrade before it, run `swarm upgrade --to {previous}`"));
         bail!(
-            "nothing to undo: the last upgrade was to {newest}, which no node runs{}",
+            "nothing to undo: the last upgrade of node {reporter} was to {newest}, which no node runs{}",
             earlier.unwrap_or_default()
         );
     }
@@ -111,6 +116,12 @@ mod tests {
         let mut returned = node("returned", 1, 2);
         returned.status.last_switch = node("", 2, 3).status.last_switch;
         assert!(undo(&[returned]).unwrap_err().to_string().ends_with("--to 1.0.0`"));
+    }
+
+    #[test]
+    fn node_that_prevents_an_undo_is_named() {
+        let error = undo(&[node("honest", 2, 3), node("liar", 99, 3)]).unwrap_err().to_string();
+        assert!(error.contains("node liar was to 99.0.0"), "{error}");
     }
 
     #[test]

@@ -32,7 +32,8 @@ const NAME_CHARS_MAX: usize = 64;
 pub async fn upgrade(client: &ApiClient, requested: Option<Version>) -> anyhow::Result<()> {
     let mut releases = Releases::fetch().await?;
     let to = requested.clone().map_or_else(|| releases.newest(), Ok)?;
-    let nodes = programs(client, |node| node.spec.availability == "drain").await?;
+    let (nodes, failures) = programs(client, |node| node.spec.availability == "drain").await?;
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
     let mut steps = plan::upgrade(&nodes, &to, requested.is_some())?;
     // A missing or damaged file must not stop the upgrade halfway.
     for step in &steps {
@@ -41,6 +42,12 @@ pub async fn upgrade(client: &ApiClient, requested: Option<Version>) -> anyhow::
         }
     }
     let known = errors(client).await?;
+    for Problem { object, summary, .. } in known.iter().filter(|_| !steps.is_empty()) {
+        note(&format!(
+            "The upgrade ignores {} {}, which already has a problem: {summary}",
+            object.kind, object.name
+        ));
+    }
     let mut display = begin(client, &steps).await?;
     while let Some(step) = next(client, &mut steps).await? {
         let run = async {
@@ -72,7 +79,10 @@ pub async fn upgrade(client: &ApiClient, requested: Option<Version>) -> anyhow::
 
 /// Ignores the problems of the cluster, because the new version may cause them. Needs no download.
 pub async fn undo(client: &ApiClient) -> anyhow::Result<()> {
-    let nodes = programs(client, |_| true).await?;
+    let (nodes, failures) = programs(client, |_| true).await?;
+    for failure in &failures {
+        note(failure);
+    }
     let (mut steps, staying) = plan::undo(&nodes)?;
     let mut display = begin(client, &steps).await?;
     while let Some(step) = next(client, &mut steps).await? {
@@ -86,12 +96,20 @@ pub async fn undo(client: &ApiClient) -> anyhow::Result<()> {
          `swarm help operating`",
         names.join(", ")
     );
+    ensure!(
+        failures.is_empty(),
+        "undid the upgrade only on the nodes that responded. Repeat this command for the others"
+    );
     Ok(print_line("Undid the upgrade on all nodes that are ready.")?)
 }
 
-/// Queries all nodes that are ready. Other nodes are an error unless `may_be_off` accepts them.
-async fn programs(client: &ApiClient, may_be_off: fn(&Node) -> bool) -> anyhow::Result<Vec<NodeProgram>> {
-    let mut programs = Vec::new();
+/// Queries all nodes that are ready, and also returns a message for each query that has failed. Other nodes are an error
+/// unless `may_be_off` accepts them.
+async fn programs(
+    client: &ApiClient,
+    may_be_off: fn(&Node) -> bool,
+) -> anyhow::Result<(Vec<NodeProgram>, Vec<String>)> {
+    let (mut programs, mut failures) = (Vec::new(), Vec::new());
     for node in client.get_with_retries::<Vec<Node>>("/nodes").await? {
         let name = foreign_text::clean(&node.description.hostname, NAME_CHARS_MAX);
         if node.status.state != "ready" {
@@ -105,16 +123,21 @@ async fn programs(client: &ApiClient, may_be_off: fn(&Node) -> bool) -> anyhow::
             ));
             continue;
         }
-        let mut status: ProgramStatus = client.get_with_retries(&path(&node.id)).await?;
-        if is_switching(&status) {
-            note(&format!("Waiting for node {name}, which is changing its version."));
-            status = wait_for_switch(client, &node.id).await?;
+        match program(client, node.id, &name).await {
+            Ok(program) => programs.push(program),
+            Err(error) => failures.push(format!("cannot read the version of node {name}: {error:#}")),
         }
-        let version =
-            status.version.parse().with_context(|| format!("node {name} has an invalid version"))?;
-        programs.push(NodeProgram { id: node.id, name, version, status });
     }
-    Ok(programs)
+    Ok((programs, failures))
+}
+
+async fn program(client: &ApiClient, id: String, name: &str) -> anyhow::Result<NodeProgram> {
+    let mut status: ProgramStatus = client.get_with_retries(&path(&id)).await?;
+    if is_switching(&status) {
+        note(&format!("Waiting for node {name}, which is changing its version."));
+        status = wait_for_switch(client, &id).await?;
+    }
+    Ok(NodeProgram { id, name: name.into(), version: status.version.parse()?, status })
 }
 
 async fn begin(client: &ApiClient, steps: &[UpgradeStep]) -> anyhow::Result<ProgressDisplay<Stderr>> {
