@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use traffic::bridges::is_interface_of_node;
 
 /// Default UDP port for connections from other nodes.
-pub const DEFAULT_PORT: u16 = 2377;
+pub const DEFAULT_PORT: u16 = install::ports::NODE_PORT;
 
 /// IP address of this machine, with the name of its network interface.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,8 +7,9 @@ use futures_util::future::try_join_all;
 use install::ports::NODE_PORT;
 use tokio::io::AsyncReadExt;
 
+use super::server::announced;
 use super::{CheckedServer, ExistingCluster};
-use crate::context::ssh::{START_LINE, SshPrompts, SshStream};
+use crate::context::ssh::{SshPrompts, SshStream};
 
 impl ExistingCluster {
     /// Returns the addresses of the managers that work.
@@ -26,7 +27,7 @@ pub async fn check(new: &[&CheckedServer], cluster: &ExistingCluster) -> anyhow:
     let outputs = try_join_all(new.iter().map(|machine| machine.server.swarm(&to_all))).await?;
     let mut closed: Vec<_> = new.iter().map(|machine| &machine.server.address).zip(outputs).collect();
     if let Some(manager) = &cluster.manager {
-        let script = format!("echo {}; exec swarm {}", START_LINE.trim_end(), probe_arguments(&of_new));
+        let script = announced(&format!("exec swarm {}", probe_arguments(&of_new)));
         closed.push((manager, manager.start(&script, SshPrompts::Forbidden).await?.finish().await?));
     }
     // The daemons need the port.

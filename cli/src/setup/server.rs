@@ -122,6 +122,6 @@ impl Server {
     }
 }
 
-fn announced(script: &str) -> String {
+pub fn announced(script: &str) -> String {
     format!("echo {}; {script}", START_LINE.trim_end())
 }
