@@ -16,8 +16,9 @@ cd "$stage"
 install -m 755 "$program" swarm
 install -m 644 "$here/../../LICENSE" .
 install -m 644 "$out/swarm-$VERSION-licences.txt" licences.txt
+# xz would be smaller, but not every server can unpack it.
 tar --create --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" swarm LICENSE licences.txt |
-  gzip -9n >"$name.tar.gz"
+  libdeflate-gzip -12 >"$name.tar.gz"
 [[ $platform == linux-* ]] || exit 0
 
 "$native" man man >/dev/null
