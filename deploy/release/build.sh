@@ -25,13 +25,26 @@ compile() (
     RUSTFLAGS+=" --remap-path-prefix=$mapping"
     CFLAGS+=" -ffile-prefix-map=$mapping"
   done
-  target=${TARGETS[$1]:?unknown platform}
-  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --package swarm --target "${target/%-gnu/-gnu.$GLIBC}"
+  targets=()
+  for platform in "$@"; do
+    target=${TARGETS[$platform]:?unknown platform}
+    targets+=("--target=${target/%-gnu/-gnu.$GLIBC}")
+  done
+  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --package swarm "${targets[@]}"
 )
 
-# The program for this machine generates the manual pages of all platforms. A single command for all platforms would give the
-# client for macOS the features of the daemon's libraries, which need Apple's SDK.
-for platform in linux-amd64 "${platforms[@]}"; do compile "$platform"; done
+# The program for this machine generates the manual pages of all platforms.
+linux=(linux-amd64)
+for platform in "${platforms[@]}"; do
+  case $platform in
+    linux-amd64) ;;
+    linux-*) linux+=("$platform") ;;
+    # In the same command as Linux, the client would get the features of the daemon's libraries, which need Apple's SDK.
+    *) compile "$platform" ;;
+  esac
+done
+# The last step of a program uses only one core, so one command for all programs is faster.
+compile "${linux[@]}"
 native=$(program linux-amd64)
 version=$("$native" --version | cut -d ' ' -f 2)
 mkdir -p "$out"
