@@ -25,7 +25,7 @@ tar --create --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" s
 for shell in bash zsh fish; do "$native" completion $shell >$shell; done
 for file in swarm.service swarm-upgrade.service swarm.env; do sed 's|/usr/local/bin/|/usr/bin/|' "$here/../$file" >$file; done
 sed "/^# add-users.sh/r $here/add-users.sh" "$here/after-install.sh" >after-install.sh
-install "$here"/{before,after}-remove.sh .
+install "$here"/{before-install,before-remove,after-remove}.sh .
 cat >copyright <<END
 Copyright $(date --utc --date="@$SOURCE_DATE_EPOCH" +%Y) The Swarm authors
 

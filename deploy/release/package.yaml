@@ -28,6 +28,7 @@ contents:
   - { src: copyright, dst: /usr/share/doc/swarm-cluster/, packager: deb }
   - { src: LICENSE, dst: /usr/share/doc/swarm-cluster/, packager: rpm }
 scripts:
+  preinstall: before-install.sh
   postinstall: after-install.sh
   preremove: before-remove.sh
   postremove: after-remove.sh

@@ -19,6 +19,7 @@ has_version() { prints "^$2$" on "$1" "swarm version --format '{{.Server.Version
 all_have() { for i in 1 2 3; do has_version $i "$1" && prints shop visit $i || return; done >/dev/null; }
 is_whole() { [ "$(swarm node ls | grep -cE 'Ready .*(Leader|Reachable)')" = 3 ] && prints 2/2 swarm service ls; }
 is_unchanged() { fingerprint "$1" | diff "before-$1" -; }
+install_package() { on "$1" "curl -so /run/new.deb $SWARM_DOWNLOAD_URL/swarm-$2-linux-amd64.deb && dpkg --install /run/new.deb"; }
 # The server that an upgrade changes first.
 first_follower() { swarm node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/^vm\(.\) Reachable/\1/p' | sort | sed -n 1p; }
 
@@ -31,9 +32,7 @@ prepare() {
   # The first deletion of any rule fills some of ufw's own chains.
   on_all 'ufw allow 22/tcp && ufw allow 9 && ufw --force enable && ufw delete allow 9' >/dev/null
   for i in 1 2 3; do fingerprint $i >before-$i; done
-  if [ -n "${RELEASE:-}" ]; then
-    on 2 "curl -sO $SWARM_DOWNLOAD_URL/swarm-$old-linux-amd64.deb && dpkg --install swarm-*.deb && rm swarm-*.deb"
-  fi
+  [ -z "${RELEASE:-}" ] || install_package 2 "$old"
   mkdir -p shop/{image/bin,image/www,files}
   echo text >shop/files/file
   cp "$(command -v busybox)" shop/image/bin
@@ -223,6 +222,19 @@ script_installs_and_joins() {
   is_unchanged 2
 }
 
+package_works_with_dpkg_alone() {
+  refuses 'already installed without a package' install_package 1 "$new"
+  install_package 2 "$old"
+  on 2 swarm init >/dev/null
+  install_package 2 "$new"
+  has_version 2 "$new"
+  prints 'still belongs to a cluster' on 2 dpkg --purge swarm-cluster
+  install_package 2 "$new"
+  eventually prints Leader on 2 swarm node ls
+  on 2 swarm uninstall --force
+  is_unchanged 2
+}
+
 clean_up() {
   ip netns pids "$GROUP-switch" | xargs --no-run-if-empty kill -KILL 2>/dev/null || true
   machines down
@@ -232,7 +244,7 @@ clean_up() {
 [ $# -gt 0 ] || set -- installation_needs_consent first_server closed_port_changes_nothing https commands_can_be_repeated \
   commands_work_without_the_first_server invalid_releases_are_refused crashing_program program_that_never_joins \
   upgrade_under_load undo_under_load power_failure_during_an_upgrade upgrade_with_autolock \
-  uninstall_leaves_only_volumes script_installs_and_joins
+  uninstall_leaves_only_volumes script_installs_and_joins ${RELEASE:+package_works_with_dpkg_alone}
 folder=$(mktemp -d)
 cd "$folder"
 trap 'rm -f load; if [ -n "${KEEP:-}" ]; then echo "The laptop is in $folder."; else clean_up; fi' EXIT
