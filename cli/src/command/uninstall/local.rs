@@ -53,7 +53,7 @@ pub async fn run(force: bool) -> anyhow::Result<()> {
         leftovers::remove_state(&state_dir, engine.as_deref().filter(|_| volumes.is_ok())).await?;
     layout::remove(method)?;
 
-    let mut text = String::from("Removed Swarm from this machine.\n");
+    let mut text = String::from("Removed Swarm.\n");
     match volumes {
         Ok(volumes) => text.extend(volumes.iter().map(|volume| format!("Kept the volume {}\n", volume.name))),
         Err(error) => {
