@@ -93,6 +93,9 @@ commands_can_be_repeated() {
 commands_work_without_the_first_server() {
   swarm context create learning --docker "host=${servers[0]}"
   swarm --context learning node ls
+  refuses 'output is incomplete' swarm --host "${servers[0]}" exec shop_db busybox sh -c 'echo first; busybox sleep 600' &
+  local interrupted=$!
+  eventually prints 'sleep 600' swarm exec shop_db busybox ps
   machines power-off 1
   eventually prints 'vm1 .*Down' swarm node ls
   prints Leader swarm --context learning node ls
@@ -109,6 +112,7 @@ commands_work_without_the_first_server() {
   (cd shop && swarm stack deploy --build)
   refuses 'lose their quorum' swarm uninstall "${servers[1]}"
   machines boot 1
+  wait $interrupted
   eventually is_whole
 }
 

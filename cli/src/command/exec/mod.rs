@@ -103,7 +103,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<ExitCode> {
         client.post(&format!("{exec}/start"), &start).await?;
         return Ok(ExitCode::SUCCESS);
     }
-    let stream = client.upgrade(&format!("{exec}/start"), &start).await;
+    let stream = client.attach(&format!("{exec}/start"), Some(&start), args.tty).await;
     let stream = stream.map_err(|error| target::explain(error, &args.target))?;
     let mode = SessionMode { interactive: args.interactive, tty: args.tty };
     match transfer(mode, client, &exec, stream).await {

@@ -71,7 +71,7 @@ fn warn_about_binary_output(is_damaged: bool) {
 pub async fn attach(client: &ApiClient, task: &Task, tty: bool) -> anyhow::Result<()> {
     let container = format!("/containers/{}", escape(&task.name));
     let path = format!("{container}/attach?logs={}&stream=1&stdin=1&stdout=1&stderr=1", u8::from(tty));
-    let mut stream = client.upgrade_empty(&path).await?;
+    let mut stream = client.attach(&path, None, tty).await?;
     if !tty {
         let path =
             format!("/tasks/{}/logs?details=0&stdout=1&stderr=1&tail=all&timestamps=0", escape(&task.id));

@@ -136,6 +136,12 @@ pub struct MemoryStats {
 /// (`PathStat`).
 pub const PATH_STAT_HEADER: &str = "X-Docker-Container-Path-Stat";
 
+/// In Docker's protocol, a lost connection looks like the end of a command's output. With this header, a client requests
+/// `END_MARK` after the complete output. The node that adds the mark repeats the header in its response.
+pub const END_MARK_HEADER: &str = "swarm-end-mark";
+/// An empty frame of standard output, with letters in its unused bytes.
+pub const END_MARK: [u8; 8] = *b"\x01END\0\0\0\0";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct PathStat {

@@ -14,6 +14,7 @@ use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::upgrade::OnUpgrade;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
+use model::engine_api::live_container::{END_MARK, END_MARK_HEADER};
 use model::error_chain::Report;
 use model::limits::PROCESS_CLIENT_CHECK_PERIOD;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -70,16 +71,29 @@ pub(crate) async fn exchange(
     connection: ApiClientConnection,
     tasks: &BackgroundTasks,
 ) -> hyper::Result<Response<HttpBody>> {
+    let wants_mark = request.headers().contains_key(END_MARK_HEADER);
     let (request, client) = to_engine(request);
     let mut response = sender.send_request(request).await?;
     let upgraded = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     if upgraded && let Some(client) = client {
         let engine = hyper::upgrade::on(&mut response);
-        let engine = async { engine.await.map(TokioIo::new) };
+        let end = promise_end_mark(wants_mark, response.headers_mut());
+        let engine = async move {
+            let (output, input) = tokio::io::split(TokioIo::new(engine.await?));
+            Ok(tokio::io::join(output.chain(end), input))
+        };
         tasks.spawn_until_stopped(tunnel(client, engine, connection));
     }
     remove_hop_by_hop(response.headers_mut(), upgraded);
     Ok(response.map(|body| body.map_err(Into::into).boxed()))
+}
+
+/// Returns the bytes that this node must send after the complete output. Only the node nearest to the command adds the mark,
+/// so that it covers all connections up to the client.
+pub(crate) fn promise_end_mark(is_requested: bool, response: &mut HeaderMap) -> &'static [u8] {
+    let is_nearest =
+        is_requested && response.insert(END_MARK_HEADER, HeaderValue::from_static("1")).is_none();
+    if is_nearest { &END_MARK } else { &[] }
 }
 
 /// Converts a client's request to the request that the engine receives. If the client requests a protocol upgrade, also

@@ -14,6 +14,7 @@ use hyper_util::rt::TokioIo;
 use model::engine_api::exec::{
     ExecCreateRequest, ExecCreated, ExecInspect, ExecProcessConfig, ExecStartRequest,
 };
+use model::engine_api::live_container::END_MARK_HEADER;
 use model::limits::API_DISCARD_TIME_MAX;
 use model::object::TaskState;
 use model::time::Clock;
@@ -24,7 +25,7 @@ use tracing::debug;
 use super::exec_table::ExecState;
 use super::streams::{self, AttachedStreams};
 use super::{ProcessCall, ProcessTaskServer, api_error};
-use crate::engine::exchange::requests_upgrade;
+use crate::engine::exchange::{promise_end_mark, requests_upgrade};
 use crate::http::body::{HttpBody, empty_body};
 use crate::http::connection::ApiClientConnection;
 use crate::http::error::ApiError;
@@ -120,7 +121,7 @@ impl ProcessTaskServer {
         if start.detach {
             let client = (tokio::io::empty(), tokio::io::sink());
             let nothing = AttachedStreams { stdin: false, ..streams };
-            self.background.spawn_until_stopped(serve(session, exit, client, nothing, call.connection));
+            self.background.spawn_until_stopped(serve(session, exit, client, nothing, &[], call.connection));
             return Ok(response::empty_ok());
         }
         let content_type = if request.tty {
@@ -132,11 +133,20 @@ impl ProcessTaskServer {
             let (output, to_client) = tokio::io::duplex(OUTPUT_BUFFER_BYTES);
             let client = (tokio::io::empty(), to_client);
             let streams = AttachedStreams { stdin: false, ..streams };
-            self.background.spawn_until_stopped(serve(session, exit, client, streams, call.connection));
+            self.background.spawn_until_stopped(serve(session, exit, client, streams, &[], call.connection));
             return Ok(self.stream_body(output, content_type));
         };
-        self.background.spawn_until_stopped(serve_upgraded(session, exit, upgrade, streams, call.connection));
         let mut response = response::switching_protocols();
+        let end =
+            promise_end_mark(call.request.headers().contains_key(END_MARK_HEADER), response.headers_mut());
+        self.background.spawn_until_stopped(serve_upgraded(
+            session,
+            exit,
+            upgrade,
+            streams,
+            end,
+            call.connection,
+        ));
         response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
         Ok(response)
     }
@@ -198,12 +208,13 @@ async fn serve_upgraded(
     exit: JoinHandle<()>,
     client: OnUpgrade,
     attached: AttachedStreams,
+    end_mark: &'static [u8],
     connection: ApiClientConnection,
 ) {
     match client.await {
         Ok(client) => {
             let client = tokio::io::split(TokioIo::new(client));
-            serve(session, exit, client, attached, connection).await;
+            serve(session, exit, client, attached, end_mark, connection).await;
         }
         Err(error) => debug!(%error, "client disconnected before its command started"),
     }
@@ -218,9 +229,13 @@ async fn serve(
         impl AsyncWrite + Send + Unpin + 'static,
     ),
     attached: AttachedStreams,
+    end_mark: &'static [u8],
     connection: ApiClientConnection,
 ) {
-    let transfer = streams::transfer(&mut session, &mut from_client, &mut to_client, attached);
+    let transfer = async {
+        streams::transfer(&mut session, &mut from_client, &mut to_client, attached).await?;
+        to_client.write_all(end_mark).await
+    };
     let result = tokio::select! {
         result = transfer => result,
         () = connection.cut.cancelled() => Err(std::io::ErrorKind::ConnectionAborted.into()),
