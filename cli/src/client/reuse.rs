@@ -66,23 +66,24 @@ mod tests {
     #[tokio::test]
     async fn only_reads_from_the_same_machine_reuse_a_connection() {
         let (near, mut far) = tokio::io::duplex(1_024);
-        tokio::spawn(async move {
+        let server = async move {
             for number in 1..=2 {
                 assert!(far.read(&mut [0; 1_024]).await.unwrap() > 0);
                 let response = format!("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n{number}");
                 far.write_all(response.as_bytes()).await.unwrap();
             }
-        });
-        let to = |host: &str| format!("ssh://{host}").parse().ok();
-        let request = |method| crate::client::request(&method, "/", None, None).unwrap();
-        let idle = IdleConnection::default();
-        assert_eq!(
-            idle.send_on_new(to("a"), Box::new(near), request(Method::GET)).await.unwrap().body(),
-            "1"
-        );
-        assert!(idle.send(to("a"), &request(Method::POST)).await.is_none());
-        assert!(idle.send(to("b"), &request(Method::GET)).await.is_none());
-        assert_eq!(idle.send(to("a"), &request(Method::GET)).await.unwrap().body(), "2");
-        assert!(idle.send(to("a"), &request(Method::GET)).await.is_none(), "the server has closed it");
+        };
+        let client = async {
+            let to = |host: &str| format!("ssh://{host}").parse().ok();
+            let request = |method| crate::client::request(&method, "/", None, None).unwrap();
+            let idle = IdleConnection::default();
+            let first = idle.send_on_new(to("a"), Box::new(near), request(Method::GET)).await;
+            assert_eq!(first.unwrap().body(), "1");
+            assert!(idle.send(to("a"), &request(Method::POST)).await.is_none());
+            assert!(idle.send(to("b"), &request(Method::GET)).await.is_none());
+            assert_eq!(idle.send(to("a"), &request(Method::GET)).await.unwrap().body(), "2");
+            assert!(idle.send(to("a"), &request(Method::GET)).await.is_none(), "the server has closed it");
+        };
+        tokio::join!(server, client);
     }
 }
