@@ -111,10 +111,13 @@ start_load() {
   : >responses
   touch load
   clients=()
+  # The web server starts a process for each request, which takes long on an emulated machine.
+  local rate=10
+  [[ $MACHINES == */containers.sh ]] || rate=1
   for i in 1 2 3; do
     for _ in {1..2000}; do
       [ -e load ] || break
-      get --cacert root.pem --resolve "shop.test:443:$NET.$i" --rate 10/s 'https://shop.test/?[1-10]' || true
+      get --cacert root.pem --resolve "shop.test:443:$NET.$i" --rate $rate/s 'https://shop.test/?[1-10]' || true
     done &>>responses &
     clients+=($!)
   done

@@ -20,6 +20,8 @@ all_have() { for i in 1 2 3; do has_version $i "$1" && prints shop visit $i || r
 is_whole() { [ "$(swarm node ls | grep -cE 'Ready .*(Leader|Reachable)')" = 3 ] && prints 2/2 swarm service ls; }
 is_unchanged() { fingerprint "$1" | diff "before-$1" -; }
 install_package() { on "$1" "curl -so /run/new.deb $SWARM_DOWNLOAD_URL/swarm-$2-linux-amd64.deb && dpkg --install /run/new.deb"; }
+# Polls within one login, because frequent logins overload an emulated machine.
+wait_for_file() { on "$1" "timeout 600 sh -c 'until [ -e $2 ]; do sleep 0.5; done'"; }
 # The server that an upgrade changes first.
 first_follower() { swarm node ls --format '{{.Hostname}} {{.ManagerStatus}}' | sed -n 's/^vm\(.\) Reachable/\1/p' | sort | sed -n 1p; }
 
@@ -152,7 +154,7 @@ upgrade_under_load() {
   start_load
   swarm upgrade &
   local upgrading=$!
-  eventually on 3 test -e /usr/local/lib/swarm/bin/supervisor
+  wait_for_file 3 /usr/local/lib/swarm/bin/supervisor
   refuses 'upgrade of this node is in progress' swarm uninstall "${servers[2]}"
   wait $upgrading
   check_load
@@ -185,7 +187,7 @@ power_failure_during_an_upgrade() {
   publish "$broken" '[ -e /srv/started ] || { touch /srv/started; sync; touch /run/started; sleep 50; }; exit 1'
   refuses "has returned to version $old" swarm upgrade &
   upgrading=$!
-  eventually on "$node" test -e /run/started
+  wait_for_file "$node" /run/started
   machines power-off "$node"
   eventually prints shop visit $((node % 3 + 1))
   machines boot "$node"
