@@ -67,11 +67,18 @@ fn remove_unchanged_projects(state_dir: &Path) -> std::io::Result<()> {
 
 /// Removes the tasks, the rules and the state of a stopped node. Returns what remains in the state folder: project files that
 /// tasks have changed, and files of users.
-pub async fn remove_state(state_dir: &Path, engine: Option<&Path>) -> anyhow::Result<Vec<PathBuf>> {
+///
+/// `node` is the ID from before `swarm leave`, which deletes the ID even if a slow engine still has containers of the node.
+pub async fn remove_state(
+    state_dir: &Path,
+    node: Option<NodeId>,
+    engine: Option<&Path>,
+) -> anyhow::Result<Vec<PathBuf>> {
     traffic::process::end(state_dir);
-    if let Some(node) = node(state_dir) {
+    if let Some(node) = node {
         remove(node, engine, LeftoverScope::Tasks).await.context("cannot remove the containers")?;
     }
+    worker::runtime::process::remove_unused_parent_cgroup();
     TaskFiles::new(common::paths::secrets_dir(state_dir)).close();
     let _ = remove_unchanged_projects(state_dir); // the result contains what remains
     let mut kept = Vec::new();

@@ -50,7 +50,7 @@ pub async fn run(force: bool) -> anyhow::Result<()> {
     layout::stop()?;
     let volumes = leftovers::volumes(&state_dir, engine.as_deref()).await;
     let kept_files =
-        leftovers::remove_state(&state_dir, engine.as_deref().filter(|_| volumes.is_ok())).await?;
+        leftovers::remove_state(&state_dir, node, engine.as_deref().filter(|_| volumes.is_ok())).await?;
     layout::remove(method)?;
 
     let mut text = String::from("Removed Swarm.\n");

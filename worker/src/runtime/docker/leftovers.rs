@@ -4,20 +4,25 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bollard::errors::Error::DockerResponseServerError;
 use bollard::query_parameters::{
     ListVolumesOptions, ListVolumesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
 };
 use model::limits::ENGINE_STEP_TIME_MAX;
 use model::object::NodeId;
 use model::object::data_stamp::FoundData;
+use tokio::time::sleep;
 
 use super::bridge::NodeNetwork;
-use super::engine::{EngineCallKind, EngineClient, NOT_FOUND};
+use super::engine::{CONFLICT, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::{anonymous_volumes, marks_disposable, remove_unused};
 use super::{names, watch};
 use crate::folder::stamp;
 use crate::runtime::RunError;
+
+const REMOVAL_POLL: Duration = Duration::from_millis(200);
 
 /// Selects the containers of a node to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,7 +85,13 @@ pub async fn remove_leftovers(socket: &Path, node: NodeId, whose: LeftoverScope)
         }
         let id = container.id.unwrap_or_default();
         let options = RemoveContainerOptionsBuilder::default().force(true).v(with_volumes).build();
-        let remove = async |client: bollard::Docker| client.remove_container(&id, Some(options)).await;
+        let remove = async |client: bollard::Docker| loop {
+            match client.remove_container(&id, Some(options.clone())).await {
+                // The engine is still executing an earlier request to remove this container.
+                Err(DockerResponseServerError { status_code: CONFLICT, .. }) => sleep(REMOVAL_POLL).await,
+                result => return result,
+            }
+        };
         match engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, remove).await {
             Err(error) if !error.has_status(NOT_FOUND) => return Err(error.into()),
             Ok(()) | Err(_) => {}

@@ -375,6 +375,15 @@ fn create_v2_parent(own: &Path, top: &Path) -> Result<PathBuf, CreateCgroupError
         .map_err(refused)
 }
 
+/// Removes the folder of `create_v2_parent`, unless it contains a control group. systemd removes the folders of version 1
+/// with the daemon's unit.
+pub fn remove_unused_parent_cgroup() {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    for mount in mounts.lines().filter_map(CgroupMount::parse).filter(|mount| mount.is_v2) {
+        let _ = fs::remove_dir(mount.point.join(PARENT));
+    }
+}
+
 /// Creates a cgroup v2 folder for control groups without limits. A process can only join such a group if the daemon
 /// also has write access to the group that the process leaves, so this is checked first.
 fn create_unlimited_parent(own: &Path) -> Option<PathBuf> {

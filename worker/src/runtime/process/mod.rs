@@ -69,6 +69,7 @@ use traffic::dns::TaskDirectory;
 use traffic::task_port::TaskAddresses;
 
 use self::attached::AttachedTasks;
+pub use self::cgroup::remove_unused_parent_cgroup;
 use self::cgroup::{CgroupHierarchy, TaskCgroups};
 pub(crate) use self::folder::make_dir;
 use self::folder::{ProcessLaunch, TaskFolder};
