@@ -45,3 +45,11 @@ find . -exec touch --date="@$SOURCE_DATE_EPOCH" {} +
 for format in deb rpm; do
   nfpm package --config "$here/package.yaml" --packager $format --target "$name.$format" >/dev/null
 done
+# Real xz, with its filter for machine code, compresses much better than nfpm.
+ar x "$name.deb"
+rm "$name.deb"
+# The dpkg of older distributions lacks the filter for arm64.
+filter=()
+[ "$ARCHITECTURE" != amd64 ] || filter=(--x86)
+xz --threads=1 "${filter[@]}" --lzma2=preset=9 data.tar
+ar rcD "$name.deb" debian-binary control.tar.gz data.tar.xz

@@ -33,7 +33,7 @@ scripts:
   preremove: before-remove.sh
   postremove: after-remove.sh
 deb:
-  compression: xz
+  compression: none # see package.sh
 rpm:
   compression: xz
   buildhost: localhost

@@ -7,7 +7,7 @@ CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 tools=$CARGO_TARGET_DIR/release-tools
 if ! cmp --silent "${BASH_SOURCE[0]}" "$tools/installed"; then
   rm -rf "$tools"
-  micromamba create --quiet --yes --prefix "$tools/conda" --channel conda-forge mdbook=0.5.2 libdeflate=1.25 \
+  micromamba create --quiet --yes --prefix "$tools/conda" --channel conda-forge mdbook=0.5.2 libdeflate=1.25 xz=5.8.3 \
     {rust,rust-std-aarch64-unknown-linux-gnu,rust-std-aarch64-apple-darwin}=1.94.0
   python3 -m venv "$tools/python"
   # Zig compiles C code and links for other processors, for an old glibc and for macOS.
