@@ -1,9 +1,10 @@
-//! Backups of volumes that are late or have failed, and restores that have failed.
+//! Backups of volumes that are late, have failed or have lost their target, and restores that have failed.
 
 use std::time::Duration;
 
 use model::engine_api::problem::{Problem, ProblemObject, ProblemSeverity};
 use model::object::VolumeCopy;
+use model::object::backup_target::BackupLocation;
 use model::object::volume_job::{JobFailure, VolumeJobKind};
 use model::time::Timestamp;
 
@@ -27,19 +28,38 @@ fn missing_backup(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> 
     let is_running =
         view.tables.active_job(copy).is_some_and(|job| matches!(job.kind, VolumeJobKind::Backup { .. }));
     let late_at = scheduled.plus(if is_running { END_DELAY_MAX } else { START_DELAY_MAX });
-    let found = match &copy.backups.failure {
-        Some(failure) => failed(copy, "backup", failure),
-        None if view.now > late_at => {
+    let found = match (removed_target(view, copy), &copy.backups.failure) {
+        (Some(problem), _) => problem,
+        (None, Some(failure)) => failed(copy, "backup", failure),
+        (None, None) if view.now > late_at => {
             let summary = format!("the backup on {} that was due at {scheduled} is missing", copy.hostname);
             problem(copy, "backup-late", summary, late_at)
         }
-        None => return None,
+        (None, None) => return None,
     };
     let effect = match copy.backups.last_at {
         Some(at) => format!("The last backup is from {}.", Timestamp(at.0 - at.0 % 1_000_000_000)),
         None => "The volume has no backup.".into(),
     };
     Some(Problem { effect, ..found })
+}
+
+/// Reports a target whose node was removed, before the next backup fails.
+fn removed_target(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {
+    let cluster = view.tables.cluster()?;
+    let name = backup::policy_or_default(view.tables, copy).target;
+    let BackupLocation::Folder { node, path } = &cluster.backup_targets.get(&name)?.location else {
+        return None;
+    };
+    view.tables.nodes.get(*node).is_none().then(|| {
+        let summary = format!(
+            "the backup target {name} is the folder {path} of a node that was removed. Create the target again"
+        );
+        Problem {
+            command: command("Remove the target", format!("swarm volume target rm {name}")),
+            ..problem(copy, "backup-target-lost", summary, cluster.meta.updated_at)
+        }
+    })
 }
 
 fn failed_restore(view: &ProblemView<'_>, copy: &VolumeCopy) -> Option<Problem> {

@@ -99,6 +99,16 @@ fn restore_job(backup: BackupName) -> RestoreJob {
 }
 
 #[test]
+fn target_on_a_removed_node_is_reported_before_the_next_backup() {
+    for (labels, expected) in [(&[("swarm.backup", "0 9 * * *")][..], "backup-target-lost"), (&[], "")] {
+        let mut view = cluster(labels);
+        assert_eq!(problems(&view), "");
+        view.tables.set::<model::object::Node>(NodeId(1), None);
+        assert_eq!(problems(&view), expected);
+    }
+}
+
+#[test]
 fn failed_backups_are_reported_and_retried_with_growing_pauses() {
     let mut view = cluster(&[("swarm.backup", "0 9 * * *")]);
     assert!(!starts_at(&mut view, 59));
