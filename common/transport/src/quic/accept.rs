@@ -26,7 +26,7 @@ use super::tls::{self, ConnectionPurpose};
 use crate::{IncomingStream, Lane, StreamKind};
 
 /// Maximum time for a QUIC handshake that another machine has started.
-const HANDSHAKE_ACCEPT_TIME_MAX: Duration = Duration::from_secs(3);
+pub(super) const HANDSHAKE_ACCEPT_TIME_MAX: Duration = Duration::from_secs(3);
 /// How long a node waits for the first byte of a new stream, which states the purpose of the stream.
 const STREAM_KIND_WAIT: Duration = Duration::from_secs(5);
 /// Maximum total number of streams that a client without a certificate can open on one connection.

@@ -12,8 +12,9 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use model::object::NodeRole;
 use tokio::io::AsyncReadExt;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
+use super::accept::HANDSHAKE_ACCEPT_TIME_MAX;
 use super::close::{CloseReason, ConnectFailure, explain};
 use super::link::PeerLink;
 use super::peers::unreachable;
@@ -31,40 +32,56 @@ const NEXT_ATTEMPT: Duration = Duration::from_millis(350);
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Connects to a peer. Starts further attempts in parallel if the peer does not respond. Returns the result of the
-/// attempt that ends first, even if it is an error.
+/// attempt that ends first, even if it is an error. If none ends in time, the first one continues in the background.
 pub(super) async fn dial(
     shared: &Arc<QuicShared>,
     peer: Peer,
     lane: Lane,
+    epoch: u64,
 ) -> Result<Arc<PeerLink>, TransportError> {
     let start = Instant::now();
-    let give_up = start + shared.settings.handshake_time_max;
-    let mut attempts = FuturesUnordered::new();
-    let mut begun = 0;
-    loop {
-        if begun == 0 {
-            attempts.push(attempt(shared, peer, lane));
-            begun += 1;
-        }
+    let give_up = start + shared.settings.connect_wait;
+    let mut first = Box::pin(attempt(shared.clone(), peer, lane));
+    let mut further = FuturesUnordered::new();
+    let mut begun = 1;
+    let result = loop {
         let next = start + NEXT_ATTEMPT * begun;
         tokio::select! {
-            Some(result) = attempts.next() => match result {
-                Ok(link) => return Ok(Arc::new(link)),
-                Err(lost) => return Err(lost.into_error(peer)),
-            },
+            result = &mut first => break result,
+            Some(result) = further.next() => break result,
             () = sleep_until(next), if begun < ATTEMPTS_MAX && next < give_up => {
-                attempts.push(attempt(shared, peer, lane));
+                further.push(attempt(shared.clone(), peer, lane));
                 begun += 1;
             }
-            () = sleep_until(give_up) => return Err(unreachable(peer, "no answer")),
+            () = sleep_until(give_up) => {
+                shared.tasks.spawn_until_stopped(finish_late(shared.clone(), first, epoch));
+                return Err(unreachable(peer, "no answer"));
+            }
         }
+    };
+    result.map_err(|lost| lost.into_error(peer))
+}
+
+/// Completes an attempt for which nobody waits any longer, so that later callers can use its connection. Otherwise, a
+/// peer that is overloaded or far away would stay unreachable.
+async fn finish_late(
+    shared: Arc<QuicShared>,
+    attempt: impl Future<Output = Result<Arc<PeerLink>, ConnectFailure>>,
+    epoch: u64,
+) {
+    let Ok(Ok(link)) = timeout(HANDSHAKE_ACCEPT_TIME_MAX, attempt).await else { return };
+    let (own, _) = shared.own();
+    let added = shared.peers().add(link.clone(), own, epoch);
+    match added {
+        Ok(()) => super::serve(shared, link).await,
+        Err(close) => link.close(close),
     }
 }
 
-async fn attempt(shared: &Arc<QuicShared>, peer: Peer, lane: Lane) -> Result<PeerLink, ConnectFailure> {
+async fn attempt(shared: Arc<QuicShared>, peer: Peer, lane: Lane) -> Result<Arc<PeerLink>, ConnectFailure> {
     let config = shared.current.read().expect("no holder panics").configs.client(lane);
-    let (connection, VerifiedPeer { identity, proved }) = call(shared, peer, config).await?;
-    Ok(PeerLink::new(connection, identity, lane, true, proved, shared.clock.clone()))
+    let (connection, VerifiedPeer { identity, proved }) = call(&shared, peer, config).await?;
+    Ok(Arc::new(PeerLink::new(connection, identity, lane, true, proved, shared.clock.clone())))
 }
 
 /// Performs one handshake with a peer. Returns the connection after the peer has proved its identity and has accepted

@@ -70,8 +70,8 @@ const RESET_INTERVAL: Duration = Duration::from_millis(1);
 pub struct QuicSettings {
     /// UDP address on which the node listens.
     pub listen: SocketAddr,
-    /// Maximum time to establish a connection, from the first packet until the connection is usable.
-    pub handshake_time_max: Duration,
+    /// How long callers wait for a new connection. A slower handshake continues, and serves later callers.
+    pub connect_wait: Duration,
     /// How long a suspected peer can be silent before new streams to it use another connection.
     pub suspect_silence: Duration,
     /// Time after which an unused connection is closed. If the two nodes have different values, the lower value
@@ -84,7 +84,7 @@ impl QuicSettings {
     pub fn new(listen: SocketAddr) -> Self {
         Self {
             listen,
-            handshake_time_max: Duration::from_secs(1),
+            connect_wait: Duration::from_secs(1),
             suspect_silence: Duration::from_millis(300),
             idle_time_max: Duration::from_secs(10),
         }
@@ -371,7 +371,7 @@ impl QuicShared {
     fn start_dial(self: &Arc<Self>, peer: Peer, lane: Lane, epoch: u64) {
         let shared = self.clone();
         self.tasks.spawn_until_stopped(async move {
-            let mut result = dial::dial(&shared, peer, lane).await;
+            let mut result = dial::dial(&shared, peer, lane, epoch).await;
             let (own, _) = shared.own();
             let link = {
                 let mut peers = shared.peers();

@@ -6,6 +6,7 @@ mod garbage;
 mod joining;
 mod proofs;
 mod recovery;
+mod slow;
 mod trust;
 
 use std::future::Future;
@@ -102,8 +103,7 @@ impl EchoNode {
 
     fn start_at(listen: SocketAddr, identity: NodeIdentity, clock: Arc<dyn Clock>) -> Self {
         // Handshakes can take long, because other tests run on the same processors.
-        let settings =
-            QuicSettings { handshake_time_max: Duration::from_secs(5), ..QuicSettings::new(listen) };
+        let settings = QuicSettings { connect_wait: Duration::from_secs(5), ..QuicSettings::new(listen) };
         Self::start_with(settings, identity, clock)
     }
 
