@@ -23,7 +23,7 @@ for architecture in amd64 arm64; do
   [ "$newest" = GLIBC_2.28 ]
 done
 
-# The namespaces end all processes of the node.
+# The namespaces end all processes of the node. Without binfmt_misc, the node warns that it cannot start its traffic process.
 SWARM_HOST=unix://$work/swarm.sock timeout 5m unshare --net --pid --mount-proc --kill-child bash -eus "$work" <<'END'
 ip link set lo up
 work=$1
