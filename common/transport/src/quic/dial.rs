@@ -54,22 +54,29 @@ pub(super) async fn dial(
                 begun += 1;
             }
             () = sleep_until(give_up) => {
-                shared.tasks.spawn_until_stopped(finish_late(shared.clone(), first, epoch));
-                return Err(unreachable(peer, "no answer"));
+                let earlier = shared.peers().take_late_error(peer, lane);
+                shared.tasks.spawn_until_stopped(finish_late(shared.clone(), peer, lane, first, epoch));
+                return Err(earlier.unwrap_or_else(|| unreachable(peer, "no answer")));
             }
         }
     };
     result.map_err(|lost| lost.into_error(peer))
 }
 
-/// Completes an attempt for which nobody waits any longer, so that later callers can use its connection. Otherwise, a
-/// peer that is overloaded or far away would stay unreachable.
+/// Completes an attempt for which nobody waits any longer, so that later callers get its connection or its error.
+/// Otherwise, a peer that is overloaded or far away would stay unreachable, and could not report that this node was removed.
 async fn finish_late(
     shared: Arc<QuicShared>,
+    peer: Peer,
+    lane: Lane,
     attempt: impl Future<Output = Result<Arc<PeerLink>, ConnectFailure>>,
     epoch: u64,
 ) {
-    let Ok(Ok(link)) = timeout(HANDSHAKE_ACCEPT_TIME_MAX, attempt).await else { return };
+    let link = match timeout(HANDSHAKE_ACCEPT_TIME_MAX, attempt).await {
+        Ok(Ok(link)) => link,
+        Ok(Err(lost)) => return shared.peers().failed_late(peer, lane, lost.into_error(peer), epoch),
+        Err(_) => return,
+    };
     let (own, _) = shared.own();
     let added = shared.peers().add(link.clone(), own, epoch);
     match added {

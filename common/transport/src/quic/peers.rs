@@ -44,6 +44,8 @@ const SURPLUS_UNUSED: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 /// Maximum pause after a failed connection attempt.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
+/// How long a failure is kept for the next attempt, if its reason arrived after its callers had stopped waiting.
+const LATE_ERROR_KEPT: Duration = Duration::from_secs(60);
 /// Time without a response after which a connection is closed, even if nothing has reported the peer as unresponsive.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -78,6 +80,8 @@ struct PeerLane {
 struct DialFailure {
     addr: SocketAddr,
     error: TransportError,
+    /// The reason of a slow peer, if it arrived after `error` was reported.
+    late_error: Option<TransportError>,
     at: Monotonic,
     /// How long further attempts to the same address fail immediately.
     pause: Duration,
@@ -208,9 +212,34 @@ impl Peers {
         let mut backoff =
             slot.failure.as_ref().map_or(Backoff::new(PAUSE_MIN, PAUSE_MAX), |last| last.backoff);
         let pause = backoff.next_pause();
-        slot.failure = Some(DialFailure { addr: peer.addr, error: error.clone(), at: now, pause, backoff });
+        slot.failure = Some(DialFailure {
+            addr: peer.addr,
+            error: error.clone(),
+            late_error: None,
+            at: now,
+            pause,
+            backoff,
+        });
         slot.waiting.clear();
         slot.state.send_replace(DialState::Failed(error));
+    }
+
+    /// Records why an attempt has failed after its callers had stopped waiting.
+    pub fn failed_late(&mut self, peer: Peer, lane: Lane, error: TransportError, epoch: u64) {
+        if epoch == self.epoch
+            && let Some(failure) = self.last_failure(peer, lane)
+        {
+            failure.late_error = Some(error);
+        }
+    }
+
+    /// Returns the error from `failed_late`, unless a connection was established since.
+    pub fn take_late_error(&mut self, peer: Peer, lane: Lane) -> Option<TransportError> {
+        self.last_failure(peer, lane)?.late_error.take()
+    }
+
+    fn last_failure(&mut self, peer: Peer, lane: Lane) -> Option<&mut DialFailure> {
+        self.slots.get_mut(&(peer.node, lane))?.failure.as_mut().filter(|failure| failure.addr == peer.addr)
     }
 
     /// Removes a closed connection.
@@ -317,6 +346,9 @@ impl Peers {
     fn forget_unused(&mut self, now: Option<Monotonic>) {
         self.slots.retain(|_, slot| {
             let paused = match (&slot.failure, now) {
+                (Some(failure), Some(now)) if failure.late_error.is_some() => {
+                    now.since(failure.at) < LATE_ERROR_KEPT
+                }
                 (Some(failure), Some(now)) => now.since(failure.at) < 10 * PAUSE_MAX,
                 (Some(_), None) => true,
                 (None, _) => false,

@@ -61,3 +61,20 @@ async fn slow_handshake_does_not_admit_a_node_that_was_removed_meanwhile() {
     a.stop().await;
     b.stop().await;
 }
+
+#[tokio::test]
+async fn distant_node_learns_that_it_was_removed() {
+    let (a, b, distant) = distant_nodes().await;
+    b.transport.deny([a.peer.node].into());
+    until("the report of the removal", || async {
+        let opened = a.transport.open(distant, StreamKind::Session).await;
+        let is_removed = matches!(opened, Err(TransportError::Removed { .. }));
+        if !is_removed {
+            sleep(Duration::from_secs(5)).await; // like a node that tries the other managers first
+        }
+        is_removed
+    })
+    .await;
+    a.stop().await;
+    b.stop().await;
+}
