@@ -30,6 +30,8 @@ pub(super) const WELCOME: u8 = 1;
 const NEXT_ATTEMPT: Duration = Duration::from_millis(350);
 /// Maximum number of concurrent attempts to connect to a peer.
 const ATTEMPTS_MAX: u32 = 3;
+/// One round trip for TLS, and one for `WELCOME`.
+const HANDSHAKE_ROUND_TRIPS: u32 = 2;
 
 /// Connects to a peer. Starts further attempts in parallel if the peer does not respond. Returns the result of the
 /// attempt that ends first, even if it is an error. If none ends in time, the first one continues in the background.
@@ -40,7 +42,10 @@ pub(super) async fn dial(
     epoch: u64,
 ) -> Result<Arc<PeerLink>, TransportError> {
     let start = Instant::now();
-    let give_up = start + shared.settings.connect_wait;
+    // The connection for control messages usually exists already, and shows how far away the peer is.
+    let round_trip = shared.peers().preferred(peer.node, Lane::Control).map(|link| link.connection.rtt());
+    let travel = (HANDSHAKE_ROUND_TRIPS * round_trip.unwrap_or_default()).min(HANDSHAKE_ACCEPT_TIME_MAX);
+    let give_up = start + shared.settings.connect_wait + travel;
     let mut first = Box::pin(attempt(shared.clone(), peer, lane));
     let mut further = FuturesUnordered::new();
     let mut begun = 1;

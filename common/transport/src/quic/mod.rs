@@ -70,7 +70,8 @@ const RESET_INTERVAL: Duration = Duration::from_millis(1);
 pub struct QuicSettings {
     /// UDP address on which the node listens.
     pub listen: SocketAddr,
-    /// How long callers wait for a new connection. A slower handshake continues, and serves later callers.
+    /// How long callers wait for a new connection, in addition to the known delay of the network. A slower handshake
+    /// continues, and serves later callers.
     pub connect_wait: Duration,
     /// How long a suspected peer can be silent before new streams to it use another connection.
     pub suspect_silence: Duration,

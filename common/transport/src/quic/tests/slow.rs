@@ -47,6 +47,15 @@ async fn slow_handshake_serves_later_callers() {
 }
 
 #[tokio::test]
+async fn first_transfer_waits_for_a_peer_that_is_known_to_be_distant() {
+    let (a, b, distant) = distant_nodes().await;
+    until("a response", || async { ask(&a.transport, distant, StreamKind::Session).await.is_ok() }).await;
+    ask(&a.transport, distant, StreamKind::Mesh).await.unwrap();
+    a.stop().await;
+    b.stop().await;
+}
+
+#[tokio::test]
 async fn slow_handshake_does_not_admit_a_node_that_was_removed_meanwhile() {
     let (a, b, distant) = distant_nodes().await;
     ask(&a.transport, distant, StreamKind::Session).await.unwrap_err();
