@@ -209,9 +209,10 @@ uninstall_leaves_only_volumes() {
   on 1 'rm /var/lib/swarm/raft.backup && rmdir /var/lib/swarm'
   swarm uninstall "${servers[1]}"
   refuses 'last manager' swarm uninstall "${servers[2]}"
-  # The engine only responds again after the node has left the cluster, and has deleted its ID.
+  # The first command is interrupted after the node has deleted its identity, and before the engine responds again.
   on 3 pkill -STOP dockerd
-  on 3 'timeout 120 sh -c "while [ -e /var/lib/swarm/identity.pem ]; do sleep 0.5; done"; pkill -CONT dockerd' &
+  on 3 'swarm uninstall --force &
+    timeout 120 sh -c "while [ -e /var/lib/swarm/identity.pem ]; do sleep 0.5; done" && kill -KILL $! && pkill -CONT dockerd'
   prints 'Kept the volume shop_data' swarm uninstall --force "${servers[2]}"
   prints shop_data on 3 docker volume ls
   on 3 'ls /var/lib/swarm/projects/*/content/changed && rm -r /var/lib/swarm/projects && rmdir /var/lib/swarm'

@@ -14,15 +14,31 @@ use worker::runtime::files::TaskFiles;
 use super::ENGINE_SOCKET;
 use super::state::StateFolder;
 
+/// Name and kind of the file that `keep_node_id` writes.
+const FORMER_NODE: &str = "former-node";
 /// Files and folders in the state folder that contain no data of users.
 #[rustfmt::skip]
-const STATE_NAMES: [&str; 18] = [
+const STATE_NAMES: [&str; 19] = [
     "audit", "blobs", "daemon.log", "daemon.log.1", "foreign-host-ports", "foreign-ports", "identity.pem", "image-records",
     "leases", "lock", "node.json", "processes", "raft", "raft.id", "raft.old", "raft.reserve", "tasks", "traffic.sock",
+    FORMER_NODE,
 ];
 
-pub fn node(state_dir: &Path) -> Option<NodeId> {
+fn node(state_dir: &Path) -> Option<NodeId> {
     StateFolder::new(state_dir.into()).node()
+}
+
+/// Returns the ID of the node, and saves it for the repetition of an interrupted uninstall. `swarm leave` deletes the identity
+/// even if a slow engine still has containers of the node, which can only be found with this ID.
+pub fn keep_node_id(state_dir: &Path) -> Option<NodeId> {
+    let file = state_dir.join(FORMER_NODE);
+    if let Some(node) = node(state_dir) {
+        // A full disk must not prevent the uninstall.
+        let _ = common::disk::save(&file, FORMER_NODE, 1, node.to_string().as_bytes());
+        return Some(node);
+    }
+    let (_, id) = common::disk::load(&file, FORMER_NODE).ok()??;
+    str::from_utf8(&id).ok()?.parse().ok()
 }
 
 /// Also returns `true` if the files of the node are incomplete or cannot be read.
@@ -66,9 +82,7 @@ fn remove_unchanged_projects(state_dir: &Path) -> std::io::Result<()> {
 }
 
 /// Removes the tasks, the rules and the state of a stopped node. Returns what remains in the state folder: project files that
-/// tasks have changed, and files of users.
-///
-/// `node` is the ID from before `swarm leave`, which deletes the ID even if a slow engine still has containers of the node.
+/// tasks have changed, and files of users. `node` is the result of `keep_node_id`.
 pub async fn remove_state(
     state_dir: &Path,
     node: Option<NodeId>,

@@ -32,16 +32,17 @@ pub async fn run(force: bool) -> anyhow::Result<()> {
     let socket: DaemonSocket = layout::setting("SWARM_HOST")?.as_deref().unwrap_or(SYSTEM_SOCKET).parse()?;
     let engine = leftovers::engine(layout::setting("SWARM_ENGINE")?.as_deref())?;
     let client = ApiClient::new(socket);
-    let node = leftovers::node(&state_dir);
     ensure!(
         force || !install::upgrade::is_supervised(),
         "an upgrade of this node is in progress. Wait for its end, or use --force"
     );
-    if leftovers::is_member(&state_dir) {
-        if !force {
-            let released = release(&client, &state_dir, engine.as_deref()).await;
-            released.context("cannot remove Swarm without --force")?;
-        }
+    let is_member = leftovers::is_member(&state_dir);
+    if is_member && !force {
+        let released = release(&client, &state_dir, engine.as_deref()).await;
+        released.context("cannot remove Swarm without --force")?;
+    }
+    let node = leftovers::keep_node_id(&state_dir);
+    if is_member {
         match client.post_empty("/swarm/leave?force=1").await {
             Err(error) if !force => return Err(error.into()),
             Ok(()) | Err(_) => {} // the next steps also work without the daemon
