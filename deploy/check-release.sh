@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs all checks that take too long for CI. Needs root, QEMU, an idle computer, and about six hours.
+# Runs all checks that take too long for CI. Needs root, QEMU, an idle computer, and about seven hours.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=.ci/requirements.sh
@@ -37,6 +37,10 @@ export SWARM_DOWNLOAD_URL=http://localhost SWARM_MAINTAINER='Test <test@example.
 # shellcheck source=deploy/release/tools.sh
 source deploy/release/tools.sh
 check deploy/release/build.sh "$RELEASE" linux-amd64
+# A second build in other folders must give the same files.
+git clone --quiet . "$folder/clone"
+check env CARGO_HOME="$folder/cargo" CARGO_TARGET_DIR="$folder/target" "$folder/clone/deploy/release/build.sh" "$folder/second" linux-amd64
+check diff --recursive --brief "$RELEASE" "$folder/second"
 check tests/servers/lifecycle.sh
 check env MACHINES=tests/servers/machines.sh tests/servers/lifecycle.sh
 
