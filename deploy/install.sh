@@ -113,7 +113,7 @@ main() {
   mkdir -p "$folder"
   work=$(mktemp -d "$folder/.swarm-XXXXXX")
   trap 'rm -rf "$work"' EXIT
-  trap 'exit 130' INT TERM
+  trap 'exit 130' HUP INT TERM
   cd "$work"
   download_list
   download_program
