@@ -63,6 +63,26 @@ installation_needs_consent() {
   is_unchanged 1
 }
 
+# The command on the server outlives its client, and only opens the last port after the uninstall has begun.
+interrupted_installation_is_removed() {
+  on 1 'cat >/usr/local/bin/ufw && chmod +x /usr/local/bin/ufw' <<'END'
+#!/bin/sh
+if [ "$*" = 'allow 443/tcp' ]; then
+  touch /run/paused
+  until pgrep --full 'swarm-setup uninstall'; do sleep 0.2; done
+  sleep 5
+fi
+exec /usr/sbin/ufw "$@"
+END
+  machines outside setsid -f "$SWARM" init --yes "${servers[0]}"
+  wait_for_file 1 /run/paused
+  pkill -KILL --full "^$SWARM init"
+  prints 'incomplete installation' swarm uninstall "${servers[0]}"
+  on 1 rm /usr/local/bin/ufw
+  is_unchanged 1
+  refuses 'is not installed' swarm uninstall "${servers[0]}"
+}
+
 first_server() {
   swarm init --yes "${servers[0]}"
   cp -r config config-of-one-server
@@ -251,7 +271,8 @@ clean_up() {
   rm -rf "$folder"
 }
 
-[ $# -gt 0 ] || set -- installation_needs_consent first_server closed_port_changes_nothing https commands_can_be_repeated \
+[ $# -gt 0 ] || set -- installation_needs_consent interrupted_installation_is_removed \
+  first_server closed_port_changes_nothing https commands_can_be_repeated \
   commands_work_without_the_first_server invalid_releases_are_refused crashing_program program_that_never_joins \
   upgrade_under_load undo_under_load power_failure_during_an_upgrade upgrade_with_autolock \
   uninstall_leaves_only_volumes script_installs_and_joins ${RELEASE:+package_works_with_dpkg_alone}

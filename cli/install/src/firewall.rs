@@ -61,9 +61,7 @@ pub fn close() -> anyhow::Result<()> {
             run(&["firewall-offline-cmd", "--remove-port", port])?;
         }
     }
-    system::remove(&record())?;
-    let _ = std::fs::remove_dir(RECORDS); // stays if Swarm is installed
-    Ok(())
+    system::remove(&record())
 }
 
 fn has_ufw_rule(status: &str, port: &str) -> bool {

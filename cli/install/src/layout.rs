@@ -108,7 +108,7 @@ pub fn stop() -> anyhow::Result<()> {
 
 /// Removes the installation. The node must have left its cluster, and its daemon must have stopped.
 pub fn remove(method: InstallMethod) -> anyhow::Result<()> {
-    crate::firewall::close()?;
+    remove_preparation()?;
     if User::from_name(TRAFFIC_USER)?.is_some() {
         run(&["userdel", TRAFFIC_USER])?;
     }
@@ -117,7 +117,7 @@ pub fn remove(method: InstallMethod) -> anyhow::Result<()> {
             run(&["groupdel", group])?;
         }
     }
-    for path in [SETTINGS, SETUP_PROGRAM, "/run/swarm"] {
+    for path in [SETTINGS, "/run/swarm"] {
         system::remove(Path::new(path))?;
     }
     let _ = fs::remove_dir("/etc/swarm"); // stays if it contains files of the user
@@ -128,6 +128,12 @@ pub fn remove(method: InstallMethod) -> anyhow::Result<()> {
     }?;
     system::remove(Path::new(RECORDS))?;
     run(&["systemctl", "daemon-reload"]).map(drop)
+}
+
+/// Removes what exists before `install` has run: the rules of the firewall, and the temporary copy of the program.
+pub fn remove_preparation() -> anyhow::Result<()> {
+    crate::firewall::close()?;
+    system::remove(Path::new(SETUP_PROGRAM))
 }
 
 /// Returns a setting of the installed daemon, such as `SWARM_STATE_DIR`.

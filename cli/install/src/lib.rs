@@ -14,6 +14,7 @@ pub mod facts;
 mod files;
 pub mod firewall;
 pub mod layout;
+pub mod lock;
 pub mod packages;
 pub mod ports;
 pub mod release;

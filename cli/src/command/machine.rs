@@ -11,6 +11,7 @@ use std::os::unix::net::UnixStream;
 use anyhow::{Context, bail, ensure};
 use common::paths::DaemonSocket;
 use install::checks::MachineReport;
+use install::lock::InstallationLock;
 use install::{facts, firewall, layout, packages, ports};
 use serde_json::Value;
 
@@ -58,6 +59,15 @@ pub enum Command {
 }
 
 pub fn run(command: Command) -> anyhow::Result<()> {
+    let _lock = match command {
+        Command::Install { .. } | Command::Check { .. } | Command::OpenPorts | Command::ClosePorts => {
+            InstallationLock::acquire()
+        }
+        // The supervisor runs `Install`, which takes the lock.
+        Command::Respond { .. } | Command::Probe { .. } | Command::DialStdio | Command::SuperviseUpgrade => {
+            None
+        }
+    };
     match command {
         Command::Install { prepare, no_restart } => install(prepare, no_restart),
         Command::Check { manager, advertise_addr } => {

@@ -1,4 +1,4 @@
-//! Prepares machines over SSH, for `swarm init ssh://…` and `swarm node add`.
+//! Prepares machines over SSH, for `swarm init ssh://…` and `swarm node add`, and removes Swarm from them.
 //!
 //! A temporary copy of the program examines each machine (`swarm machine`). Nothing is installed until all machines have
 //! passed. The client stores no progress: each step can be repeated, so the same command continues after an interruption.
@@ -17,12 +17,13 @@ use anyhow::{Context, ensure};
 use futures_util::future::join_all;
 use install::Version;
 use install::checks::MachineReport;
-use install::layout::SETUP_PROGRAM;
+use install::layout::{RECORDS, SETUP_PROGRAM};
 use model::engine_api::node::Node;
 
 use crate::context::ssh::{SshAddress, quote};
 use crate::exit::{CommandFailure, join_errors};
 use crate::output::note;
+use crate::output::progress::ProgressMessage;
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 use crate::prompt;
 use server::Server;
@@ -70,10 +71,33 @@ pub async fn prepare(
         machines.push(CheckedServer { server, report: MachineReport::default() });
     }
     let result = check_and_install(&mut machines, goal, has_consent, progress).await;
+    remove_copies(&machines).await;
+    result.map(|()| machines)
+}
+
+/// Runs `swarm uninstall` on a machine, and returns its output. Uses a temporary copy if the installation is incomplete.
+pub async fn uninstall(address: &SshAddress, force: bool) -> anyhow::Result<String> {
+    let machines =
+        [CheckedServer { server: Server::log_in(address).await?, report: MachineReport::default() }];
+    let server = &machines[0].server;
+    if server.installed_program.is_none() {
+        let remains =
+            server.run(&format!("ls -d {RECORDS} {SETUP_PROGRAM} 2>/dev/null || true"), &[]).await?;
+        ensure!(!remains.is_empty(), "Swarm is not installed on {address}");
+        program::copy(&machines, &install::version(), &SetupProgress::new()).await?;
+    }
+    let _progress = ProgressMessage::begin("removing Swarm");
+    let output = server.swarm(if force { "uninstall --force" } else { "uninstall" }).await;
+    if output.is_err() {
+        remove_copies(&machines).await;
+    }
+    output.with_context(|| address.to_string())
+}
+
+async fn remove_copies(machines: &[CheckedServer]) {
     // If this fails, the next attempt or `swarm uninstall` removes the copy.
     let script = format!("rm -f {SETUP_PROGRAM}");
     join_all(machines.iter().map(|machine| machine.server.run(&script, &[]))).await;
-    result.map(|()| machines)
 }
 
 async fn check_and_install(

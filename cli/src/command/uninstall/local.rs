@@ -9,6 +9,7 @@ use anyhow::{Context, bail, ensure};
 use common::paths::{self, DaemonSocket};
 use daemon::leftovers;
 use install::layout::{self, InstallMethod};
+use install::lock::InstallationLock;
 use model::engine_api::node::Node;
 use serde_json::Value;
 
@@ -25,10 +26,9 @@ pub async fn run(force: bool) -> anyhow::Result<()> {
         nix::unistd::geteuid().is_root(),
         "only root can remove Swarm from this machine. For another machine, use `swarm uninstall ssh://USER@HOST`"
     );
-    let method = InstallMethod::of_this_machine().context(
-        "this machine has no installed node. For another machine, use `swarm uninstall ssh://USER@HOST`",
-    )?;
+    let _lock = InstallationLock::acquire();
     let state_dir = layout::setting("SWARM_STATE_DIR")?.map_or_else(paths::default_state_dir, PathBuf::from);
+    let Some(method) = InstallMethod::of_this_machine() else { return undo_preparation(&state_dir) };
     let socket: DaemonSocket = layout::setting("SWARM_HOST")?.as_deref().unwrap_or(SYSTEM_SOCKET).parse()?;
     let engine = leftovers::engine(layout::setting("SWARM_ENGINE")?.as_deref())?;
     let client = ApiClient::new(socket);
@@ -71,6 +71,20 @@ pub async fn run(force: bool) -> anyhow::Result<()> {
         ))?;
     }
     Ok(())
+}
+
+/// Cleans up after an installation over SSH that has ended before it installed the first file.
+fn undo_preparation(state_dir: &Path) -> anyhow::Result<()> {
+    ensure!(
+        Path::new(layout::SETUP_PROGRAM).exists(),
+        "this machine has no installed node. For another machine, use `swarm uninstall ssh://USER@HOST`"
+    );
+    ensure!(
+        !leftovers::is_member(state_dir),
+        "Swarm is not installed, but the machine still belongs to a cluster. Install Swarm again, and repeat this command"
+    );
+    layout::remove_preparation()?;
+    Ok(print_line("Removed an incomplete installation of Swarm.")?)
 }
 
 /// Returns an error if the cluster needs this node. Otherwise, gives up the role of a manager.

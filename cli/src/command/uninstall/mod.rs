@@ -3,14 +3,11 @@
 #[cfg(target_os = "linux")]
 mod local;
 
-use anyhow::Context;
-
 use crate::context::DaemonSelection;
 use crate::context::ssh::SshAddress;
 use crate::exit::CommandFailure;
 use crate::output::print_text;
-use crate::output::progress::ProgressMessage;
-use crate::setup::server::Server;
+use crate::setup;
 
 /// Remove Swarm from a machine
 ///
@@ -43,10 +40,5 @@ pub async fn run(args: Args, selection: &DaemonSelection) -> anyhow::Result<()> 
         );
         return Err(CommandFailure::usage(text).into());
     };
-    let server = Server::log_in(&address).await?;
-    anyhow::ensure!(server.installed_program.is_some(), "Swarm is not installed on {address}");
-    let progress = ProgressMessage::begin("removing Swarm");
-    let output = server.swarm(if args.force { "uninstall --force" } else { "uninstall" }).await;
-    drop(progress);
-    Ok(print_text(&output.with_context(|| address.to_string())?)?)
+    Ok(print_text(&setup::uninstall(&address, args.force).await?)?)
 }
