@@ -5,7 +5,7 @@
 //! - `layout`: the program, its users and its systemd units. `files`: records which files were installed.
 //! - `firewall`, `packages`: change other parts of the machine, if the user agrees.
 //! - `upgrade`: replaces the program, and returns to the old one after a failure.
-//! - `system`: runs programs, and replaces files.
+//! - `system`: runs programs, and replaces files. `lock`: prevents that two commands overlap.
 //!
 //! Not here: SSH and the order of the nodes (`cli/src/setup`, `cli/src/command/upgrade`).
 
