@@ -8,21 +8,16 @@
 use std::collections::BTreeMap;
 use std::{fmt, io};
 
-use rmp_serde::decode::Error as MessagePackError;
+use serde::Serialize;
 use serde::de::value::StrDeserializer;
-use serde::de::{DeserializeOwned, DeserializeSeed, IgnoredAny};
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::element_count::ElementBudget;
+use super::tokens::TokenReader;
 use crate::foreign_text;
 
 /// First byte of each encoded value. New fields, variants and types do not change it.
 pub const FORMAT: u8 = 2;
 
-/// Maximum depth of nested values. The limit prevents a stack overflow while an unknown field is skipped.
-const DEPTH_MAX: usize = 48;
-/// Maximum number of list elements, map entries and fields in one value. It limits the memory of the decoded value.
-const ELEMENTS_MAX: usize = 2 << 20;
 /// Size of a new buffer. Most values fit, so that the buffer need not move.
 const USUAL_BYTES: usize = 1024;
 /// Maximum length of the description of invalid data. The description can quote names that a peer has chosen.
@@ -71,26 +66,11 @@ pub fn encoded_bytes<T: Serialize>(value: &T) -> usize {
 /// Decodes the output of `encode`. Ignores unknown fields, because the sender can have a newer version. An unknown
 /// variant of an enum is an error.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
-    let body = match bytes.split_first() {
-        None => return Err(DecodeError::Empty),
-        Some((&FORMAT, body)) => body,
-        Some((&found, _)) => return Err(DecodeError::Format { found }),
-    };
-    let new_decoder = || {
-        let mut decoder = rmp_serde::Deserializer::from_read_ref(body);
-        decoder.set_max_depth(DEPTH_MAX);
-        decoder
-    };
-    // Each element takes at least one byte, so only large values need to be counted.
-    if body.len() > ELEMENTS_MAX {
-        ElementBudget(ELEMENTS_MAX).deserialize(&mut new_decoder()).map_err(invalid_content)?;
-    }
-    let mut decoder = new_decoder();
-    let value = T::deserialize(&mut decoder).map_err(invalid_content)?;
-    // The decoder does not reveal its position. It is at the end if the first byte of another value is missing.
-    match bool::deserialize(&mut decoder) {
-        Err(MessagePackError::InvalidMarkerRead(_)) => Ok(value),
-        _ => Err(DecodeError::Trailing),
+    let mut reader = open(bytes)?;
+    match T::deserialize(&mut reader) {
+        Ok(value) if reader.is_at_end() => Ok(value),
+        Ok(_) => Err(DecodeError::Trailing),
+        Err(error) => Err(invalid_content(error)),
     }
 }
 
@@ -125,7 +105,15 @@ fn write<T: Serialize>(writer: &mut dyn io::Write, value: &T) {
     rmp_serde::encode::write_named(writer, value).expect("the project's types can be encoded in memory");
 }
 
-fn invalid_content(error: MessagePackError) -> DecodeError {
+fn open(bytes: &[u8]) -> Result<TokenReader<'_>, DecodeError> {
+    match bytes.split_first() {
+        None => Err(DecodeError::Empty),
+        Some((&FORMAT, body)) => Ok(TokenReader::new(body)),
+        Some((&found, _)) => Err(DecodeError::Format { found }),
+    }
+}
+
+fn invalid_content(error: serde::de::value::Error) -> DecodeError {
     DecodeError::Content(printable(&error.to_string()))
 }
 
@@ -172,7 +160,9 @@ impl serde::de::Error for VariantProbe {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::wire::tokens::ELEMENTS_MAX;
     use proptest::prelude::*;
+    use serde::Deserialize;
 
     type CodecSample = (u64, String, Vec<Option<u128>>, bool);
 
@@ -221,6 +211,21 @@ mod tests {
         }
 
         #[test]
+        fn numbers_of_every_width_are_decoded(number: i64, shift in 0..64, others: (f32, f64, i128, char, ())) {
+            let value = (number >> shift, number.unsigned_abs() >> shift, others);
+            prop_assert_eq!(decode(&encode(&value)).ok(), Some(value));
+        }
+
+        #[test]
+        fn damaged_data_has_the_same_meaning_as_for_the_library(value: CodecSample, at: prop::sample::Index, byte: u8) {
+            let mut bytes = encode(&(value, old_run()));
+            *at.get_mut(&mut bytes) = byte;
+            if let Ok(decoded) = decode::<(CodecSample, OldMessage)>(&bytes) {
+                prop_assert_eq!(rmp_serde::from_slice(&bytes[1..]).ok(), Some(decoded));
+            }
+        }
+
+        #[test]
         fn no_bytes_panic(bytes: Vec<u8>) {
             let _ = decode::<CodecSample>(&bytes);
             let _ = unknown_variant::<OldMessage>(&[&[FORMAT], &bytes[..]].concat());
@@ -264,6 +269,23 @@ mod tests {
             assert!(decode::<OldMessage>(&encode(&message)).is_err(), "{message:?}");
             assert_eq!(unknown_variant::<OldMessage>(&encode(&message)).as_deref(), name);
         }
+    }
+
+    #[test]
+    fn long_values_are_decoded() {
+        for length in [15, 16, 31, 32, 255, 256, 65_535, 65_536] {
+            let map: BTreeMap<_, _> = (0..length).map(|key| (key, NewMessage::Move(1))).collect();
+            let value =
+                ("x".repeat(length), serde_bytes::ByteBuf::from(vec![1; length]), vec![[(); 0]; length], map);
+            assert!(decode(&encode(&value)).is_ok_and(|decoded| value == decoded), "{length}");
+        }
+    }
+
+    #[test]
+    fn elements_are_not_taken_from_a_neighbouring_value() {
+        // A list with two elements, of which the first contains the second.
+        assert!(decode::<((u8,), u8)>(&[FORMAT, 0x92, 0x92, 1, 2]).is_err());
+        assert!(decode::<NewMessage>(&[encode(&"Move"), vec![3]].concat()).is_err());
     }
 
     #[test]
