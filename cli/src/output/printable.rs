@@ -13,7 +13,8 @@ use serde_json::Value;
 pub fn parse<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<T> {
     let mut value = serde_json::from_slice(json)?;
     escape_all(&mut value);
-    serde_json::from_value(value)
+    // `from_value` would compile a second decoder for each type.
+    serde_json::from_slice(&serde_json::to_vec(&value)?)
 }
 
 /// Replaces control characters in all texts of a JSON value, including the names of members.

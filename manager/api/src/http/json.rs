@@ -6,6 +6,7 @@
 //!
 //! If a member occurs more than once, the last one is used. Structs are parsed from JSON objects, never from arrays.
 
+use std::borrow::Cow;
 use std::fmt::{self, Display};
 
 use model::engine_api::access::ClientCertRequest;
@@ -114,7 +115,27 @@ impl From<serde_json::Error> for JsonBodyError {
 /// An unparsed JSON value. It is parsed when a type is deserialized from it.
 struct Json<'de>(&'de RawValue);
 
+// These functions are not generic, so that they are not compiled again for each type.
 impl<'de> Json<'de> {
+    fn fields(self, fields: &[&'static str]) -> Result<JsonMembers<'de>, JsonBodyError> {
+        let mut members: Vec<(Cow<str>, &RawValue)> = Vec::with_capacity(fields.len());
+        self.each_member(|name, value| {
+            let exact = fields.iter().find(|field| **field == name);
+            let in_any_case = || fields.iter().find(|field| field.eq_ignore_ascii_case(&name));
+            if let Some(field) = exact.or_else(in_any_case) {
+                members.retain(|(earlier, _)| earlier != field);
+                members.push((Cow::Borrowed(field), value));
+            }
+        })?;
+        Ok(JsonMembers { rest: members.into_iter(), value: None })
+    }
+
+    fn members(self) -> Result<JsonMembers<'de>, JsonBodyError> {
+        let mut members = Vec::new();
+        self.each_member(|name, value| members.push((name.into(), value)))?;
+        Ok(JsonMembers { rest: members.into_iter(), value: None })
+    }
+
     fn each_member(self, each: impl FnMut(String, &'de RawValue)) -> Result<(), JsonBodyError> {
         let mut parser = serde_json::Deserializer::from_str(self.0.get());
         Ok(parser.deserialize_map(EachMember(each))?)
@@ -130,22 +151,11 @@ impl<'de> Deserializer<'de> for Json<'de> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, JsonBodyError> {
-        let mut values = vec![None; fields.len()];
-        self.each_member(|name, value| {
-            let exact = fields.iter().position(|field| *field == name);
-            let in_any_case = || fields.iter().position(|field| field.eq_ignore_ascii_case(&name));
-            if let Some(field) = exact.or_else(in_any_case) {
-                values[field] = Some(value);
-            }
-        })?;
-        let members = fields.iter().zip(values).filter_map(|(field, value)| Some((field, value?)));
-        visitor.visit_map(JsonMembers { rest: members, value: None })
+        visitor.visit_map(self.fields(fields)?)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, JsonBodyError> {
-        let mut members = Vec::new();
-        self.each_member(|name, value| members.push((name, value)))?;
-        visitor.visit_map(JsonMembers { rest: members.into_iter(), value: None })
+        visitor.visit_map(self.members()?)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, JsonBodyError> {
@@ -203,13 +213,13 @@ impl<'de, F: FnMut(String, &'de RawValue)> Visitor<'de> for EachMember<F> {
 
 /// Passes the members of a JSON object to serde. For a struct, each name is spelled as serde expects it, regardless of
 /// its case in the JSON document.
-struct JsonMembers<'de, N, I> {
-    rest: I,
+struct JsonMembers<'de> {
+    rest: std::vec::IntoIter<(Cow<'static, str>, &'de RawValue)>,
     /// Member whose name serde has read, and whose value it reads next.
-    value: Option<(N, &'de RawValue)>,
+    value: Option<(Cow<'static, str>, &'de RawValue)>,
 }
 
-impl<'de, N: AsRef<str>, I: Iterator<Item = (N, &'de RawValue)>> MapAccess<'de> for JsonMembers<'de, N, I> {
+impl<'de> MapAccess<'de> for JsonMembers<'de> {
     type Error = JsonBodyError;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, JsonBodyError> {
