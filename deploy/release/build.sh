@@ -30,7 +30,7 @@ compile() (
     target=${TARGETS[$platform]:?unknown platform}
     targets+=("--target=${target/%-gnu/-gnu.$GLIBC}")
   done
-  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --package swarm "${targets[@]}"
+  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --no-default-features --package swarm "${targets[@]}"
 )
 
 # The program for this machine generates the manual pages of all platforms.

@@ -400,7 +400,6 @@ enum AskError {
 }
 
 /// Decodes a request or response between managers, for `manager/fuzz`.
-#[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
     use model::wire::codec::{decode, encode};
 
@@ -414,7 +413,6 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-#[cfg(any(test, feature = "testing"))]
 pub fn fuzz_seed(proposal: Proposal) -> Vec<u8> {
     [vec![0xff], model::wire::codec::encode(&ManagerRequest::Propose(proposal))].concat()
 }

@@ -23,14 +23,14 @@ fn build() -> PathBuf {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.toml");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // All cargo commands select the same features, so this build reuses everything that `cargo test` has compiled.
-    cargo.args(["build", "--quiet", "--package", "swarm", "--bin", "swarm", "--features", "daemon/testing"]);
+    cargo.args(["build", "--quiet", "--package", "swarm", "--bin", "swarm"]);
     cargo.arg("--manifest-path").arg(manifest);
     if let Some(target) = profile_folder.parent() {
         cargo.arg("--target-dir").arg(target);
     }
     match profile_folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => {}
-        Some(profile) => drop(cargo.args(["--profile", profile])),
+        Some(profile) => drop(cargo.args(["--profile", profile, "--features", "daemon/fake-runtime"])),
     }
     // Remove the variables that cargo sets for tests. Build scripts would treat them as a change and run again.
     for (name, _) in std::env::vars_os() {

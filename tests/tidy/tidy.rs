@@ -6,6 +6,7 @@
 mod cycles;
 mod dependencies;
 mod errors;
+mod features;
 mod labels;
 mod programs;
 mod proposals;

@@ -134,7 +134,6 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the daemon without changing the settings of this process, so that a simulation can run several of them.
-#[cfg(feature = "testing")]
 pub fn simulate(
     args: Args,
     clock: Arc<dyn Clock>,

@@ -84,9 +84,9 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                 attached.group = Arc::new(move |task| groups.group(task));
                 runtime
             }
-            #[cfg(feature = "testing")]
-            RuntimeKind::Fake => Arc::new(worker::runtime::fake::FakeRuntime::new(setup.clock.clone())),
-            #[cfg(not(feature = "testing"))]
+            RuntimeKind::Fake if cfg!(any(test, debug_assertions, feature = "fake-runtime")) => {
+                Arc::new(worker::runtime::fake::FakeRuntime::new(setup.clock.clone()))
+            }
             RuntimeKind::Fake => anyhow::bail!("only builds for tests contain the runtime fake"),
             RuntimeKind::Attachment => {
                 anyhow::bail!("invalid --runtime=attachment: use --runtime=container, which includes it")

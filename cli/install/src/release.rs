@@ -48,7 +48,8 @@ pub fn file_name(version: &Version, suffix: &str) -> String {
 
 impl ReleaseList {
     pub fn verify(list: &str, signature: &str) -> Result<Self, ReleaseError> {
-        let of_test = std::env::var("SWARM_TEST_PUBLIC_KEYS").ok().filter(|_| cfg!(feature = "testing"));
+        let of_test =
+            if cfg!(debug_assertions) { std::env::var("SWARM_TEST_PUBLIC_KEYS").ok() } else { None };
         let keys = of_test.as_deref().or(option_env!("SWARM_PUBLIC_KEYS"));
         Self::verify_with(keys.ok_or(ReleaseError::NotConfigured)?, list, signature)
     }

@@ -15,7 +15,6 @@ pub mod error_chain;
 pub mod foreign_text;
 pub mod identity;
 pub mod limits;
-#[cfg(any(test, feature = "testing"))]
 pub mod manual_clock;
 pub mod member_state;
 mod message_error;

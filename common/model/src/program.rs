@@ -13,7 +13,7 @@ pub fn simulate_next_version() {
 }
 
 pub fn simulates_next_version() -> bool {
-    cfg!(feature = "testing") && SIMULATES_NEXT_VERSION.load(Ordering::Relaxed)
+    cfg!(debug_assertions) && SIMULATES_NEXT_VERSION.load(Ordering::Relaxed)
 }
 
 pub fn level_max() -> FeatureLevel {

@@ -14,7 +14,6 @@ pub mod domain_tls;
 pub mod external_ca;
 pub mod identity_file;
 mod kind;
-#[cfg(any(test, feature = "testing"))]
 pub mod memory;
 pub mod mux;
 pub mod outside_http;

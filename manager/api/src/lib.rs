@@ -34,7 +34,6 @@ mod container_id;
 mod context;
 mod engine;
 mod events;
-#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod host;
 mod http;

@@ -21,7 +21,6 @@ mod compact;
 mod failure;
 mod folder;
 mod force;
-#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod handle;
 mod instance;

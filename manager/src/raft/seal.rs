@@ -54,7 +54,6 @@ pub enum DecryptError {
 }
 
 impl RecordCipher {
-    #[cfg(any(test, feature = "testing"))]
     pub fn new(key: &[u8; KEY_BYTES]) -> Self {
         Self::with(Keys { current: usable(key), version: 0, previous: None })
     }

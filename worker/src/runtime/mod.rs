@@ -11,7 +11,6 @@
 
 pub(crate) mod dns_config;
 pub mod docker;
-#[cfg(any(test, feature = "testing"))]
 pub mod fake;
 pub mod files;
 pub(crate) mod first_checks;

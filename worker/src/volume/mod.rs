@@ -9,7 +9,6 @@
 mod backup;
 mod backup_folder;
 mod exchange;
-#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod inspect;
 mod receive;

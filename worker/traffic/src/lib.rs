@@ -61,7 +61,6 @@ mod splice;
 pub mod stats;
 pub mod table;
 pub mod task_port;
-#[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod udp;
 pub mod udp_path;

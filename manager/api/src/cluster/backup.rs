@@ -317,7 +317,6 @@ impl Read for BackupBodyReader {
     }
 }
 
-#[cfg(any(test, feature = "testing"))]
 pub(crate) mod fuzzing {
     use model::random::SeededRandom;
 

@@ -135,7 +135,6 @@ fn settings(tables: &Tables) -> HttpSettings {
 }
 
 /// Entry point for the fuzz program: each line is a label of a service.
-#[cfg(any(test, feature = "testing"))]
 pub fn fuzz(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     let labels = text.lines().filter_map(|line| line.split_once('='));
@@ -148,7 +147,6 @@ pub fn fuzz(bytes: &[u8]) {
     let _ = model::identity::domain::DomainCertificate::from_pem(&text);
 }
 
-#[cfg(any(test, feature = "testing"))]
 pub fn fuzz_seeds() -> Vec<Vec<u8>> {
     let own =
         "swarm.http.host=a.example\nswarm.http.path.81=/a\nswarm.http.allow=::1\nswarm.http.max-body=1m";

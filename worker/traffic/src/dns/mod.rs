@@ -13,7 +13,6 @@
 //! Not here: the meaning of service names (`names`).
 
 mod forward;
-#[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 pub mod message;
 mod resolv;
