@@ -16,7 +16,7 @@ source deploy/release/tools.sh
 
 declare -A TARGETS=([linux-amd64]=x86_64-unknown-linux-gnu [linux-arm64]=aarch64-unknown-linux-gnu [macos-arm64]=aarch64-apple-darwin)
 GLIBC=2.28
-program() { echo "$CARGO_TARGET_DIR/${TARGETS[$1]}/release/swarm"; }
+program() { echo "$CARGO_TARGET_DIR/${TARGETS[$1]}/dist/swarm"; }
 
 compile() (
   # The programs must not depend on the folders or the time of the build.
@@ -30,7 +30,8 @@ compile() (
     target=${TARGETS[$platform]:?unknown platform}
     targets+=("--target=${target/%-gnu/-gnu.$GLIBC}")
   done
-  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --release --no-default-features --package swarm "${targets[@]}"
+  SWARM_COMMIT=$(git rev-parse --short=12 HEAD) cargo zigbuild --locked --profile dist --no-default-features \
+    --package swarm "${targets[@]}"
 )
 
 # The program for this machine generates the manual pages of all platforms.

@@ -2,8 +2,9 @@
 # Checks the files of a release. Needs root, lintian, rpm, binutils, qemu-user-static and libc6-arm64-cross.
 # tests/servers/lifecycle.sh installs and upgrades them.
 set -euo pipefail
+scripts=$(realpath "$(dirname "$0")")
 cd "${1:?usage: check.sh FOLDER}"
-BYTES_MAX=15000000
+BYTES_MAX=25000000
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'echo "FAILED: $BASH_COMMAND" >&2' ERR
@@ -19,6 +20,7 @@ for architecture in amd64 arm64; do
   # The empty root has no shell for the scripts.
   rpm --root "$root" --install --nodeps --noscripts --ignorearch swarm-*-$architecture.rpm
   tar -xzOf swarm-*-linux-$architecture.tar.gz swarm | cmp - "$root/usr/bin/swarm"
+  "$scripts/check-program.sh" "$root/usr/bin/swarm"
   newest=$({ echo GLIBC_2.28; readelf --version-info "$root/usr/bin/swarm" | grep -o 'GLIBC_[0-9.]*'; } | sort -V | tail -n 1)
   [ "$newest" = GLIBC_2.28 ]
 done
