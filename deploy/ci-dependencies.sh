@@ -18,6 +18,9 @@
 # prometheus contains promtool, which checks metrics and alerts
 # gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
 # seaweedfs  S3 server for backups of volumes (the program weed); only installed if micromamba is available
+# traefik    reverse proxy that tests deploy; only installed if micromamba is available
+# docker-compose  starts the project that `swarm stack import` takes over
+# cargo-nextest   runs the tests of several programs at the same time (tests/run.sh)
 # cargo-deny licences, bans and sources of the dependencies
 # docker.io  the docker command and the Docker Engine, which this script starts if necessary
 # openssl    creates a certificate for the commands of the guide
@@ -27,10 +30,12 @@ set -euo pipefail
 # Oldest and newest version that were tested with deny.toml.
 cargo_deny_version_min=0.19.0
 cargo_deny_version=0.20.2
+cargo_nextest_version=0.9.132
 
 missing=()
 need() { command -v "$1" >/dev/null 2>&1 || missing+=("$2"); }
 need dockerd docker.io
+docker compose version >/dev/null 2>&1 || need docker-compose docker-compose
 need openssl openssl
 need ip iproute2
 need faketime faketime
@@ -79,24 +84,23 @@ if ! docker info >/dev/null 2>&1; then
   timeout 120 sh -c 'until docker info >/dev/null 2>&1; do sleep 1; done' || docker info
 fi
 
-if ! command -v weed >/dev/null 2>&1 && command -v micromamba >/dev/null 2>&1; then
-  cargo_home=${CARGO_HOME:-$HOME/.cargo}
-  # The version is exact, because the options of the server change often.
-  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/seaweedfs" --channel conda-forge "seaweedfs=4.18"; then
+# from_conda PROGRAM PACKAGE: installs a missing program from conda-forge, if micromamba is available.
+from_conda() {
+  if command -v "$1" >/dev/null 2>&1 || ! command -v micromamba >/dev/null 2>&1; then return; fi
+  local cargo_home=${CARGO_HOME:-$HOME/.cargo}
+  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/$1" --channel conda-forge "$2"; then
     mkdir -p "$cargo_home/bin"
-    ln -sf "$cargo_home/seaweedfs/bin/weed" "$cargo_home/bin/"
+    ln -sf "$cargo_home/$1/bin/$1" "$cargo_home/bin/"
   fi
-fi
+}
+# These versions are exact, because the options of the servers change often.
+from_conda weed seaweedfs=4.18
+from_conda traefik traefik=3.7.1
+# These save minutes. If they are not available, the next steps build them.
+from_conda cargo-deny "cargo-deny>=$cargo_deny_version_min,<=$cargo_deny_version"
+from_conda cargo-nextest "cargo-nextest=$cargo_nextest_version"
 
-# A prebuilt cargo-deny from conda-forge saves minutes. If it is not available, the next step builds the program.
-if ! command -v cargo-deny >/dev/null 2>&1 && command -v micromamba >/dev/null 2>&1; then
-  cargo_home=${CARGO_HOME:-$HOME/.cargo}
-  if timeout 300 micromamba create --quiet --yes --prefix "$cargo_home/cargo-deny" --channel conda-forge \
-    "cargo-deny>=$cargo_deny_version_min,<=$cargo_deny_version"; then
-    mkdir -p "$cargo_home/bin"
-    ln -sf "$cargo_home/cargo-deny/bin/cargo-deny" "$cargo_home/bin/"
-  fi
-fi
+command -v cargo-nextest >/dev/null 2>&1 || cargo install --quiet --locked --debug "cargo-nextest@$cargo_nextest_version"
 
 if ! command -v cargo-deny >/dev/null 2>&1; then
   echo "building cargo-deny $cargo_deny_version (a few minutes, once)"
@@ -106,6 +110,6 @@ if ! command -v cargo-deny >/dev/null 2>&1; then
 fi
 
 for tool in ip ps mount faketime gcc g++ git cargo-deny busybox chromium docker dockerd docker-registry nginx wrk \
-  psql redis-server etcd promtool weed; do
+  psql redis-server etcd promtool weed traefik; do
   printf '%-11s %s\n' "$tool" "$(command -v "$tool" || echo 'absent')"
 done

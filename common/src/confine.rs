@@ -141,6 +141,7 @@ mod tests {
 
     /// Both mechanisms only affect the calling thread, so a thread can stand for the process.
     #[test]
+    #[ignore = "needs Landlock"]
     fn a_confined_process_can_only_do_its_work() {
         #[rustfmt::skip]
         let cases = [ //               read, read outside, write, delete, delete outside, program, thread, TCP, Unix socket
@@ -170,10 +171,9 @@ mod tests {
                 ];
                 (gaps, results)
             });
-            match attempts.join().unwrap() {
-                (gaps, results) if gaps.is_empty() => assert_eq!(results, expected, "{confinement:?}"),
-                (gaps, _) => crate::skip::skipped("child processes", "confinement", &gaps.join(", ")),
-            }
+            let (gaps, results) = attempts.join().unwrap();
+            assert!(gaps.is_empty(), "this kernel cannot confine processes: {gaps:?}");
+            assert_eq!(results, expected, "{confinement:?}");
         }
     }
 }

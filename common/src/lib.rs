@@ -8,7 +8,6 @@
 //! - `permits`, `handshakes`, `open_files`: enforce limits. `confine`: restricts a child process.
 //! - `keyed_locks`: one lock per key, such as a task or a port.
 //! - `clock`, `platform`: this machine. `shutdown`: background tasks. `traces`: marks spans for a collector.
-//! - `skip`: reports a test that this machine cannot run.
 //!
 //! Not here: objects and messages (the crate `model`), and connections between nodes (the crate `transport`).
 
@@ -32,6 +31,5 @@ pub mod platform;
 pub mod process_tasks;
 pub mod session_frame;
 pub mod shutdown;
-pub mod skip;
 pub mod tar;
 pub mod traces;

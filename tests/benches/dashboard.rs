@@ -33,7 +33,7 @@ const RECORD: &str = "{
 }";
 
 pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTable> {
-    let Some(mut browser) = Browser::start("dashboard").await else { return Ok(MeasurementTable::default()) };
+    let mut browser = Browser::start().await;
     let mut rows = Vec::new();
     for (nodes, tasks_per_node) in SIZES {
         let cluster = SampleCluster { nodes, tasks_per_node, ..SampleCluster::default() };

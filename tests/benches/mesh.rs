@@ -70,11 +70,9 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
     let mut ways =
         vec![way("direct", task), way("through its own node", door(1)), way("through another node", door(0))];
     let container = ServerContainer::start()?;
-    if let Some(container) = &container {
-        ways.push(way("container, direct", container.direct));
-        ways.push(way("Docker's proxy", container.proxy));
-        ways.push(way("Docker's iptables", container.rules));
-    }
+    ways.push(way("container, direct", container.direct));
+    ways.push(way("Docker's proxy", container.proxy));
+    ways.push(way("Docker's iptables", container.rules));
     for way in &ways {
         let reaches = async || page(way.addr).await.map_err(|error| format!("{}: {error:#}", way.name));
         cluster.wait_until("the server responds", SOON, reaches).await?;
@@ -114,12 +112,9 @@ struct ServerContainer {
 }
 
 impl ServerContainer {
-    /// Starts the container. If this machine has no Docker Engine, reports the measurement as skipped and returns
-    /// `None`.
-    fn start() -> anyhow::Result<Option<Self>> {
-        if !TestRuntime::Docker.is_available("measure mesh") {
-            return Ok(None);
-        }
+    /// Starts the container.
+    fn start() -> anyhow::Result<Self> {
+        TestRuntime::Docker.prepare();
         let (label, port) = (format!("{TEST_LABEL}={}", run::label()), TARGET.to_string());
         // Mount the host's files, so that the program finds the libraries with which it was built.
         let id = docker(&[
@@ -148,14 +143,14 @@ impl ServerContainer {
             .and_then(|line| line.rsplit(':').next())
             .context("the engine returned no port")?;
         let published = published.parse()?;
-        Ok(Some(Self {
+        Ok(Self {
             id,
             direct: SocketAddr::new(own, TARGET),
             // The engine's iptables rules do not apply to loopback addresses, so Docker's proxy forwards these
             // connections.
             proxy: SocketAddr::from(([127, 0, 0, 1], published)),
             rules: SocketAddr::new(gateway, published),
-        }))
+        })
     }
 }
 

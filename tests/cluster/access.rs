@@ -552,48 +552,44 @@ async fn cli_connects_over_tcp_with_flags_environment_and_contexts() {
     );
 
     // `swarm` can use the contexts of the `docker` command, and `docker` can use its contexts to connect to a manager.
-    if let Some(command) = DockerCommand::at(
-        &cluster.nodes[0].socket(),
-        "cli_connects_over_tcp_with_flags_environment_and_contexts",
-    ) {
-        let in_docker = |arguments: &[&str]| {
-            let mut docker = tokio::process::Command::new("docker");
-            docker.args(arguments).current_dir(&folder).env("DOCKER_CONFIG", folder.join("docker"));
-            for name in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {
-                docker.env_remove(name);
-            }
-            async move {
-                let output = docker.stdin(Stdio::null()).output().await.unwrap();
-                (
-                    output.status.code(),
-                    String::from_utf8_lossy(&output.stdout).into_owned()
-                        + &String::from_utf8_lossy(&output.stderr),
-                )
-            }
-        };
-        let (code, text) = in_docker(&["context", "create", "theirs", "--docker", &docker]).await;
-        assert_eq!(code, Some(0), "{text}");
-        let listed = swarm(&folder, none, &["--context", "theirs", "node", "ls", "-q"]).await;
-        assert_eq!(listed.stdout.trim(), cluster.id(0), "{listed:?}");
-        let (code, text) = in_docker(&["--context", "theirs", "node", "ls", "-q"]).await;
-        assert_eq!((code, text.trim()), (Some(0), cluster.id(0)));
+    let command = DockerCommand::at(&cluster.nodes[0].socket());
+    let in_docker = |arguments: &[&str]| {
+        let mut docker = tokio::process::Command::new("docker");
+        docker.args(arguments).current_dir(&folder).env("DOCKER_CONFIG", folder.join("docker"));
+        for name in ["DOCKER_HOST", "DOCKER_CONTEXT", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH"] {
+            docker.env_remove(name);
+        }
+        async move {
+            let output = docker.stdin(Stdio::null()).output().await.unwrap();
+            (
+                output.status.code(),
+                String::from_utf8_lossy(&output.stdout).into_owned()
+                    + &String::from_utf8_lossy(&output.stderr),
+            )
+        }
+    };
+    let (code, text) = in_docker(&["context", "create", "theirs", "--docker", &docker]).await;
+    assert_eq!(code, Some(0), "{text}");
+    let listed = swarm(&folder, none, &["--context", "theirs", "node", "ls", "-q"]).await;
+    assert_eq!(listed.stdout.trim(), cluster.id(0), "{listed:?}");
+    let (code, text) = in_docker(&["--context", "theirs", "node", "ls", "-q"]).await;
+    assert_eq!((code, text.trim()), (Some(0), cluster.id(0)));
 
-        let folder_of = folder.join("alice");
-        let papers = |file: &str| folder_of.join(file).display().to_string();
-        let (ca, cert, key) = (papers("ca.pem"), papers("cert.pem"), papers("key.pem"));
-        let tls = ["--tlsverify", "--tlscacert", &ca, "--tlscert", &cert, "--tlskey", &key, "-H", &far];
-        let docker = |arguments: &[&str]| in_docker(&[&tls[..], arguments].concat());
-        let (code, text) = docker(&["node", "ls", "--format", "{{.ID}} {{.Status}}"]).await;
-        assert!(code == Some(0) && text.contains(&format!("{} Ready", cluster.id(0))), "{text}");
-        let (code, text) = docker(&["node", "update", "--label-add", "a=b", cluster.id(0)]).await;
-        assert_eq!(code, Some(0), "{text}");
-        let (code, text) = docker(&["swarm", "join-token", "worker"]).await;
-        // The command reads the token from the cluster's details, which contain no tokens for an operator.
-        assert!(code.is_some() && !text.contains("SWMTKN"), "{text}");
-        let (code, text) = docker(&["ps"]).await;
-        assert!(code == Some(1) && text.contains("needs the role admin"), "{text}");
-        drop(command);
-    }
+    let folder_of = folder.join("alice");
+    let papers = |file: &str| folder_of.join(file).display().to_string();
+    let (ca, cert, key) = (papers("ca.pem"), papers("cert.pem"), papers("key.pem"));
+    let tls = ["--tlsverify", "--tlscacert", &ca, "--tlscert", &cert, "--tlskey", &key, "-H", &far];
+    let docker = |arguments: &[&str]| in_docker(&[&tls[..], arguments].concat());
+    let (code, text) = docker(&["node", "ls", "--format", "{{.ID}} {{.Status}}"]).await;
+    assert!(code == Some(0) && text.contains(&format!("{} Ready", cluster.id(0))), "{text}");
+    let (code, text) = docker(&["node", "update", "--label-add", "a=b", cluster.id(0)]).await;
+    assert_eq!(code, Some(0), "{text}");
+    let (code, text) = docker(&["swarm", "join-token", "worker"]).await;
+    // The command reads the token from the cluster's details, which contain no tokens for an operator.
+    assert!(code.is_some() && !text.contains("SWMTKN"), "{text}");
+    let (code, text) = docker(&["ps"]).await;
+    assert!(code == Some(1) && text.contains("needs the role admin"), "{text}");
+    drop(command);
 
     let revoked = swarm(&folder, none, &["-H", &socket, "client-cert", "revoke", "alice"]).await;
     assert_eq!(revoked.code, Some(0), "{revoked:?}");

@@ -44,7 +44,7 @@ async fn join_with_an_invalid_token_is_rejected() {
     let cluster = manager_and_unjoined_node().await;
     let right = worker_token(&cluster).await;
     let manager = cluster.nodes[0].addr().to_string();
-    let mut other = cluster.start_second(options(1, 0)).await.unwrap();
+    let mut other = TestCluster::of_new_daemons(options(1, 0)).await.unwrap();
     other.init(0).await.unwrap();
     let foreign = worker_token(&other).await;
 

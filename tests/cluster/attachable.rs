@@ -41,8 +41,7 @@ async fn reaches(cluster: &TestCluster, docker: &DockerCommand, container: &str,
 
 #[tokio::test]
 async fn standalone_containers_use_attachable_networks_on_every_node() {
-    let test = "standalone_containers_use_attachable_networks_on_every_node";
-    let Some(machines) = TestMachines::start(2, test).await else { return };
+    let machines = TestMachines::start(2).await;
     let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
     let client = cluster.client(0);
     let docker = |index: usize| machines.engines[index].docker().with_socket(cluster.client(index).socket());

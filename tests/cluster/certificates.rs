@@ -178,9 +178,8 @@ async fn manager_that_missed_two_ca_rotations_returns_as_manager() {
 
 #[tokio::test]
 async fn docker_command_rotates_the_root_ca() {
-    let test = "docker_command_rotates_the_root_ca";
     let cluster = TestCluster::new(1, 2).await.unwrap();
-    let Some(docker) = DockerCommand::at(&cluster.nodes[0].socket(), test) else { return };
+    let docker = DockerCommand::at(&cluster.nodes[0].socket());
     let before = docker.run_successfully(&["swarm", "ca"]).await.unwrap();
     let refused = docker.run(&["swarm", "ca", "--cert-expiry", "2h"]).await.unwrap();
     assert!(refused.stderr.contains("flag requires the `--rotate` flag"), "{refused:?}");
@@ -247,7 +246,7 @@ fn interruptions_per_node(cluster: &TestCluster, stay: &[usize]) -> Vec<usize> {
 /// Uses certificates that are valid for 20 s. Renewals interrupt nothing. A node that was down until its certificate
 /// expired keeps its identity when it returns, and does not affect the other nodes.
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn renewal_and_expiry_of_certificates_interrupt_nothing() {
     let nodes = options(3, 2).into_iter().map(|node| {
         node.with_argument("--lab")
@@ -335,8 +334,7 @@ async fn renewal_and_expiry_of_certificates_interrupt_nothing() {
 /// Stops nodes until their certificates have expired. In Docker's Swarm mode, such a node has to leave and join again.
 #[tokio::test]
 async fn node_with_an_expired_certificate_returns_unless_it_was_removed() {
-    let test = "node_with_an_expired_certificate_returns_unless_it_was_removed";
-    let Some(clock) = wall_clock(test) else { return };
+    let clock = wall_clock();
     let nodes = options(1, 2).into_iter().map(|node| clock.apply_to(node)).collect();
     let mut cluster = TestCluster::with_options(1, nodes).await.unwrap();
     for index in 0..3 {

@@ -20,15 +20,14 @@ use harness::faketime::{WallClock, wall_clock};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::netns::{self, NetworkHosts};
+use harness::record;
 use harness::services::{TestRuntime, TestSpec};
-use harness::{disk, record};
 use model::random::SeededRandom;
 use model::time::Clock;
 use serde_json::json;
 
 use plan::{ChaosEvent, ChaosFault, below, plan};
 
-const TEST: &str = "cluster_recovers_from_random_faults";
 const MANAGERS: usize = 3;
 const NODES: usize = 5;
 /// Number of nodes with their own Docker Engine. These are the last nodes of the cluster.
@@ -52,7 +51,7 @@ async fn cluster_recovers_from_random_faults() {
     let (start, time) = (SystemClock.monotonic(), Duration::from_secs(60 * minutes.unwrap_or_default()));
     let mut stories = Vec::new();
     for seed in first.. {
-        let Some(told) = run_round(seed, if minutes.is_some() { LONG } else { SHORT }).await else { return };
+        let told = run_round(seed, if minutes.is_some() { LONG } else { SHORT }).await;
         stories.push(told);
         write_results(&stories);
         if SystemClock.monotonic().since(start) >= time {
@@ -90,20 +89,16 @@ fn write_results(stories: &[ChaosResult]) {
     record::write(folder.as_ref(), "chaos", "", &table).expect("the results can be written");
 }
 
-/// Runs a cluster with the faults of one seed. If this machine lacks a requirement, prints a message and returns
-/// `None`.
-async fn run_round(seed: u64, length: Duration) -> Option<ChaosResult> {
-    let mut hosts = netns::hosts(NODES, TEST)?;
-    if !disk::available(TEST) {
-        return None;
-    }
-    let clocks: Vec<WallClock> = (0..NODES).map(|_| wall_clock(TEST)).collect::<Option<_>>()?;
+/// Runs a cluster with the faults of one seed.
+async fn run_round(seed: u64, length: Duration) -> ChaosResult {
+    let mut hosts = netns::hosts(NODES);
+    let clocks: Vec<WallClock> = (0..NODES).map(|_| wall_clock()).collect();
     let nodes = hosts.options().into_iter().zip(&clocks);
     let mut nodes: Vec<_> =
         nodes.map(|(node, clock)| clock.apply_to(node.on_a_disk_of(DISK_BYTES))).collect();
     let (without_engine, with_engine) = nodes.split_at_mut(NODES - ENGINES);
     without_engine.iter_mut().for_each(|node| node.arguments.push("--engine=none".into()));
-    let mut engines = start_engines(with_engine, TEST).await?;
+    let mut engines = start_engines(with_engine).await;
     let mut cluster = TestCluster::with_options(MANAGERS, nodes).await.unwrap();
     let managers: Vec<PathBuf> = cluster.nodes[..MANAGERS].iter().map(|node| node.socket()).collect();
     let registers = (0..NODES).map(|index| cluster.id(index).to_owned()).collect();
@@ -172,12 +167,12 @@ async fn run_round(seed: u64, length: Duration) -> Option<ChaosResult> {
         let panicked = log.lines().find(|line| line.contains("panicked at"));
         assert_eq!(panicked, None, "seed {seed}: {}\n{}", node.name(), node.log_tail());
     }
-    Some(ChaosResult {
+    ChaosResult {
         events: events.len(),
         acknowledged: report.acknowledged.len(),
         longest_silence,
         until_converged: until_as_asked,
-    })
+    }
 }
 
 async fn apply_event(

@@ -31,9 +31,9 @@ struct TwoEngines {
 }
 
 impl TwoEngines {
-    async fn start(test: &str) -> Option<Self> {
+    async fn start() -> Self {
         let mut nodes = options(1, 1);
-        let engines = start_engines(&mut nodes, test).await?;
+        let engines = start_engines(&mut nodes).await;
         let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
         let service = TestRuntime::Docker
             .service("web", 2)
@@ -45,7 +45,7 @@ impl TwoEngines {
         let (on_manager, on_worker) = (task_of(cluster.id(0)), task_of(cluster.id(1)));
         let run = ["run", "-d", "--network", "none", "--name", "alone", IMAGE, "sleep", "100000"];
         engines[1].docker().run_successfully(&run).await.unwrap();
-        Some(Self { cluster, engines, on_manager, on_worker })
+        Self { cluster, engines, on_manager, on_worker }
     }
 
     /// Returns the `docker` command on the main socket of a node.
@@ -79,8 +79,7 @@ fn name(task: &TestTask) -> String {
 
 #[tokio::test]
 async fn cluster_socket_shows_the_containers_of_all_nodes() {
-    const TEST: &str = "cluster_socket_shows_the_containers_of_all_nodes";
-    let Some(nodes) = TwoEngines::start(TEST).await else { return };
+    let nodes = TwoEngines::start().await;
     let docker = nodes.docker_of_cluster(0);
     let run = async |arguments: &[&str]| docker.run_successfully(arguments).await.unwrap();
 
@@ -131,8 +130,7 @@ async fn cluster_socket_shows_the_containers_of_all_nodes() {
 
 #[tokio::test]
 async fn users_of_a_worker_have_the_access_that_an_admin_permits() {
-    const TEST: &str = "users_of_a_worker_have_the_access_that_an_admin_permits";
-    let Some(mut nodes) = TwoEngines::start(TEST).await else { return };
+    let mut nodes = TwoEngines::start().await;
     let docker = nodes.docker(1);
     let remote = name(&nodes.on_manager);
     let run = async |arguments: &[&str]| docker.run(arguments).await.unwrap();

@@ -47,8 +47,7 @@ fn issue(object: &str) -> String {
 
 #[tokio::test]
 async fn overview_shows_an_update_and_a_killed_node_and_works_with_the_keyboard() {
-    const TEST: &str = "overview_shows_an_update_and_a_killed_node_and_works_with_the_keyboard";
-    let Some(mut browser) = Browser::start(TEST).await else { return };
+    let mut browser = Browser::start().await;
     let mut cluster = TestCluster::with_options(1, nodes(&["manager1", "worker1", "worker2"])).await.unwrap();
     deploy_shop(&cluster, 3).await;
     let dashboard = DashboardProcess::start(&cluster.nodes[0].socket()).await.unwrap();
@@ -62,10 +61,9 @@ async fn overview_shows_an_update_and_a_killed_node_and_works_with_the_keyboard(
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn actions_and_lost_connections_work() {
-    let test = "actions_and_lost_connections_work";
-    let Some(mut browser) = Browser::start(test).await else { return };
+    let mut browser = Browser::start().await;
     let options = nodes(&["manager1", "worker1"]);
     let mut cluster = TestCluster::with_slow_failure_detection(1, options).await.unwrap();
     deploy_shop(&cluster, 2).await;

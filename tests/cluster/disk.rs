@@ -9,7 +9,7 @@ use std::time::Duration;
 use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::loads::{LoadOptions, WriteLoad};
-use harness::{disk, sample};
+use harness::sample;
 use model::time::Clock;
 
 /// Size of the disk of a node, which is sufficient for the Raft log of one test.
@@ -91,9 +91,6 @@ async fn wait_until_active(cluster: &TestCluster, index: usize, id: &str) {
 /// Fills the disk of the leader and then the disk of a follower, while clients write.
 #[tokio::test]
 async fn manager_with_a_full_disk_stops_until_there_is_space() {
-    if !disk::available("manager_with_a_full_disk_stops_until_there_is_space") {
-        return;
-    }
     let options = options(3, 0).into_iter().map(|options| options.on_a_disk_of(DISK_BYTES)).collect();
     let cluster = TestCluster::with_options(3, options).await.unwrap();
     let load = load(&cluster, 3, 11);
@@ -120,10 +117,6 @@ async fn manager_with_a_full_disk_stops_until_there_is_space() {
 
 #[tokio::test]
 async fn leader_with_a_hanging_disk_is_replaced() {
-    const TEST: &str = "leader_with_a_hanging_disk_is_replaced";
-    if !disk::available(TEST) {
-        return;
-    }
     let options = options(3, 0).into_iter().map(|options| options.on_a_disk_of(DISK_BYTES)).collect();
     let cluster = TestCluster::with_options(3, options).await.unwrap();
     let load = load(&cluster, 3, 13);
@@ -147,9 +140,6 @@ async fn leader_with_a_hanging_disk_is_replaced() {
 
 #[tokio::test]
 async fn only_manager_with_a_full_disk_acknowledges_no_write() {
-    if !disk::available("only_manager_with_a_full_disk_acknowledges_no_write") {
-        return;
-    }
     let options = options(1, 0).into_iter().map(|options| options.on_a_disk_of(DISK_BYTES)).collect();
     let cluster = TestCluster::with_options(1, options).await.unwrap();
     let load = load(&cluster, 1, 12);
@@ -180,9 +170,6 @@ async fn only_manager_with_a_full_disk_acknowledges_no_write() {
 /// Promotes a node whose disk is full. The node cannot replace its state files, so the old ones must remain intact.
 #[tokio::test]
 async fn promotion_on_a_full_disk_keeps_the_old_state_files() {
-    if !disk::available("promotion_on_a_full_disk_keeps_the_old_state_files") {
-        return;
-    }
     let mut options = options(1, 1);
     options[1].disk_bytes = Some(DISK_BYTES);
     let mut cluster = TestCluster::with_options(1, options).await.unwrap();

@@ -8,12 +8,7 @@ use harness::docker::{DockerCommand, sdk};
 #[tokio::test]
 async fn docker_command_initializes_joins_and_leaves_a_cluster() {
     let cluster = TestCluster::of_new_daemons(options(1, 2)).await.unwrap();
-    let Some(first) = DockerCommand::at(
-        &cluster.nodes[0].socket(),
-        "docker_command_initializes_joins_and_leaves_a_cluster",
-    ) else {
-        return;
-    };
+    let first = DockerCommand::at(&cluster.nodes[0].socket());
     let [second, third] = [1, 2].map(|index| first.with_socket(&cluster.nodes[index].socket()));
     let addr = |index: usize| cluster.nodes[index].addr().to_string();
 
@@ -68,9 +63,7 @@ async fn join(docker: &DockerCommand, token: &str, own: &str, remote: &str) -> S
 #[tokio::test]
 async fn docker_command_manages_nodes() {
     let cluster = TestCluster::new(2, 1).await.unwrap();
-    let Some(docker) = DockerCommand::at(&cluster.nodes[0].socket(), "docker_command_manages_nodes") else {
-        return;
-    };
+    let docker = DockerCommand::at(&cluster.nodes[0].socket());
     let worker = cluster.id(2);
 
     let table = docker.run_successfully(&["node", "ls"]).await.unwrap();
@@ -160,11 +153,7 @@ async fn docker_command_manages_nodes() {
 #[tokio::test]
 async fn docker_info_describes_the_node_and_the_cluster() {
     let cluster = TestCluster::new(1, 1).await.unwrap();
-    let Some(docker) =
-        DockerCommand::at(&cluster.nodes[0].socket(), "docker_info_describes_the_node_and_the_cluster")
-    else {
-        return;
-    };
+    let docker = DockerCommand::at(&cluster.nodes[0].socket());
     let info = docker.run_successfully(&["info"]).await.unwrap();
     for line in ["Swarm: active", "Is Manager: true", "Managers: 1", "Nodes: 2", "Node Address: "] {
         assert!(info.contains(line), "{line} in {info}");

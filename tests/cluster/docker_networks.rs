@@ -5,9 +5,7 @@ use harness::commands::{eventually, row, start_session};
 
 #[tokio::test]
 async fn networks_are_created_used_and_removed() {
-    let Some((_cluster, shell)) = start_session("networks_are_created_used_and_removed").await else {
-        return;
-    };
+    let (_cluster, shell) = start_session().await;
     shell
         .table([
             row("docker network ls -f driver=overlay", 0, "NETWORK ID NAME DRIVER SCOPE\n* ingress overlay swarm"),

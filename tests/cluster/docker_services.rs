@@ -7,75 +7,72 @@
 use harness::cluster::SOON;
 use harness::commands::{CommandRow, eventually, row, start_session};
 
-async fn check_commands(test: &str, rows: impl IntoIterator<Item = CommandRow>) {
-    if let Some((_cluster, shell)) = start_session(test).await {
-        shell.table(rows).await;
-    }
+async fn check_commands(rows: impl IntoIterator<Item = CommandRow>) {
+    let (_cluster, shell) = start_session().await;
+    shell.table(rows).await;
 }
 
 #[tokio::test]
 async fn services_are_created_listed_inspected_and_removed() {
-    check_commands(
-        "services_are_created_listed_inspected_and_removed",
-        [
-            row("docker service ls", 0, "ID NAME MODE REPLICAS IMAGE PORTS"),
-            row(
-                "docker $create --name web --replicas 3 --label tier=front $image sleep 100000",
-                0,
-                "*\noverall progress: 0 out of 3 tasks\n*overall progress: 3 out of 3 tasks\n*verify: \
+    check_commands([
+        row("docker service ls", 0, "ID NAME MODE REPLICAS IMAGE PORTS"),
+        row(
+            "docker $create --name web --replicas 3 --label tier=front $image sleep 100000",
+            0,
+            "*\noverall progress: 0 out of 3 tasks\n*overall progress: 3 out of 3 tasks\n*verify: \
                  Waiting * seconds to \
                  verify that tasks are stable...*verify: Service * converged",
-            ),
-            row("docker service create --detach --no-resolve-image --name idle --replicas 0 $image", 0, "*"),
-            row(
-                "docker service ls",
-                0,
-                "ID NAME MODE REPLICAS IMAGE PORTS
+        ),
+        row("docker service create --detach --no-resolve-image --name idle --replicas 0 $image", 0, "*"),
+        row(
+            "docker service ls",
+            0,
+            "ID NAME MODE REPLICAS IMAGE PORTS
                  * idle replicated 0/0 $image
                  * web replicated 3/3 $image",
-            ),
-            row(
-                "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}' -f name=we",
-                0,
-                "web replicated 3/3",
-            ),
-            row("docker service ls --format '{{.Name}}' -f label=tier=front", 0, "web"),
-            row("docker service ls --format '{{.Name}}' -f label=tier=back", 0, ""),
-            row("docker service ls --format '{{.Name}}' -f mode=global", 0, ""),
-            row(
-                "docker service ls --format '{{.Name}}' -f mode=replicated -f name=idle -f name=web",
-                0,
-                "idle\nweb",
-            ),
-            row("docker service ls -f nope=x", 1, "Error response from daemon: invalid filter 'nope'"),
-            row(
-                "docker service ps web",
-                0,
-                "ID NAME IMAGE NODE DESIRED STATE CURRENT STATE ERROR PORTS
+        ),
+        row(
+            "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}' -f name=we",
+            0,
+            "web replicated 3/3",
+        ),
+        row("docker service ls --format '{{.Name}}' -f label=tier=front", 0, "web"),
+        row("docker service ls --format '{{.Name}}' -f label=tier=back", 0, ""),
+        row("docker service ls --format '{{.Name}}' -f mode=global", 0, ""),
+        row(
+            "docker service ls --format '{{.Name}}' -f mode=replicated -f name=idle -f name=web",
+            0,
+            "idle\nweb",
+        ),
+        row("docker service ls -f nope=x", 1, "Error response from daemon: invalid filter 'nope'"),
+        row(
+            "docker service ps web",
+            0,
+            "ID NAME IMAGE NODE DESIRED STATE CURRENT STATE ERROR PORTS
                  * web.1 $image * Running Running * ago
                  * web.2 $image * Running Running * ago
                  * web.3 $image * Running Running * ago",
-            ),
-            row("docker service ps -q -f name=web.2 -f desired-state=running web", 0, "*"),
-            row("docker service ps --format '{{.Name}}' -f node=w1 web", 0, "web.*"),
-            row("docker service ps --format '{{.Name}}' -f desired-state=shutdown web", 0, ""),
-            row("docker service ps --format '{{.Name}} {{.Node}}' web idle", 0, "web.1 *\nweb.2 *\nweb.3 *"),
-            row("docker service ps web nope", 1, "*web.3*no such service: nope"),
-            row("docker node ps --format '{{.Name}} {{.Node}} {{.DesiredState}}' w1", 0, "web.* w1 Running"),
-            row(
-                "docker service inspect --format '{{.Spec.Name}} {{json .Spec.Labels}}' web",
-                0,
-                "web {\"tier\":\"front\"}",
-            ),
-            row(
-                "docker service inspect --format '{{json .Spec.Mode}}' web",
-                0,
-                "{\"Replicated\":{\"Replicas\":3}}",
-            ),
-            row(
-                "docker service inspect --pretty web",
-                0,
-                "ID: *
+        ),
+        row("docker service ps -q -f name=web.2 -f desired-state=running web", 0, "*"),
+        row("docker service ps --format '{{.Name}}' -f node=w1 web", 0, "web.*"),
+        row("docker service ps --format '{{.Name}}' -f desired-state=shutdown web", 0, ""),
+        row("docker service ps --format '{{.Name}} {{.Node}}' web idle", 0, "web.1 *\nweb.2 *\nweb.3 *"),
+        row("docker service ps web nope", 1, "*web.3*no such service: nope"),
+        row("docker node ps --format '{{.Name}} {{.Node}} {{.DesiredState}}' w1", 0, "web.* w1 Running"),
+        row(
+            "docker service inspect --format '{{.Spec.Name}} {{json .Spec.Labels}}' web",
+            0,
+            "web {\"tier\":\"front\"}",
+        ),
+        row(
+            "docker service inspect --format '{{json .Spec.Mode}}' web",
+            0,
+            "{\"Replicated\":{\"Replicas\":3}}",
+        ),
+        row(
+            "docker service inspect --pretty web",
+            0,
+            "ID: *
                  Name: web
                  Labels:
                  tier=front
@@ -96,35 +93,32 @@ async fn services_are_created_listed_inspected_and_removed() {
                  Init: false
                  Resources:
                  Endpoint Mode: vip",
-            ),
-            row("docker service inspect nope", 1, "[]\n*no such service: nope*"),
-            row("docker service scale --detach web=1 idle=nope", 1, "*invalid replicas value nope*"),
-            row("docker service scale web", 1, "invalid scale specifier 'web'.*"),
-            row(
-                "docker service scale web=5",
-                0,
-                "web scaled to 5\n*overall progress: 5 out of 5 tasks\n*verify: Service web converged",
-            ),
-            row("docker service scale web=2", 0, "web scaled to 2\n*verify: Service web converged"),
-            eventually(
-                "docker service ps --format '{{.Name}} {{.CurrentState}}' web",
-                0,
-                "web.1 Running *\nweb.2 Running *",
-            ),
-            row("docker service rm web nope", 1, "web\nError response from daemon: service nope not found"),
-            row("docker service rm idle", 0, "idle"),
-            row("docker service ls -q", 0, ""),
-            eventually("sh $containers", 0, ""),
-        ],
-    )
+        ),
+        row("docker service inspect nope", 1, "[]\n*no such service: nope*"),
+        row("docker service scale --detach web=1 idle=nope", 1, "*invalid replicas value nope*"),
+        row("docker service scale web", 1, "invalid scale specifier 'web'.*"),
+        row(
+            "docker service scale web=5",
+            0,
+            "web scaled to 5\n*overall progress: 5 out of 5 tasks\n*verify: Service web converged",
+        ),
+        row("docker service scale web=2", 0, "web scaled to 2\n*verify: Service web converged"),
+        eventually(
+            "docker service ps --format '{{.Name}} {{.CurrentState}}' web",
+            0,
+            "web.1 Running *\nweb.2 Running *",
+        ),
+        row("docker service rm web nope", 1, "web\nError response from daemon: service nope not found"),
+        row("docker service rm idle", 0, "idle"),
+        row("docker service ls -q", 0, ""),
+        eventually("sh $containers", 0, ""),
+    ])
     .await;
 }
 
 #[tokio::test]
 async fn invalid_service_commands_fail_with_the_reason() {
-    check_commands(
-        "invalid_service_commands_fail_with_the_reason",
-        [
+    check_commands([
             row("docker $create -d --name web $image sleep 100000", 0, "*"),
             row(
                 "docker $create -d --name web $image",
@@ -191,7 +185,7 @@ async fn invalid_service_commands_fail_with_the_reason() {
 
 #[tokio::test]
 async fn updates_complete_pause_and_roll_back() {
-    let Some((cluster, shell)) = start_session("updates_complete_pause_and_roll_back").await else { return };
+    let (cluster, shell) = start_session().await;
     shell
         .table([
             row("docker $create -q --name web --replicas 2 --restart-delay 0s $image sleep 100000", 0, "*"),
@@ -308,55 +302,45 @@ async fn updates_complete_pause_and_roll_back() {
 
 #[tokio::test]
 async fn service_logs_support_all_output_options() {
-    check_commands(
-        "service_logs_support_all_output_options",
-        [
-            row(
-                "docker $create -q --name chat --replicas 2 $image sh -c 'echo one; echo two; echo \
+    check_commands([
+        row(
+            "docker $create -q --name chat --replicas 2 $image sh -c 'echo one; echo two; echo \
                  three; sleep 100000'",
-                0,
-                "*",
-            ),
-            eventually("docker service logs --raw -n 1 chat", 0, "three\nthree"),
-            row("docker service logs -n 1 chat", 0, "chat.*@* | three\nchat.*@* | three"),
-            row("docker service logs -n 1 --no-task-ids chat", 0, "chat.*@* | three\nchat.*@* | three"),
-            row("docker service logs -n 1 --no-resolve chat", 0, "*.*.*@* | three\n*.*.*@* | three"),
-            row(
-                "docker service logs -n 1 --details --no-trunc chat",
-                0,
-                "chat.*@* | three\nchat.*@* | three",
-            ),
-            row("docker service logs -n 1 -t chat", 0, "20*T*Z chat.*@* | three\n20*T*Z chat.*@* | three"),
-            row("docker service logs --since 1h --raw -n 2 chat", 0, "*three*"),
-            row("docker service logs --since 2100-01-01T00:00:00Z chat", 0, ""),
-            row("docker service logs --raw chat", 0, "*one*two*three*"),
-            row(
-                "sh docker -H $host service logs --raw $(docker -H $host service ps -q --no-trunc chat | \
+            0,
+            "*",
+        ),
+        eventually("docker service logs --raw -n 1 chat", 0, "three\nthree"),
+        row("docker service logs -n 1 chat", 0, "chat.*@* | three\nchat.*@* | three"),
+        row("docker service logs -n 1 --no-task-ids chat", 0, "chat.*@* | three\nchat.*@* | three"),
+        row("docker service logs -n 1 --no-resolve chat", 0, "*.*.*@* | three\n*.*.*@* | three"),
+        row("docker service logs -n 1 --details --no-trunc chat", 0, "chat.*@* | three\nchat.*@* | three"),
+        row("docker service logs -n 1 -t chat", 0, "20*T*Z chat.*@* | three\n20*T*Z chat.*@* | three"),
+        row("docker service logs --since 1h --raw -n 2 chat", 0, "*three*"),
+        row("docker service logs --since 2100-01-01T00:00:00Z chat", 0, ""),
+        row("docker service logs --raw chat", 0, "*one*two*three*"),
+        row(
+            "sh docker -H $host service logs --raw $(docker -H $host service ps -q --no-trunc chat | \
                  head -1) 2>/dev/null",
-                0,
-                "one\ntwo\nthree",
-            ),
-            // `--follow` continues until `timeout` interrupts the command.
-            row(
-                "sh timeout -s INT 3 docker -H $host service logs -f --raw chat 2>/dev/null",
-                124,
-                "one\n*three*",
-            ),
-            row("docker $create -q --name wrong $image sh -c 'echo oh no >&2; sleep 100000'", 0, "*"),
-            eventually("sh docker -H $host service logs --raw wrong 2>&1 >/dev/null", 0, "oh no"),
-            row("sh docker -H $host service logs --raw wrong 2>/dev/null", 0, ""),
-            row("docker service rm chat wrong", 0, "chat\nwrong"),
-        ],
-    )
+            0,
+            "one\ntwo\nthree",
+        ),
+        // `--follow` continues until `timeout` interrupts the command.
+        row(
+            "sh timeout -s INT 3 docker -H $host service logs -f --raw chat 2>/dev/null",
+            124,
+            "one\n*three*",
+        ),
+        row("docker $create -q --name wrong $image sh -c 'echo oh no >&2; sleep 100000'", 0, "*"),
+        eventually("sh docker -H $host service logs --raw wrong 2>&1 >/dev/null", 0, "oh no"),
+        row("sh docker -H $host service logs --raw wrong 2>/dev/null", 0, ""),
+        row("docker service rm chat wrong", 0, "chat\nwrong"),
+    ])
     .await;
 }
 
 #[tokio::test]
 async fn service_logs_warn_about_a_node_that_is_down() {
-    let Some((mut cluster, shell)) = start_session("service_logs_warn_about_a_node_that_is_down").await
-    else {
-        return;
-    };
+    let (mut cluster, shell) = start_session().await;
     shell
         .table([
             row(
@@ -382,70 +366,57 @@ async fn service_logs_warn_about_a_node_that_is_down() {
 
 #[tokio::test]
 async fn jobs_complete_and_global_services_run_on_every_node() {
-    check_commands(
-        "jobs_complete_and_global_services_run_on_every_node",
-        [
-            row(
-                "docker $create --mode global --name each $image sleep 100000",
-                0,
-                "*overall progress: 3 out of 3 tasks*verify: Service * converged",
-            ),
-            row("docker service ps --format '{{.Name}} {{.Node}}' each", 0, "each.* *\neach.* *\neach.* *"),
-            row(
-                "docker service scale each=2",
-                1,
-                "each: scale can only be used with replicated or replicated-job mode",
-            ),
-            row("docker node update --availability drain w1", 0, "w1"),
-            eventually(
-                "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'",
-                0,
-                "each global 2/2",
-            ),
-            row("docker node update --availability active w1", 0, "w1"),
-            eventually(
-                "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'",
-                0,
-                "each global 3/3",
-            ),
-            row("docker service rm each", 0, "each"),
-            row(
-                "docker $plain --mode replicated-job --replicas 5 --max-concurrent 2 --name five $image true",
-                0,
-                "*active tasks: 2 out of 2 tasks*job complete",
-            ),
-            row(
-                "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'",
-                0,
-                "five replicated job 0/2 (5/5 completed)",
-            ),
-            row(
-                "docker service ps --format '{{.DesiredState}} {{.CurrentState}}' five",
-                0,
-                "Complete Complete *\nComplete Complete *\nComplete Complete *\nComplete Complete \
+    check_commands([
+        row(
+            "docker $create --mode global --name each $image sleep 100000",
+            0,
+            "*overall progress: 3 out of 3 tasks*verify: Service * converged",
+        ),
+        row("docker service ps --format '{{.Name}} {{.Node}}' each", 0, "each.* *\neach.* *\neach.* *"),
+        row(
+            "docker service scale each=2",
+            1,
+            "each: scale can only be used with replicated or replicated-job mode",
+        ),
+        row("docker node update --availability drain w1", 0, "w1"),
+        eventually("docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'", 0, "each global 2/2"),
+        row("docker node update --availability active w1", 0, "w1"),
+        eventually("docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'", 0, "each global 3/3"),
+        row("docker service rm each", 0, "each"),
+        row(
+            "docker $plain --mode replicated-job --replicas 5 --max-concurrent 2 --name five $image true",
+            0,
+            "*active tasks: 2 out of 2 tasks*job complete",
+        ),
+        row(
+            "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}'",
+            0,
+            "five replicated job 0/2 (5/5 completed)",
+        ),
+        row(
+            "docker service ps --format '{{.DesiredState}} {{.CurrentState}}' five",
+            0,
+            "Complete Complete *\nComplete Complete *\nComplete Complete *\nComplete Complete \
                  *\nComplete Complete * ago",
-            ),
-            row("docker service inspect --format '{{.JobStatus.JobIteration.Index}}' five", 0, "0"),
-            row("docker service update --force five", 0, "five\n*job complete"),
-            row("docker service inspect --format '{{.JobStatus.JobIteration.Index}}' five", 0, "1"),
-            row("docker service scale five=6", 0, "five scaled to 6\n*job complete"),
-            row("docker $plain --mode global-job --name once $image true", 0, "*job complete"),
-            row(
-                "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}' -f mode=global-job",
-                0,
-                "once global job 0/0 (3/3 completed)",
-            ),
-            row("docker service rm five once", 0, "five\nonce"),
-        ],
-    )
+        ),
+        row("docker service inspect --format '{{.JobStatus.JobIteration.Index}}' five", 0, "0"),
+        row("docker service update --force five", 0, "five\n*job complete"),
+        row("docker service inspect --format '{{.JobStatus.JobIteration.Index}}' five", 0, "1"),
+        row("docker service scale five=6", 0, "five scaled to 6\n*job complete"),
+        row("docker $plain --mode global-job --name once $image true", 0, "*job complete"),
+        row(
+            "docker service ls --format '{{.Name}} {{.Mode}} {{.Replicas}}' -f mode=global-job",
+            0,
+            "once global job 0/0 (3/3 completed)",
+        ),
+        row("docker service rm five once", 0, "five\nonce"),
+    ])
     .await;
 }
 
 #[tokio::test]
 async fn tasks_that_cannot_run_show_the_reason() {
-    check_commands(
-        "tasks_that_cannot_run_show_the_reason",
-        [
+    check_commands([
             row(
                 "docker $create -d --name moon --constraint node.labels.zone==moon $image sleep 100000",
                 0,

@@ -16,13 +16,13 @@ use serde_json::json;
 const LATER: Duration = Duration::from_secs(120);
 
 /// Starts a node with its own engine, and a service with two tasks.
-async fn node_with_two_tasks(test: &str) -> Option<(TestCluster, TestEngine)> {
+async fn node_with_two_tasks() -> (TestCluster, TestEngine) {
     let mut nodes = options(1, 0);
-    let engine = start_engines(&mut nodes, test).await?.remove(0);
+    let engine = start_engines(&mut nodes).await.remove(0);
     let cluster = TestCluster::with_options(1, nodes).await.unwrap();
     cluster.client(0).create_service(&service()).await.unwrap();
     cluster.wait_for_running("web", 2, LATER).await.unwrap();
-    Some((cluster, engine))
+    (cluster, engine)
 }
 
 fn service() -> TestSpec {
@@ -31,10 +31,7 @@ fn service() -> TestSpec {
 
 #[tokio::test]
 async fn tasks_of_a_killed_engine_are_replaced() {
-    let Some((cluster, mut engine)) = node_with_two_tasks("tasks_of_a_killed_engine_are_replaced").await
-    else {
-        return;
-    };
+    let (cluster, mut engine) = node_with_two_tasks().await;
     for _ in 0..2 {
         let before = cluster.wait_for_running("web", 2, SOON).await.unwrap();
         engine.kill();
@@ -68,8 +65,7 @@ async fn tasks_of_a_killed_engine_are_replaced() {
 
 #[tokio::test]
 async fn unresponsive_engine_is_reported_and_recovers() {
-    const TEST: &str = "unresponsive_engine_is_reported_and_recovers";
-    let Some((cluster, engine)) = node_with_two_tasks(TEST).await else { return };
+    let (cluster, engine) = node_with_two_tasks().await;
     let before = cluster.wait_for_running("web", 2, SOON).await.unwrap();
     let client = cluster.client(0);
     engine.signal(Signal::SIGSTOP).unwrap();
@@ -84,8 +80,7 @@ async fn unresponsive_engine_is_reported_and_recovers() {
 
     // After 30 seconds, the engine counts as dead. The successors of its tasks wait, because there is no other node.
     engine.signal(Signal::SIGSTOP).unwrap();
-    let docker = DockerCommand::at(&cluster.nodes[0].socket(), TEST)
-        .expect("the `docker` command was available before");
+    let docker = DockerCommand::at(&cluster.nodes[0].socket());
     cluster
         .wait_until("`service ps` shows that a task waits for an engine", LATER, async || {
             let arguments = ["service", "ps", "--no-trunc", "--format", "{{.Name}} {{.Error}}", "web"];

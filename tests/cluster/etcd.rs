@@ -3,7 +3,6 @@
 //! Not here: all rules of the label `swarm.order` (`scenarios/slot-order-*.txt`).
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::time::Duration;
 
 use base64::Engine;
@@ -12,8 +11,8 @@ use harness::cluster::TestCluster;
 use harness::commands::run_swarm;
 use harness::engine::TestMachines;
 use harness::netns::NetworkHosts;
+use harness::require;
 use harness::services::{TestSpec, TestTask, summary};
-use harness::skip::skipped;
 use serde_json::{Value, json};
 
 const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/etcd/compose.yaml");
@@ -23,11 +22,8 @@ const LATER: Duration = Duration::from_secs(180);
 
 #[tokio::test]
 async fn etcd_forms_survives_a_lost_node_and_keeps_its_quorum_during_an_update() {
-    const TEST: &str = "etcd_forms_survives_a_lost_node_and_keeps_its_quorum_during_an_update";
-    if !Path::new("/usr/bin/etcd").exists() {
-        return skipped(TEST, "etcd", "/usr/bin/etcd does not exist");
-    }
-    let Some(mut machines) = TestMachines::start(3, TEST).await else { return };
+    require::programs(&["/usr/bin/etcd"]);
+    let mut machines = TestMachines::start(3).await;
     let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
     let mut client = EtcdClient { hosts: &machines.hosts, written: 0 };
 

@@ -2,9 +2,9 @@
 //! that a command can depend on earlier commands of the page.
 //!
 //! A block of commands can have a marker, for example `needs=machine`. It names what the block needs in addition to the
-//! cluster. If this machine lacks it, the block is skipped. `on_machines` runs the blocks that this cluster cannot.
+//! cluster. `on_machines` runs the blocks that this cluster cannot.
 //!
-//! Not here: the syntax of the commands. `cli/src/command/help_test.rs` also checks the skipped ones.
+//! Not here: the syntax of the commands. `cli/src/command/help_test.rs` checks all blocks.
 
 mod on_machines;
 
@@ -16,8 +16,7 @@ use std::time::Duration;
 
 use harness::cluster::TestCluster;
 use harness::node::NodeOptions;
-use harness::skip::skipped;
-use harness::{binary, machine, run};
+use harness::{binary, require, run};
 
 const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/guide");
 /// Socket in the examples of the guide. The tests replace it by the socket of their own node.
@@ -47,17 +46,6 @@ const PAGES: &[&str] = &[
 /// Pages whose commands install servers. `tests/servers/lifecycle.sh` runs the same commands with another application.
 const PAGES_FOR_SERVERS: &[&str] = &["installing", "tutorial"];
 
-/// Returns why this machine cannot run blocks with the marker `needs=…`, or `None` if it can.
-fn missing(need: &str) -> Option<&'static str> {
-    match need {
-        "root" if nix::unistd::geteuid().is_root() => None,
-        "root" => Some("the tests run as another user"),
-        "docker" if Command::new("docker").arg("--version").output().is_ok() => None,
-        "docker" => Some("the docker command is not installed"),
-        _ => panic!("unknown marker needs={need}"),
-    }
-}
-
 struct GuideBlock {
     need: Option<String>,
     commands: String,
@@ -86,14 +74,17 @@ fn blocks(page: &str) -> Vec<GuideBlock> {
     blocks
 }
 
-/// Returns the shell commands of a page that need no further machines. Reports those that this machine cannot run.
+/// Returns the shell commands of a page that need no further machines.
 fn script(page: &str) -> String {
     let mut script = String::new();
     for block in blocks(page).iter().filter(|block| !needs_machines(block)) {
-        match block.need.as_deref().and_then(|need| Some((need, missing(need)?))) {
-            Some((need, reason)) => skipped(&format!("a block of the guide page {page}"), need, reason),
-            None => script.push_str(&block.commands),
+        match block.need.as_deref() {
+            None => {}
+            Some("root") => require::root(),
+            Some("docker") => require::programs(&["docker"]),
+            Some(need) => panic!("unknown marker needs={need}"),
         }
+        script.push_str(&block.commands);
     }
     script
 }
@@ -149,7 +140,6 @@ async fn quick_start_commands_succeed() {
             let _ = down.output(); // a failure must not hide the failure of the test
         }
     }
-    let _share = machine::permit_daemons(5).await;
     let labs = Labs(run::folder());
     execute("quick-start", &script("quick-start"), &labs.0, &labs.0.join("labs/lab/manager1/swarm.sock"))
         .await;

@@ -12,9 +12,7 @@ const LATER: Duration = Duration::from_secs(180);
 
 #[tokio::test]
 async fn task_that_fails_its_http_health_check_is_stopped() {
-    if !TestRuntime::Docker.is_available("task_that_fails_its_http_health_check_is_stopped") {
-        return;
-    }
+    TestRuntime::Docker.prepare();
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 0)).await.unwrap();
     let swarm = async |line: &str, last: &[&str]| {
         let arguments = Vec::from_iter(line.split(' ').chain(last.iter().copied()));

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
+use harness::mesh_load::MeshLoad;
 use harness::node::TestDaemon;
 use harness::run;
 use harness::services::{TestRuntime, TestSpec};
@@ -20,8 +21,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use crate::mesh::load::{MeshLoad, PEER};
-use crate::mesh::{published_address, published_addresses};
+use crate::mesh::{PEER, published_address, published_addresses};
 
 /// Each node and each task has an address of its own, so these ports are free.
 const HTTP: u16 = 28_180;
@@ -158,7 +158,7 @@ async fn routes_work_on_every_node_and_lose_no_request_during_an_update() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
     let cluster = start(1, 0).await;
     let (root, (chain, key)) = (run::folder().join("root.pem"), certificate("good"));
@@ -188,7 +188,7 @@ async fn invalid_certificates_are_reported_and_affect_no_other_domain() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn traefik_route_is_served_next_to_ten_thousand_idle_connections() {
     let files = nix::sys::resource::Resource::RLIMIT_NOFILE;
     let (_, files_max) = nix::sys::resource::getrlimit(files).unwrap();

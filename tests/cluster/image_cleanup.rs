@@ -41,9 +41,8 @@ async fn expect(
 
 #[tokio::test]
 async fn images_for_rollbacks_survive_a_prune_and_others_are_removed() {
-    const TEST: &str = "images_for_rollbacks_survive_a_prune_and_others_are_removed";
     let mut nodes = options(1, 1);
-    let Some(engines) = start_engines(&mut nodes, TEST).await else { return };
+    let engines = start_engines(&mut nodes).await;
     let (manager, worker) = (&engines[0], &engines[1]);
     let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
     let swarm = async |line: &str| {

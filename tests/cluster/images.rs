@@ -197,9 +197,8 @@ async fn request_without_a_task(cluster: &mut TestCluster, worker: usize, image:
 
 #[tokio::test]
 async fn built_image_reaches_all_nodes_without_a_registry() {
-    const TEST: &str = "built_image_reaches_all_nodes_without_a_registry";
     let mut nodes = options(3, 1);
-    let Some(engines) = start_engines(&mut nodes[..3], TEST).await else { return };
+    let engines = start_engines(&mut nodes[..3]).await;
     let proxies: Vec<EngineProxy> =
         engines.iter().map(|engine| EngineProxy::start(&engine.socket())).collect();
     let sockets = proxies.iter().map(|proxy| format!("--engine=unix://{}", proxy.socket.display()));

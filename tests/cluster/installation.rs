@@ -2,12 +2,12 @@
 
 use std::fs::{self, File};
 
-use harness::skip::skipped;
-use harness::{binary, machine, netns, run};
+use harness::{binary, require, run};
 use tokio::process::Command;
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/servers/lifecycle.sh");
-const PROGRAMS: &str = "systemctl sshd sudo ufw minisign dockerd pebble busybox jq curl";
+const PROGRAMS: &[&str] =
+    &["systemctl", "sshd", "sudo", "ufw", "minisign", "dockerd", "pebble", "busybox", "jq", "curl"];
 /// The steps that fit into CI. `deploy/check-release.sh` runs all steps, on virtual machines.
 const STEPS: &str = "installation_needs_consent interrupted_installation_is_removed \
     first_server https commands_can_be_repeated \
@@ -16,14 +16,8 @@ const STEPS: &str = "installation_needs_consent interrupted_installation_is_remo
 
 #[tokio::test]
 async fn cluster_is_installed_upgraded_and_removed_over_ssh() {
-    if let Err(reason) = netns::available() {
-        return skipped("installation", "namespaces", &reason);
-    }
-    let found = Command::new("bash").args(["-c", &format!("hash {PROGRAMS}")]).output().await.unwrap();
-    if !found.status.success() {
-        return skipped("installation", "servers", String::from_utf8_lossy(&found.stderr).trim());
-    }
-    let _permit = machine::permit_daemons(6).await;
+    require::root();
+    require::programs(PROGRAMS);
     let folder = run::folder();
     let log = File::create(folder.join("output")).unwrap();
     let mut script = Command::new("timeout");

@@ -5,9 +5,8 @@ use std::process::Command;
 
 use harness::cluster::SOON;
 use harness::services::{IMAGE, TestRuntime};
-use harness::skip::skipped;
 use harness::wait::wait_until;
-use harness::{binary, run};
+use harness::{binary, require, run};
 use serde_json::Value;
 
 /// Folder for the labs of one test. Dropping it removes all labs, even if the test has failed.
@@ -168,7 +167,6 @@ async fn lab_down_works_after_crashes() {
 /// must do so itself. It also removes the volumes of tasks, which normally remain.
 #[tokio::test]
 async fn lab_down_removes_packet_filter_rules_and_engine_objects() {
-    const TEST: &str = "lab_down_removes_packet_filter_rules_and_engine_objects";
     /// Deadline for operations of a Docker Engine on a busy machine.
     const LATER: std::time::Duration = std::time::Duration::from_secs(120);
     let output = |program: &str, arguments: &[&str]| {
@@ -176,12 +174,8 @@ async fn lab_down_removes_packet_filter_rules_and_engine_objects() {
         output.ok().filter(|output| output.status.success()).map(|output| output.stdout)
     };
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    if output("nft", &["list", "tables"]).is_none() {
-        return skipped(TEST, "nft", "the packet filter rules are not readable");
-    }
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
+    require::programs(&["nft"]);
+    TestRuntime::Docker.prepare();
     let labs = Labs::new();
     labs.ok(&["up", "--bare", "--managers", "1", "--workers", "0"]);
     let node = &labs.status()[0];

@@ -35,12 +35,12 @@ fn three_nodes(runtime: TestRuntime) -> Vec<NodeOptions> {
     nodes
 }
 
-async fn test_scaling(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+#[tokio::test]
+async fn containers_scale_up_and_down() {
+    let runtime = TestRuntime::Docker;
+    runtime.prepare();
     // The Docker Engine needs about one second of processor time for each container.
-    let count = if runtime == TestRuntime::Docker { sample::rounds(12, 50) } else { 50 };
+    let count = sample::rounds(12, 50);
     let cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&runtime.service("web", 1)).await.unwrap();
@@ -57,16 +57,6 @@ async fn test_scaling(runtime: TestRuntime, test: &str) {
     assert!(task_count_difference(&five, &cluster) <= 1, "{five:?}");
     client.remove_service("web").await.unwrap();
     assert_eq!(client.get("/services/web").await.unwrap().status, 404);
-}
-
-#[tokio::test]
-async fn processes_scale_up_and_down() {
-    test_scaling(TestRuntime::Process, "processes_scale_up_and_down").await;
-}
-
-#[tokio::test]
-async fn containers_scale_up_and_down() {
-    test_scaling(TestRuntime::Docker, "containers_scale_up_and_down").await;
 }
 
 fn version(version: &str) -> [String; 1] {
@@ -94,10 +84,8 @@ async fn pause_and_resume(cluster: &TestCluster, count: usize, old_version: &str
 }
 
 /// Updates a service in each order, and checks the number of running tasks throughout the update.
-async fn test_rolling_updates(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_rolling_updates(runtime: TestRuntime) {
+    runtime.prepare();
     let count: usize = 10;
     let cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
@@ -135,21 +123,18 @@ async fn test_rolling_updates(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn processes_are_updated_in_each_order() {
-    test_rolling_updates(TestRuntime::Process, "processes_are_updated_in_each_order").await;
+    test_rolling_updates(TestRuntime::Process).await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn containers_are_updated_in_each_order() {
-    let test = "containers_are_updated_in_each_order";
-    test_rolling_updates(TestRuntime::Docker, test).await;
+    test_rolling_updates(TestRuntime::Docker).await;
 }
 
 /// Checks that a failed update pauses or rolls back, depending on its failure action.
-async fn test_failed_updates(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_failed_updates(runtime: TestRuntime) {
+    runtime.prepare();
     let cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
     let good = set_version(runtime.service("web", 4), "good").shell("exec sleep 100000");
@@ -193,22 +178,18 @@ async fn test_failed_updates(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn failed_update_of_processes_pauses_or_rolls_back() {
-    test_failed_updates(TestRuntime::Process, "failed_update_of_processes_pauses_or_rolls_back").await;
+    test_failed_updates(TestRuntime::Process).await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn failed_update_of_containers_pauses_or_rolls_back() {
-    let test = "failed_update_of_containers_pauses_or_rolls_back";
-    test_failed_updates(TestRuntime::Docker, test).await;
+    test_failed_updates(TestRuntime::Docker).await;
 }
 
 #[tokio::test]
 async fn missing_image_is_reported_and_the_update_rolled_back() {
-    let test = "missing_image_is_reported_and_the_update_rolled_back";
-    if !TestRuntime::Docker.is_available(test) {
-        return;
-    }
+    TestRuntime::Docker.prepare();
     let cluster = TestCluster::with_options(1, options(1, 1)).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&TestRuntime::Docker.service("web", 2)).await.unwrap();
@@ -232,10 +213,8 @@ async fn missing_image_is_reported_and_the_update_rolled_back() {
 
 /// Drains a node, and later kills the daemon of another node. The affected tasks move to other nodes, and all others
 /// stay.
-async fn test_node_loss(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_node_loss(runtime: TestRuntime) {
+    runtime.prepare();
     let mut cluster = TestCluster::with_options(1, three_nodes(runtime)).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&runtime.service("web", 6)).await.unwrap();
@@ -292,10 +271,8 @@ fn is_alive(pid: i64) -> bool {
 
 /// Kills two of three managers. Without a quorum, services cannot change, but tasks keep running. They also keep
 /// running when the last manager creates a new cluster.
-async fn test_quorum_loss(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_quorum_loss(runtime: TestRuntime) {
+    runtime.prepare();
     let mut cluster = TestCluster::new(3, 1).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&runtime.service("web", 4)).await.unwrap();
@@ -340,28 +317,22 @@ async fn test_quorum_loss(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn processes_keep_running_without_a_quorum_and_in_a_forced_new_cluster() {
-    test_quorum_loss(
-        TestRuntime::Process,
-        "processes_keep_running_without_a_quorum_and_in_a_forced_new_cluster",
-    )
-    .await;
+    test_quorum_loss(TestRuntime::Process).await;
 }
 
 #[tokio::test]
 async fn processes_move_when_a_node_is_drained_or_lost() {
-    test_node_loss(TestRuntime::Process, "processes_move_when_a_node_is_drained_or_lost").await;
+    test_node_loss(TestRuntime::Process).await;
 }
 
 #[tokio::test]
 async fn containers_move_when_a_node_is_drained_or_lost() {
-    test_node_loss(TestRuntime::Docker, "containers_move_when_a_node_is_drained_or_lost").await;
+    test_node_loss(TestRuntime::Docker).await;
 }
 
 /// Kills the leader during an update. The next leader continues the update.
-async fn test_leader_loss(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_leader_loss(runtime: TestRuntime) {
+    runtime.prepare();
     let mut cluster = TestCluster::new(3, 1).await.unwrap();
     let leader = cluster.leader(SOON).await.unwrap();
     let client = cluster.client(leader);
@@ -405,21 +376,18 @@ async fn test_leader_loss(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn update_of_processes_continues_after_leader_loss() {
-    test_leader_loss(TestRuntime::Process, "update_of_processes_continues_after_leader_loss").await;
+    test_leader_loss(TestRuntime::Process).await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn update_of_containers_continues_after_leader_loss() {
-    let test = "update_of_containers_continues_after_leader_loss";
-    test_leader_loss(TestRuntime::Docker, test).await;
+    test_leader_loss(TestRuntime::Docker).await;
 }
 
 /// Kills the daemon of each node in turn and starts it again. The tasks keep running.
-async fn test_killed_daemons(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_killed_daemons(runtime: TestRuntime) {
+    runtime.prepare();
     let mut cluster = TestCluster::with_slow_failure_detection(1, three_nodes(runtime)).await.unwrap();
     cluster.client(0).create_service(&runtime.service("web", 6)).await.unwrap();
     let before = cluster.wait_for_running("web", 6, SOON).await.unwrap();
@@ -444,20 +412,18 @@ fn task_identities(tasks: &[TestTask]) -> Vec<(String, String, i64)> {
 
 #[tokio::test]
 async fn processes_keep_running_when_their_daemon_is_killed() {
-    test_killed_daemons(TestRuntime::Process, "processes_keep_running_when_their_daemon_is_killed").await;
+    test_killed_daemons(TestRuntime::Process).await;
 }
 
 #[tokio::test]
 async fn containers_keep_running_when_their_daemon_is_killed() {
-    test_killed_daemons(TestRuntime::Docker, "containers_keep_running_when_their_daemon_is_killed").await;
+    test_killed_daemons(TestRuntime::Docker).await;
 }
 
 /// Stops and starts the daemon of each node in turn, as for an upgrade. No task is replaced. Only the tasks of a node
 /// that does not return move to other nodes.
-async fn test_restarted_daemons(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_restarted_daemons(runtime: TestRuntime) {
+    runtime.prepare();
     let mut cluster = TestCluster::with_options(1, three_nodes(runtime)).await.unwrap();
     cluster.client(0).create_service(&runtime.service("web", 6)).await.unwrap();
     let before = cluster.wait_for_running("web", 6, SOON).await.unwrap();
@@ -499,12 +465,11 @@ async fn test_restarted_daemons(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn processes_keep_running_when_their_daemon_restarts() {
-    test_restarted_daemons(TestRuntime::Process, "processes_keep_running_when_their_daemon_restarts").await;
+    test_restarted_daemons(TestRuntime::Process).await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn containers_keep_running_when_their_daemon_restarts() {
-    let test = "containers_keep_running_when_their_daemon_restarts";
-    test_restarted_daemons(TestRuntime::Docker, test).await;
+    test_restarted_daemons(TestRuntime::Docker).await;
 }

@@ -244,10 +244,9 @@ async fn cluster_can_start_with_autolock_and_a_locked_manager_can_leave() {
 
 #[tokio::test]
 async fn docker_command_locks_and_unlocks_managers() {
-    let test = "docker_command_locks_and_unlocks_managers";
     let mut cluster = TestCluster::new(1, 0).await.unwrap();
     let socket = cluster.nodes[0].socket();
-    let Some(docker) = DockerCommand::at(&socket, test) else { return };
+    let docker = DockerCommand::at(&socket);
     let mut shell = TestShell::new(docker, &socket);
     shell.set("docker", &format!("docker -H unix://{}", socket.display()));
     shell
@@ -404,9 +403,8 @@ async fn state_folder_reveals_no_secrets() {
             Err("no journal contains the task".into())
         }
     };
-    if TestRuntime::Docker.is_available("state_folder_reveals_no_secrets") {
-        cluster.wait_until("a task journal contains the task", SOON, remembered).await.unwrap();
-    }
+    TestRuntime::Docker.prepare();
+    cluster.wait_until("a task journal contains the task", SOON, remembered).await.unwrap();
     let tokens = cluster.client(0).swarm().await.unwrap().join_tokens.unwrap();
     let mut words = vec![secret.into(), value.into(), BASE64.encode(value), tokens.worker, tokens.manager];
     let search = |cluster: &TestCluster, words: &[String], skipped: &str| {

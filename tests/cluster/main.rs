@@ -1,10 +1,8 @@
 //! Integration tests with real clusters. Each test starts its daemons as processes with real sockets, and has its own
 //! engines, disks and networks.
 //!
-//! All tests are modules of one program, because each test program links the whole product. Clusters mostly wait, so
-//! many tests run at the same time: `harness::machine` limits their number, and gives the whole machine to a test that
-//! needs it. Such tests are in `wall_clock`. Tests start in alphabetical order, so this module comes last and does not
-//! delay the others.
+//! All tests are modules of one program, because each test program links the whole product. `tests/run.sh` runs them.
+//! A test fails if this machine lacks something that it needs. CI only runs a share of the tests with `#[ignore]`.
 //!
 //! Not here: the same guarantees with thousands of seeds in virtual time (`simulation`).
 

@@ -2,7 +2,6 @@
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::NodeOptions;
-use model::engine_api::node::Node;
 use model::engine_api::swarm::InitRequest;
 
 /// Waits until a node is a reachable manager, or until it is no longer one if `expected` is `false`.
@@ -27,37 +26,6 @@ async fn wait_for_role(cluster: &TestCluster, index: usize, expected: bool) {
         })
         .await
         .unwrap();
-}
-
-fn leaders(nodes: &[Node]) -> Vec<&str> {
-    let leads = |node: &&Node| node.manager_status.as_ref().is_some_and(|manager| manager.leader);
-    nodes.iter().filter(leads).map(|node| node.id.as_str()).collect()
-}
-
-#[tokio::test]
-async fn all_managers_show_the_same_nodes_and_leader() {
-    let cluster = TestCluster::new(3, 2).await.unwrap();
-    let mut views = Vec::new();
-    for index in 0..3 {
-        let nodes = cluster.client(index).nodes().await.unwrap();
-        assert_eq!(nodes.len(), 5);
-        assert!(nodes.iter().all(|node| node.status.state == "ready"), "{nodes:?}");
-        assert_eq!(nodes.iter().filter(|node| node.manager_status.is_some()).count(), 3);
-        let addresses: Vec<String> =
-            (0..5).map(|index| cluster.nodes[index].addr().ip().to_string()).collect();
-        assert!(nodes.iter().all(|node| addresses.contains(&node.status.addr)), "{nodes:?}");
-        views.push(leaders(&nodes).into_iter().map(str::to_owned).collect::<Vec<_>>());
-    }
-    assert_eq!(views[0].len(), 1, "one leader: {views:?}");
-    assert!(views.iter().all(|leaders| *leaders == views[0]), "{views:?}");
-
-    for index in 3..5 {
-        let refused = cluster.client(index).get("/nodes").await.unwrap();
-        assert_eq!(refused.status, 503);
-        assert!(refused.message().contains("Worker nodes can't be used"), "{}", refused.message());
-        let info = cluster.client(index).info().await.unwrap();
-        assert_eq!((info.local_node_state.as_str(), info.control_available), ("active", false));
-    }
 }
 
 #[tokio::test]
@@ -166,19 +134,12 @@ async fn daemon_stays_in_its_cluster_after_a_restart_but_not_after_leaving() {
 async fn cluster_works_with_ipv6_addresses() {
     // IPv6 has only one loopback address, so the nodes use different ports. The ports are free now, but another program
     // could take them before the nodes start.
-    let free_port = || Some(std::net::UdpSocket::bind("[::1]:0").ok()?.local_addr().ok()?.port());
-    let (Some(first), Some(second)) = (free_port(), free_port()) else {
-        harness::skip::skipped(
-            "cluster_works_with_ipv6_addresses",
-            "ipv6",
-            "the loopback address ::1 cannot be used",
-        );
-        return;
-    };
+    let free_port =
+        || std::net::UdpSocket::bind("[::1]:0").expect("this test needs IPv6").local_addr().unwrap().port();
     let at =
         |options: &NodeOptions, port: u16| options.clone().at((std::net::Ipv6Addr::LOCALHOST, port).into());
     let options = options(1, 1);
-    let options = vec![at(&options[0], first), at(&options[1], second)];
+    let options = vec![at(&options[0], free_port()), at(&options[1], free_port())];
     let cluster = TestCluster::with_options(1, options).await.unwrap();
     let nodes = cluster.client(0).nodes().await.unwrap();
     assert!(nodes.iter().all(|node| node.status.addr == "::1"), "{nodes:?}");

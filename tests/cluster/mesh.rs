@@ -7,7 +7,6 @@
 mod changes;
 mod defaults;
 mod failing;
-pub(super) mod load;
 mod options;
 mod rollouts;
 mod scaling;
@@ -25,6 +24,7 @@ use common::clock::SystemClock;
 use common::frame::{expect_message, write_message};
 use common::shutdown::BackgroundTasks;
 use harness::cluster::{SOON, TestCluster, options};
+use harness::mesh_load::MeshLoad;
 use harness::services::{IMAGE, TestRuntime, TestSpec, TestTask};
 use harness::{netns, run};
 use model::object::ports::PortProtocol;
@@ -35,8 +35,8 @@ use tokio::net::{TcpStream, UdpSocket};
 use transport::quic::{QuicSettings, QuicTransport};
 use transport::{Peer, StreamKind, Transport};
 
-use load::{MeshLoad, PEER};
-
+/// Path of the test program `mesh-peer`, which contains the web server and the clients.
+pub(super) const PEER: &str = env!("CARGO_BIN_EXE_mesh-peer");
 /// Port on which the tasks listen. Each task has its own address.
 pub(super) const TARGET: u16 = 28_600;
 const LATER: Duration = Duration::from_secs(180);
@@ -252,10 +252,7 @@ async fn node_reports_a_port_in_use_and_other_nodes_publish_it() {
 
 #[tokio::test]
 async fn containers_are_reached_through_every_node() {
-    let test = "containers_are_reached_through_every_node";
-    if !TestRuntime::Docker.is_available(test) {
-        return;
-    }
+    TestRuntime::Docker.prepare();
     let cluster = TestCluster::with_options(1, options(1, 1)).await.unwrap();
     let client = cluster.client(0);
     // Each container serves a page with its hostname.
@@ -273,8 +270,7 @@ async fn containers_are_reached_through_every_node() {
 
 #[tokio::test]
 async fn no_request_fails_after_a_disconnected_node_is_marked_down() {
-    let test = "no_request_fails_after_a_disconnected_node_is_marked_down";
-    let Some(hosts) = netns::hosts(3, test) else { return };
+    let hosts = netns::hosts(3);
     let cluster = TestCluster::with_options(1, hosts.options()).await.unwrap();
     let client = cluster.client(0);
     client.create_service(&web_service(6, 28_087)).await.unwrap();

@@ -61,8 +61,7 @@ async fn wait_until_all_found(cluster: &TestCluster, managers: usize) {
 
 #[tokio::test]
 async fn nodes_are_found_after_each_of_them_gets_a_new_address() {
-    let test = "nodes_are_found_after_each_of_them_gets_a_new_address";
-    let Some(hosts) = netns::hosts(4, test) else { return };
+    let hosts = netns::hosts(4);
     let mut cluster = cluster_on_hosts(&hosts, 3).await;
     let leader = cluster.leader(SOON).await.unwrap();
     // Change the address of the worker first. The leader comes before the last manager, so that a follower changes its
@@ -86,8 +85,7 @@ async fn nodes_are_found_after_each_of_them_gets_a_new_address() {
 
 #[tokio::test]
 async fn worker_finds_the_managers_if_one_address_is_unchanged() {
-    let test = "worker_finds_the_managers_if_one_address_is_unchanged";
-    let Some(hosts) = netns::hosts(4, test) else { return };
+    let hosts = netns::hosts(4);
     let mut cluster = cluster_on_hosts(&hosts, 3).await;
     cluster.nodes[3].kill();
     for index in 0..2 {
@@ -103,8 +101,7 @@ async fn worker_finds_the_managers_if_one_address_is_unchanged() {
 
 #[tokio::test]
 async fn worker_learns_the_new_address_of_the_only_manager() {
-    let test = "worker_learns_the_new_address_of_the_only_manager";
-    let Some(hosts) = netns::hosts(2, test) else { return };
+    let hosts = netns::hosts(2);
     let mut cluster = cluster_on_hosts(&hosts, 1).await;
     cluster.nodes[0].kill();
     move_host(&mut cluster, &hosts, 0);
@@ -116,8 +113,7 @@ async fn worker_learns_the_new_address_of_the_only_manager() {
 
 #[tokio::test]
 async fn managers_with_new_addresses_find_each_other_through_a_worker() {
-    let test = "managers_with_new_addresses_find_each_other_through_a_worker";
-    let Some(hosts) = netns::hosts(4, test) else { return };
+    let hosts = netns::hosts(4);
     let mut cluster = cluster_on_hosts(&hosts, 3).await;
     for index in 0..3 {
         cluster.nodes[index].stop().await.unwrap();

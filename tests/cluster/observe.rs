@@ -13,7 +13,6 @@ use harness::client::exchange;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::TestRuntime;
-use harness::skip::skipped;
 use hyper::Method;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -77,15 +76,11 @@ fn metric_names(text: &str) -> BTreeSet<&str> {
     metrics.map(whole).collect()
 }
 
-/// Runs `promtool` and panics if it reports an error. If it is not installed, prints a message that the check was
-/// skipped.
-fn promtool(test: &str, arguments: &[&str], input: &str) {
+/// Runs `promtool` and panics if it reports an error.
+fn promtool(arguments: &[&str], input: &str) {
     let mut command = Command::new("promtool");
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = match command.spawn() {
-        Ok(child) => child,
-        Err(error) => return skipped(test, "promtool", &error.to_string()),
-    };
+    let mut child = command.spawn().expect("promtool is installed");
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
     let printed =
@@ -95,7 +90,6 @@ fn promtool(test: &str, arguments: &[&str], input: &str) {
 
 #[tokio::test]
 async fn metrics_match_the_cluster_and_are_documented() {
-    const TEST: &str = "metrics_match_the_cluster_and_are_documented";
     let (cluster, [manager, worker]) = cluster_with_metrics().await;
     let client = cluster.client(0);
     client.create_service(&TestRuntime::Process.service("web", 2)).await.unwrap();
@@ -178,9 +172,9 @@ async fn metrics_match_the_cluster_and_are_documented() {
     let unexplained: Vec<&&str> = ours.filter(|name| !explained.contains(*name)).collect();
     assert!(unexplained.is_empty(), "deploy/README.md does not explain these metrics: {unexplained:?}");
     serde_json::from_str::<Value>(DASHBOARD).unwrap();
-    promtool(TEST, &["check", "metrics"], &page);
+    promtool(&["check", "metrics"], &page);
     let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/alerts.yml");
-    promtool(TEST, &["check", "rules", alerts.to_str().unwrap()], "");
+    promtool(&["check", "rules", alerts.to_str().unwrap()], "");
 }
 
 #[tokio::test]

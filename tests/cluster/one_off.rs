@@ -26,8 +26,7 @@ const LIST: &str = "find . ! -type d -printf '%P %y %m %s %l\\n' -o -printf '%P 
 
 #[tokio::test]
 async fn one_off_tasks_and_copies_work_on_every_node() {
-    const TEST: &str = "one_off_tasks_and_copies_work_on_every_node";
-    let Some((engines, cluster)) = cluster_with_engines(0, TEST).await else { return };
+    let (engines, cluster) = cluster_with_engines(0).await;
     let remote = format!("node.id=={}", cluster.id(1));
     let service = TestRuntime::Docker
         .service("web", 1)

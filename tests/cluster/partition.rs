@@ -10,10 +10,7 @@ use model::time::Clock;
 
 #[tokio::test]
 async fn minority_rejects_requests_and_catches_up_after_the_partition() {
-    let Some(mut hosts) = netns::hosts(6, "minority_rejects_requests_and_catches_up_after_the_partition")
-    else {
-        return;
-    };
+    let mut hosts = netns::hosts(6);
     let cluster = TestCluster::with_options(5, hosts.options()).await.unwrap();
     let sockets = cluster.nodes[..5].iter().map(|node| node.socket()).collect();
     let registers = (0..6).map(|index| cluster.id(index).to_owned()).collect();
@@ -78,9 +75,7 @@ async fn minority_rejects_requests_and_catches_up_after_the_partition() {
 
 #[tokio::test]
 async fn disconnected_worker_is_marked_down_and_returns() {
-    let Some(hosts) = netns::hosts(2, "disconnected_worker_is_marked_down_and_returns") else {
-        return;
-    };
+    let hosts = netns::hosts(2);
     let cluster = TestCluster::with_options(1, hosts.options()).await.unwrap();
     for _ in 0..3 {
         let pulled = SystemClock.monotonic();
@@ -94,7 +89,7 @@ async fn disconnected_worker_is_marked_down_and_returns() {
 
 #[tokio::test]
 async fn cluster_recovers_after_all_nodes_were_isolated() {
-    let Some(mut hosts) = netns::hosts(4, "cluster_recovers_after_all_nodes_were_isolated") else { return };
+    let mut hosts = netns::hosts(4);
     let cluster = TestCluster::with_options(3, hosts.options()).await.unwrap();
     hosts.partition(&[]).unwrap();
     for index in 0..3 {

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
-use crate::mesh::load::PEER;
+use crate::mesh::PEER;
 
 /// Port on which the tasks listen. Each task has its own address.
 const TARGET: u16 = 28_700;

@@ -11,9 +11,8 @@ use std::time::Duration;
 
 use clients::ServerAddress;
 use harness::cluster::{SOON, TestCluster, options};
-use harness::run;
 use harness::services::{TestRuntime, TestSpec};
-use harness::skip::skipped;
+use harness::{require, run};
 use serde_json::json;
 
 /// Returns how long each client generates load.
@@ -31,10 +30,7 @@ fn publish_on_node(spec: TestSpec, node: &str, (target, published): (u16, u16)) 
 
 #[tokio::test]
 async fn nginx_postgres_and_redis_work_through_other_nodes() {
-    let test = "nginx_postgres_and_redis_work_through_other_nodes";
-    if !servers::are_installed(test) {
-        return;
-    }
+    servers::require_programs();
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
     let client = cluster.client(0);
     let services = [
@@ -94,15 +90,10 @@ async fn start_helper(cluster: &TestCluster, name: &str, network: &str, node: us
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn tasks_reach_nginx_postgres_and_redis_only_on_shared_networks() {
-    let test = "tasks_reach_nginx_postgres_and_redis_only_on_shared_networks";
-    if !nix::unistd::geteuid().is_root() {
-        return skipped(test, "root", "only root can redirect connections in the kernel");
-    }
-    if !servers::are_installed(test) {
-        return;
-    }
+    require::root();
+    servers::require_programs();
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
     let client = cluster.client(0);
     for name in ["back", "front"] {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster};
 use harness::engine::{TestEngine, TestMachines};
+use harness::require;
 use harness::services::TestRuntime;
-use harness::skip::skipped;
 use serde_json::json;
 
 use crate::names::create_network;
@@ -27,13 +27,10 @@ struct RedisMember {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn redis_cluster_forms_and_survives_the_loss_of_a_node() {
-    let test = "redis_cluster_forms_and_survives_the_loss_of_a_node";
-    if !Path::new("/usr/bin/redis-server").exists() {
-        return skipped(test, "servers", "redis-server is not installed: run deploy/ci-dependencies.sh");
-    }
-    let Some(mut machines) = TestMachines::start(3, test).await else { return };
+    require::programs(&["/usr/bin/redis-server"]);
+    let mut machines = TestMachines::start(3).await;
     let mut cluster = TestCluster::with_options(1, machines.nodes).await.unwrap();
     create_network(&cluster, "back").await;
     // The containers use the programs of this machine, which is faster than importing them into each engine.

@@ -13,7 +13,6 @@ use harness::docker::{DockerCommand, ProgramOutput};
 use harness::engine::{TestEngine, start_engines};
 use harness::node::TestDaemon;
 use harness::services::{TestRuntime, TestTask};
-use harness::skip::skipped;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
@@ -31,10 +30,10 @@ const TERMINAL_SCRIPT: &str = "trap \"exit 5\" INT; until [ \"$(stty size)\" = \
     echo resized; while true; do sleep 0.1; done";
 
 /// Starts two managers and this number of workers, each with its own engine.
-pub async fn cluster_with_engines(workers: usize, test: &str) -> Option<(Vec<TestEngine>, TestCluster)> {
+pub async fn cluster_with_engines(workers: usize) -> (Vec<TestEngine>, TestCluster) {
     let mut nodes = options(2, workers);
-    let engines = start_engines(&mut nodes, test).await?;
-    Some((engines, TestCluster::with_slow_failure_detection(2, nodes).await.unwrap()))
+    let engines = start_engines(&mut nodes).await;
+    (engines, TestCluster::with_slow_failure_detection(2, nodes).await.unwrap())
 }
 
 /// Runs a program with this standard input, and returns its standard output.
@@ -53,8 +52,7 @@ pub async fn run_with_input(program: std::process::Command, input: &[u8]) -> Vec
 
 #[tokio::test]
 async fn docker_commands_reach_tasks_on_every_node() {
-    const TEST: &str = "docker_commands_reach_tasks_on_every_node";
-    let Some((engines, mut cluster)) = cluster_with_engines(1, TEST).await else { return };
+    let (engines, mut cluster) = cluster_with_engines(1).await;
     let service = TestRuntime::Docker
         .service("web", 3)
         .shell(SCRIPT)
@@ -177,10 +175,7 @@ pub async fn use_terminal(client: &str, task: &TestTask) {
     );
     let mut command = Command::new("script");
     command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut terminal = match command.kill_on_drop(true).spawn() {
-        Ok(terminal) => terminal,
-        Err(error) => return skipped("exec -it", "script", &error.to_string()),
-    };
+    let mut terminal = command.kill_on_drop(true).spawn().expect("script is installed");
     let mut keys = terminal.stdin.take().unwrap();
     let mut screen = BufReader::new(terminal.stdout.take().unwrap()).lines();
     let resized = async { while !screen.next_line().await.unwrap().unwrap().contains("resized") {} };

@@ -20,7 +20,6 @@ const DATA_BYTES: u32 = 24 << 20;
 
 #[tokio::test]
 async fn processes_of_tasks_are_accessible_from_another_node() {
-    const TEST: &str = "processes_of_tasks_are_accessible_from_another_node";
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 1)).await.unwrap();
     let service = TestRuntime::Process
         .service("web", 2)
@@ -45,7 +44,7 @@ async fn processes_of_tasks_are_accessible_from_another_node() {
     let path = format!("/containers/web.{}/logs?stdout=1&tail=1", remote.slot);
     let log = cluster.client(1).get(&path).await.unwrap().ok().unwrap();
     assert_eq!(&log.body[..], b"\x01\0\0\0\0\0\0\x08started\n");
-    let Some(docker) = DockerCommand::at(&manager.socket(), TEST) else { return };
+    let docker = DockerCommand::at(&manager.socket());
     use_terminal(&format!("docker -H {host}"), remote).await;
     use_docker(&docker, remote).await;
 }

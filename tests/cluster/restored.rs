@@ -90,8 +90,7 @@ async fn manager_with_an_older_disk_joins_again_and_counts_towards_the_quorum() 
 
 #[tokio::test]
 async fn copy_of_a_node_is_rejected_and_the_original_stays() {
-    let test = "copy_of_a_node_is_rejected_and_the_original_stays";
-    let Some(hosts) = netns::hosts(3, test) else { return };
+    let hosts = netns::hosts(3);
     let mut options: Vec<_> = hosts.options().into_iter().map(NodeOptions::choosing_its_address).collect();
     let spare = options.pop().unwrap();
     let mut cluster = TestCluster::with_options(1, options).await.unwrap();

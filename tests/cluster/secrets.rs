@@ -18,8 +18,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use common::clock::SystemClock;
 use harness::client::{ApiResponse, NodeClient};
 use harness::cluster::{SOON, TestCluster, options};
+use harness::require;
 use harness::services::{TestRuntime, TestSpec, TestTask};
-use harness::skip::skipped;
 use harness::wait::wait_until;
 use model::time::Clock;
 use nix::sys::signal::Signal;
@@ -86,20 +86,9 @@ fn payload_folders(runtime: TestRuntime, task: &TestTask) -> [String; 2] {
     })
 }
 
-/// Returns `true` if this process may read the memory of the daemons and the files of all tasks. Otherwise, reports that
-/// the test was skipped.
-fn can_search_for_secrets(test: &str) -> bool {
-    let is_root = nix::unistd::geteuid().is_root();
-    if !is_root {
-        skipped(test, "root", "only root can search the memory of other processes");
-    }
-    is_root
-}
-
-async fn test_secrets_are_private(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) || !can_search_for_secrets(test) {
-        return;
-    }
+async fn test_secrets_are_private(runtime: TestRuntime) {
+    require::root(); // to search the memory of other processes
+    runtime.prepare();
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
     let (client, value, setting) = (cluster.client(0), value(), value());
     let key = create(&client, "secret", "key", &value, json!({})).await;
@@ -268,12 +257,12 @@ async fn expect_nowhere_else(cluster: &TestCluster, value: &str) {
 
 #[tokio::test]
 async fn processes_get_secrets_that_appear_nowhere_else() {
-    test_secrets_are_private(TestRuntime::Process, "processes_get_secrets_that_appear_nowhere_else").await;
+    test_secrets_are_private(TestRuntime::Process).await;
 }
 
 #[tokio::test]
 async fn containers_get_secrets_that_appear_nowhere_else() {
-    test_secrets_are_private(TestRuntime::Docker, "containers_get_secrets_that_appear_nowhere_else").await;
+    test_secrets_are_private(TestRuntime::Docker).await;
 }
 
 #[tokio::test]
@@ -332,10 +321,7 @@ async fn daemon_writes_no_core_dump() {
     let folder = tempfile::tempdir().unwrap();
     let dumps = "ulimit -c unlimited; kill -ABRT $$";
     let shell = Command::new("sh").args(["-c", dumps]).current_dir(folder.path()).status().unwrap();
-    if !shell.core_dumped() {
-        skipped("daemon_writes_no_core_dump", "core dumps", "they are disabled on this machine");
-        return;
-    }
+    assert!(shell.core_dumped(), "this test needs a machine that permits core dumps");
     let mut cluster = TestCluster::with_options(1, options(1, 0)).await.unwrap();
     let pid = cluster.nodes[0].id().expect("the daemon is running").to_string();
     let unlimited =
@@ -356,10 +342,8 @@ async fn rotate_answer(client: &NodeClient, name: &str, data: &str) -> ApiRespon
     client.post(&format!("/swarm/x/secrets/{name}/rotate"), &json!({ "Data": base64(data) })).await.unwrap()
 }
 
-async fn test_refresh_in_place(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) {
-        return;
-    }
+async fn test_refresh_in_place(runtime: TestRuntime) {
+    runtime.prepare();
     let cluster = TestCluster::with_options(1, options(1, 1)).await.unwrap();
     let client = cluster.client(0);
     let (first, second) = (value(), value());
@@ -404,10 +388,10 @@ async fn test_refresh_in_place(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn processes_get_a_signal_after_their_secret_changes() {
-    test_refresh_in_place(TestRuntime::Process, "processes_get_a_signal_after_their_secret_changes").await;
+    test_refresh_in_place(TestRuntime::Process).await;
 }
 
 #[tokio::test]
 async fn containers_get_a_signal_after_their_secret_changes() {
-    test_refresh_in_place(TestRuntime::Docker, "containers_get_a_signal_after_their_secret_changes").await;
+    test_refresh_in_place(TestRuntime::Docker).await;
 }

@@ -15,8 +15,8 @@ use futures_util::StreamExt;
 use harness::cluster::SOON;
 use harness::commands::{eventually, row, start_session};
 use harness::docker::sdk;
-use harness::run;
 use harness::services::{IMAGE, TEST_LABEL};
+use harness::{require, run};
 use serde_json::{Value, json};
 
 const FLAGS: &str = "docker $create -q --name full --label tier=front --label bare --container-label c=1 \
@@ -120,10 +120,7 @@ fn expected_container() -> Vec<(&'static str, Value)> {
 
 #[tokio::test]
 async fn flags_of_service_create_are_stored_and_applied() {
-    let Some((_cluster, shell)) = start_session("flags_of_service_create_are_stored_and_applied").await
-    else {
-        return;
-    };
+    let (_cluster, shell) = start_session().await;
     shell.table([row(FLAGS, 0, "*")]).await;
     let [service, container] =
         ["docker service inspect full", "sh docker inspect $($containers)"].map(|line| {
@@ -168,10 +165,8 @@ async fn flags_of_service_create_are_stored_and_applied() {
 
 #[tokio::test]
 async fn progress_is_shown_in_a_terminal() {
-    let Some((_cluster, shell)) = start_session("progress_is_shown_in_a_terminal").await else { return };
-    if let Err(error) = std::process::Command::new("script").arg("--version").output() {
-        return harness::skip::skipped("progress_is_shown_in_a_terminal", "script", &error.to_string());
-    }
+    let (_cluster, shell) = start_session().await;
+    require::programs(&["script"]);
     shell
         .table([
             row(
@@ -205,9 +200,7 @@ async fn progress_is_shown_in_a_terminal() {
 
 #[tokio::test]
 async fn swarm_commands_match_their_documentation() {
-    let Some((_cluster, shell)) = start_session("swarm_commands_match_their_documentation").await else {
-        return;
-    };
+    let (_cluster, shell) = start_session().await;
     shell
         .table([
             row(
@@ -303,9 +296,7 @@ fn spec(variable: &str) -> ServiceSpec {
 
 #[tokio::test]
 async fn sdk_creates_updates_and_removes_services() {
-    let Some((cluster, _shell)) = start_session("sdk_creates_updates_and_removes_services").await else {
-        return;
-    };
+    let (cluster, _shell) = start_session().await;
     let docker = sdk(&cluster.nodes[0].socket()).await.unwrap();
     let only_services = HashMap::from([("type", vec!["service"])]);
     let mut events =

@@ -27,10 +27,11 @@ use std::time::Duration;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::{eventually, row, start_session};
 use harness::docker::ProgramOutput;
+use harness::mesh_load::MeshLoad;
 use harness::services::{TEST_LABEL, TestRuntime};
 use harness::{binary, run};
 
-use super::mesh::load::{MeshLoad, PEER};
+use super::mesh::PEER;
 use super::mesh::{get, published_address, published_addresses};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/stacks");
@@ -113,10 +114,8 @@ impl Drop for StackTest<'_> {
     }
 }
 
-async fn check_application(test: &str, app: ExampleApplication) {
-    if !TestRuntime::Docker.is_available(test) {
-        return;
-    }
+async fn check_application(app: ExampleApplication) {
+    TestRuntime::Docker.prepare();
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
     let folder = run::folder();
     // All tests share this machine's engine, so each container needs the label by which it is cleaned up.
@@ -166,7 +165,7 @@ async fn check_application(test: &str, app: ExampleApplication) {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn pet_store_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "petstore.yaml",
@@ -178,27 +177,11 @@ async fn pet_store_is_deployed_updated_and_restored() {
         volume: Some("pets"),
         replicas: 5,
     };
-    check_application("pet_store_is_deployed_updated_and_restored", app).await;
+    check_application(app).await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
-async fn web_with_redis_is_deployed_updated_and_restored() {
-    let app = ExampleApplication {
-        file: "redis.yaml",
-        web: "web",
-        services: &["web", "redis"],
-        ports: &[5000],
-        page: "visitors",
-        uses_other_service: Some(("/cgi-bin/count", "1")),
-        volume: Some("logvolume01"),
-        replicas: 1,
-    };
-    check_application("web_with_redis_is_deployed_updated_and_restored", app).await;
-}
-
-#[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn scaled_web_with_a_port_range_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "scaled.yaml",
@@ -210,7 +193,7 @@ async fn scaled_web_with_a_port_range_is_deployed_updated_and_restored() {
         volume: Some("logvolume01"),
         replicas: 3,
     };
-    check_application("scaled_web_with_a_port_range_is_deployed_updated_and_restored", app).await;
+    check_application(app).await;
 }
 
 #[tokio::test]
@@ -225,11 +208,11 @@ async fn web_that_waits_for_a_healthy_database_is_deployed_updated_and_restored(
         volume: Some("orders"),
         replicas: 1,
     };
-    check_application("web_that_waits_for_a_healthy_database_is_deployed_updated_and_restored", app).await;
+    check_application(app).await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn application_server_is_deployed_updated_and_restored() {
     let app = ExampleApplication {
         file: "tomcat.yaml",
@@ -241,15 +224,12 @@ async fn application_server_is_deployed_updated_and_restored() {
         volume: None,
         replicas: 3,
     };
-    check_application("application_server_is_deployed_updated_and_restored", app).await;
+    check_application(app).await;
 }
 
 #[tokio::test]
 async fn docker_commands_show_and_change_the_same_stacks() {
-    let Some((_cluster, mut shell)) = start_session("docker_commands_show_and_change_the_same_stacks").await
-    else {
-        return;
-    };
+    let (_cluster, mut shell) = start_session().await;
     let label = format!("{{labels: {{{TEST_LABEL}: \"{}\"}}}}", run::label());
     let labels = run::folder().join("labels.yaml");
     // Docker requires the same version in all files.

@@ -82,7 +82,7 @@ async fn no_write_is_lost_if_the_leader_of_three_managers_is_killed() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn no_write_is_lost_if_the_leader_of_five_managers_is_killed() {
     test_killed_leaders(5, 20).await;
 }

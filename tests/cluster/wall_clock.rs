@@ -37,12 +37,11 @@ pub fn identity_of(cluster: &TestCluster, index: usize) -> NodeIdentity {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn clock_jumps_do_not_affect_running_nodes() {
-    let test = "clock_jumps_do_not_affect_running_nodes";
     let mut clocks = Vec::new();
     for _ in 0..4 {
-        let Some(clock) = wall_clock(test) else { return };
+        let clock = wall_clock();
         clocks.push(clock);
     }
     let options =
@@ -105,8 +104,7 @@ async fn write_label(cluster: &TestCluster, index: usize, value: &str) -> String
 /// Runs a manager and a worker whose clocks are one day ahead from the start.
 #[tokio::test]
 async fn nodes_with_clocks_one_day_ahead_can_join_and_lead() {
-    let test = "nodes_with_clocks_one_day_ahead_can_join_and_lead";
-    let Some(clock) = wall_clock(test) else { return };
+    let clock = wall_clock();
     clock.set(DAY).unwrap();
     let mut nodes = options(3, 1);
     nodes[1] = clock.apply_to(nodes[1].clone());
@@ -137,9 +135,7 @@ async fn nodes_with_clocks_one_day_ahead_can_join_and_lead() {
 
 #[tokio::test]
 async fn node_with_a_long_expired_certificate_reports_it_and_can_join_again() {
-    let Some(clock) = wall_clock("node_with_a_long_expired_certificate_reports_it_and_can_join_again") else {
-        return;
-    };
+    let clock = wall_clock();
     let mut nodes = options(1, 1);
     nodes[1] = clock.apply_to(nodes[1].clone());
     let mut cluster = TestCluster::with_options(1, nodes).await.unwrap();

@@ -30,7 +30,9 @@ fn build() -> PathBuf {
     }
     match profile_folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => {}
-        Some(profile) => drop(cargo.args(["--profile", profile, "--features", "daemon/fake-runtime"])),
+        Some(profile) => {
+            cargo.args(["--profile", profile, "--features", "daemon/fake-runtime"]);
+        }
     }
     // Remove the variables that cargo sets for tests. Build scripts would treat them as a change and run again.
     for (name, _) in std::env::vars_os() {
@@ -40,7 +42,6 @@ fn build() -> PathBuf {
             cargo.env_remove(&name);
         }
     }
-    cargo.env_remove("RUSTC_BOOTSTRAP"); // `deploy/run-timed.sh` sets this variable, and it would cause a full rebuild
     let output = cargo.output().expect("start cargo");
     assert!(output.status.success(), "cargo build: {}", String::from_utf8_lossy(&output.stderr));
     profile_folder.join("swarm")

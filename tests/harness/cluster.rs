@@ -1,17 +1,15 @@
 //! Cluster of real daemons for a test.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::join_all;
 use model::engine_api::swarm::{InitRequest, JoinRequest};
-use tokio::sync::SemaphorePermit;
 
 use crate::client::NodeClient;
 use crate::node::{NodeOptions, TestDaemon};
+use crate::run;
 use crate::wait::wait_until;
-use crate::{machine, run};
 
 /// Deadline for steps that take a few seconds on an idle machine. Other programs can slow them down by a factor of 30.
 pub const SOON: Duration = Duration::from_secs(180);
@@ -22,7 +20,6 @@ pub struct TestCluster {
     ids: Vec<Option<String>>,
     /// Indexes of the nodes that initialized the cluster or joined as managers.
     managers: std::collections::BTreeSet<usize>,
-    permit: Arc<SemaphorePermit<'static>>,
 }
 
 impl TestCluster {
@@ -64,28 +61,14 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Starts daemons that are not in a cluster yet. Waits until this machine can run that many additional daemons.
+    /// Starts daemons that are not in a cluster yet.
     pub async fn of_new_daemons(options: Vec<NodeOptions>) -> anyhow::Result<TestCluster> {
-        let turn = Arc::new(machine::permit_daemons(options.len()).await);
-        Self::start(options, turn).await
-    }
-
-    /// Starts a second group of daemons for the same test, under the same permit. A second permit could cause a
-    /// deadlock.
-    pub async fn start_second(&self, options: Vec<NodeOptions>) -> anyhow::Result<TestCluster> {
-        Self::start(options, self.permit.clone()).await
-    }
-
-    async fn start(
-        options: Vec<NodeOptions>,
-        turn: Arc<SemaphorePermit<'static>>,
-    ) -> anyhow::Result<TestCluster> {
         let ids = vec![None; options.len()];
         let nodes = join_all(options.into_iter().map(TestDaemon::start))
             .await
             .into_iter()
             .collect::<Result<_, _>>()?;
-        Ok(TestCluster { nodes, ids, managers: Default::default(), permit: turn })
+        Ok(TestCluster { nodes, ids, managers: Default::default() })
     }
 
     /// Starts an additional daemon that is not in the cluster yet, and returns its index.

@@ -121,18 +121,16 @@ impl TestShell {
 }
 
 /// Starts a cluster with a manager and two workers that share this machine's Docker Engine, and returns it with a shell
-/// for the manager. Without an engine, reports the test as skipped and returns `None`.
-pub async fn start_session(test: &str) -> Option<(TestCluster, TestShell)> {
-    if !TestRuntime::Docker.is_available(test) {
-        return None;
-    }
+/// for the manager.
+pub async fn start_session() -> (TestCluster, TestShell) {
+    TestRuntime::Docker.prepare();
     let named = options(1, 2).into_iter().map(|node| {
         let argument = format!("--node-name={}", node.name);
         node.with_argument(&argument)
     });
     let cluster = TestCluster::with_options(1, named.collect()).await.unwrap();
     let socket = cluster.nodes[0].socket();
-    let mut shell = TestShell::new(DockerCommand::at(&socket, test)?, &socket);
+    let mut shell = TestShell::new(DockerCommand::at(&socket), &socket);
     // The first label identifies the containers of this test run for the cleanup, the second those of this cluster.
     let marks = [format!("{TEST_LABEL}={}", run::label()), format!("swarm-test-cluster={}", cluster.id(0))];
     let marks = marks.map(|mark| format!("--container-label {mark}")).join(" ");
@@ -142,7 +140,7 @@ pub async fn start_session(test: &str) -> Option<(TestCluster, TestShell)> {
     shell.set("image", IMAGE);
     shell.set("host", &format!("unix://{}", socket.display()));
     shell.set("containers", &format!("docker ps -q --filter label=swarm-test-cluster={}", cluster.id(0)));
-    Some((cluster, shell))
+    (cluster, shell)
 }
 
 /// Runs `swarm` against a node with `input` as standard input, and returns its output regardless of the exit code.

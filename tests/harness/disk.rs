@@ -6,31 +6,19 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::OnceLock;
 
 use anyhow::Context;
 
-use crate::run;
-use crate::skip::skipped;
+use crate::{require, run};
 
 /// Mounted file system. Dropping it unmounts it lazily: a process that still uses it keeps access to its files.
 pub struct SmallDisk {
     path: PathBuf,
 }
 
-/// Returns `true` if this machine can mount small disks. Otherwise, reports `test` as skipped.
-pub fn available(test: &str) -> bool {
-    static AVAILABLE: OnceLock<Result<(), String>> = OnceLock::new();
-    let trial = || SmallDisk::mount(&run::folder().join("trial"), 1 << 20).map(drop);
-    let available = AVAILABLE.get_or_init(|| trial().map_err(|error| format!("{error:#}")));
-    if let Err(reason) = available {
-        skipped(test, "mounts", reason);
-    }
-    available.is_ok()
-}
-
 impl SmallDisk {
     pub fn mount(path: &Path, bytes: u64) -> anyhow::Result<Self> {
+        require::root();
         anyhow::ensure!(run::owns(path), "{} is not in the folder of this test run", path.display());
         fs::create_dir_all(path)?;
         let image = path.with_extension("ext4");
@@ -96,10 +84,8 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn small_disk_can_be_full_and_frozen() {
-        if !available("small_disk_can_be_full_and_frozen") {
-            return;
-        }
         let folder = run::folder().join("small");
         let disk = SmallDisk::mount(&folder, 1 << 20).unwrap();
         disk.fill(0).unwrap();

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use crate::run;
-use crate::skip::skipped;
+use crate::{require, run};
 
 /// Runs the `docker` command against one socket, without the Docker settings of the user who runs the tests.
 #[derive(Clone, Debug)]
@@ -24,13 +23,10 @@ pub struct ProgramOutput {
 }
 
 impl DockerCommand {
-    /// Returns a `docker` command for this socket. If this machine has no such command, reports `test` as skipped.
-    pub fn at(socket: &Path, test: &str) -> Option<DockerCommand> {
-        if let Err(error) = Command::new("docker").arg("--version").stdout(Stdio::null()).status() {
-            skipped(test, "docker", &format!("the docker command: {error}"));
-            return None;
-        }
-        Some(DockerCommand { socket: socket.into(), settings: run::folder() })
+    /// Returns a `docker` command for this socket.
+    pub fn at(socket: &Path) -> DockerCommand {
+        require::programs(&["docker"]);
+        DockerCommand { socket: socket.into(), settings: run::folder() }
     }
 
     /// Returns the same `docker` command for another socket.

@@ -14,10 +14,9 @@ use nix::unistd::Pid;
 use crate::docker::DockerCommand;
 use crate::netns::{self, NetworkHosts};
 use crate::node::NodeOptions;
-use crate::run;
 use crate::services;
-use crate::skip::skipped;
 use crate::wait::wait_until;
+use crate::{require, run};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -30,21 +29,20 @@ pub struct TestMachines {
 }
 
 impl TestMachines {
-    /// Starts `count` machines without daemons. If this machine cannot run them, reports `test` as skipped.
-    pub async fn start(count: usize, test: &str) -> Option<Self> {
-        let hosts = netns::hosts(count, test)?;
+    /// Starts `count` machines without daemons.
+    pub async fn start(count: usize) -> Self {
+        let hosts = netns::hosts(count);
         let mut nodes = hosts.options();
-        let engines = start_engines(&mut nodes, test).await?;
-        Some(Self { nodes, engines, hosts })
+        let engines = start_engines(&mut nodes).await;
+        Self { nodes, engines, hosts }
     }
 }
 
-/// Starts an engine with the test image for each node, and changes the node's options to use this engine. If this machine
-/// cannot run an engine, reports `test` as skipped.
+/// Starts an engine with the test image for each node, and changes the node's options to use this engine.
 ///
 /// If a node has a network namespace, its engine has bridges and firewall rules there, as on a separate machine.
-pub async fn start_engines(nodes: &mut [NodeOptions], test: &str) -> Option<Vec<TestEngine>> {
-    join_all(nodes.iter_mut().map(|node| TestEngine::start(node, test))).await.into_iter().collect()
+pub async fn start_engines(nodes: &mut [NodeOptions]) -> Vec<TestEngine> {
+    join_all(nodes.iter_mut().map(TestEngine::start)).await
 }
 
 pub struct TestEngine {
@@ -57,36 +55,22 @@ pub struct TestEngine {
 }
 
 impl TestEngine {
-    async fn start(node: &mut NodeOptions, test: &str) -> Option<TestEngine> {
-        for program in ["dockerd", "unshare"] {
-            if let Err(error) = Command::new(program).arg("--version").stdout(Stdio::null()).status() {
-                skipped(test, "dockerd", &format!("{program}: {error}"));
-                return None;
-            }
-        }
-        if !nix::unistd::geteuid().is_root() {
-            skipped(test, "dockerd", "only root can start a Docker Engine");
-            return None;
-        }
+    async fn start(node: &mut NodeOptions) -> TestEngine {
+        require::root();
+        require::programs(&["dockerd", "unshare", "busybox"]);
         let folder = run::folder();
-        let docker = DockerCommand::at(&folder.join("engine.sock"), test)?;
+        let docker = DockerCommand::at(&folder.join("engine.sock"));
         // The engine has its own mount namespace, so it only finds secrets in a tmpfs that existed at its start.
         let memory = folder.join("memory");
         std::fs::create_dir(&memory).expect("create a folder");
         mount(Some("tmpfs"), &memory, Some("tmpfs"), MsFlags::empty(), Some("mode=711"))
             .expect("mount a tmpfs");
         let mut engine = TestEngine { folder, namespace: node.namespace.clone(), docker, process: None };
-        if let Err(error) = engine.launch().await {
-            skipped(test, "dockerd", &format!("{error:#}"));
-            return None;
-        }
-        if let Err(error) = services::import_image(&engine.socket()) {
-            skipped(test, "busybox", &format!("cannot import the test image: {error:#}"));
-            return None;
-        }
+        engine.launch().await.expect("start an engine");
+        services::import_image(&engine.socket()).expect("import the test image");
         node.arguments.push(format!("--engine=unix://{}", engine.socket().display()));
         node.secrets_folder = Some(memory.join("secrets"));
-        Some(engine)
+        engine
     }
 
     /// Starts the engine with its existing folders, and waits until it responds.

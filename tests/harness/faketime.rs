@@ -8,22 +8,18 @@ use std::sync::OnceLock;
 
 use crate::node::NodeOptions;
 use crate::run;
-use crate::skip::skipped;
 
 pub struct WallClock {
     file: PathBuf,
     library: &'static Path,
 }
 
-/// Creates a wall clock that shows the correct time. If this machine has no libfaketime, reports `test` as skipped.
-pub fn wall_clock(test: &str) -> Option<WallClock> {
-    let Some(library) = library() else {
-        skipped(test, "faketime", "libfaketimeMT.so.1 is not in /usr/lib (Debian: apt install faketime)");
-        return None;
-    };
+/// Creates a wall clock that shows the correct time.
+pub fn wall_clock() -> WallClock {
+    let library = library().expect("this test needs libfaketime: run deploy/ci-dependencies.sh");
     let clock = WallClock { file: run::folder().join("offset"), library };
     clock.set(0).expect("write the offset file");
-    Some(clock)
+    clock
 }
 
 impl WallClock {

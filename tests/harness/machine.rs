@@ -1,15 +1,8 @@
-//! Limits the number of daemons that the tests of one program run at the same time.
-//!
-//! Clusters often wait for elections and timeouts, so more tests can run concurrently than the machine has processors.
+//! Gives the daemons of tests priority over other programs on this machine.
 
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
-
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-/// Maximum number of daemons that run at the same time. With more, tests would fail because the machine is overloaded.
-const DAEMONS_MAX: u32 = 24;
 
 static MEASURES: AtomicBool = AtomicBool::new(false);
 
@@ -30,11 +23,4 @@ pub fn daemon(program: &Path) -> Command {
     let mut command = Command::new("nice");
     command.args(["-n", "-15"]).arg(program);
     command
-}
-
-/// Waits until the machine can run this number of additional daemons. Dropping the result makes room for others.
-pub async fn permit_daemons(daemons: usize) -> SemaphorePermit<'static> {
-    static ROOM: Semaphore = Semaphore::const_new(DAEMONS_MAX as usize);
-    let daemons = u32::try_from(daemons).unwrap_or(u32::MAX).min(DAEMONS_MAX);
-    ROOM.acquire_many(daemons).await.expect("the semaphore is never closed")
 }

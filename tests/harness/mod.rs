@@ -7,9 +7,10 @@
 //! - `browser`: a web browser that uses pages like a user.
 //! - `commands`: tables of command lines with their expected output. `engine`: machines with separate Docker Engines.
 //! - `services`: service specs for each runtime, and waiting for their tasks.
-//! - `machine`: limits the number of daemons that run at the same time. `sample`: selects the size of exhaustive tests.
-//! - `wait`: waits for a state with a deadline. `skip`: reports a test that this machine cannot run.
+//! - `machine`: the priority of daemons. `sample`: selects the size of exhaustive tests.
+//! - `wait`: waits for a state with a deadline. `require`: fails a test that this machine cannot run.
 //! - `loads`: clients that write during faults. `history`: their operations. `linearizability`: checks a history.
+//! - `mesh_load`: clients that send requests to published ports.
 //! - `figures`: measured values with their limits. `record`: writes them to files.
 
 pub mod binary;
@@ -26,12 +27,12 @@ pub mod history;
 pub mod linearizability;
 pub mod loads;
 pub mod machine;
+pub mod mesh_load;
 pub mod netns;
 pub mod node;
 pub mod record;
+pub mod require;
 pub mod run;
 pub mod sample;
 pub mod services;
 pub mod wait;
-
-pub use common::skip;

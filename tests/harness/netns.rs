@@ -3,17 +3,15 @@
 //! The switch is a namespace with bridges. The interface `eth0` of each host is connected to a port of the first
 //! bridge. A partition moves ports to separate bridges, so that packets are lost without any error for the sender.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::Command;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Context;
 
 use crate::node::NodeOptions;
+use crate::require;
 use crate::run::{self, NODE_PORT};
-use crate::skip::skipped;
 
 /// Hosts that are connected by a switch. Dropping this value removes them. Stop their daemons before that.
 pub struct NetworkHosts {
@@ -22,27 +20,10 @@ pub struct NetworkHosts {
     bridges: usize,
 }
 
-/// Returns an error with the reason if this machine cannot create network namespaces.
-pub fn available() -> Result<(), String> {
-    static AVAILABLE: OnceLock<Result<(), String>> = OnceLock::new();
-    AVAILABLE
-        .get_or_init(|| {
-            let trial = || -> anyhow::Result<()> {
-                remove_leftovers();
-                NetworkHosts::new(1).map(drop)
-            };
-            trial().map_err(|error| format!("{error:#}"))
-        })
-        .clone()
-}
-
-/// Creates hosts for a test. If this machine cannot create network namespaces, reports `test` as skipped.
-pub fn hosts(count: usize, test: &str) -> Option<NetworkHosts> {
-    if let Err(reason) = available() {
-        skipped(test, "namespaces", &reason);
-        return None;
-    }
-    Some(NetworkHosts::new(count).expect("create network namespaces"))
+/// Creates hosts for a test.
+pub fn hosts(count: usize) -> NetworkHosts {
+    require::root();
+    NetworkHosts::new(count).expect("create network namespaces")
 }
 
 /// Returns a command that runs a program in a network namespace. `ip netns exec` is not suitable, because it would hide
@@ -223,22 +204,6 @@ fn ip(arguments: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes network namespaces of test programs that have ended and whose guard was killed as well.
-fn remove_leftovers() {
-    let Ok(output) = Command::new("ip").args(["netns", "list"]).output() else { return };
-    let listed = String::from_utf8_lossy(&output.stdout);
-    let names: BTreeSet<&str> = listed.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    for name in names {
-        let owner = name.strip_prefix("swt").and_then(|rest| rest.split_once('-')).map(|(owner, _)| owner);
-        let gone = owner
-            .and_then(|owner| owner.parse::<u32>().ok())
-            .is_some_and(|owner| !std::path::Path::new(&format!("/proc/{owner}")).exists());
-        if gone {
-            let _ = ip(&["netns", "delete", name]);
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -256,8 +221,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn unplugged_and_partitioned_hosts_are_unreachable() {
-        let Some(mut hosts) = hosts(4, "unplugged_and_partitioned_hosts_are_unreachable") else { return };
+        let mut hosts = hosts(4);
         assert!(reaches(&hosts, 0, 3) && reaches(&hosts, 2, 1));
         hosts.unplug(3).unwrap();
         assert!(!reaches(&hosts, 0, 3) && reaches(&hosts, 0, 1));

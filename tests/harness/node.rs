@@ -90,7 +90,7 @@ impl NodeOptions {
         Self { chooses_address: true, ..self }
     }
 
-    /// Stores the state folder on a separate disk with this size. Check `disk::available` first.
+    /// Stores the state folder on a separate disk with this size. Needs root.
     pub fn on_a_disk_of(self, bytes: u64) -> Self {
         Self { disk_bytes: Some(bytes), ..self }
     }

@@ -25,28 +25,26 @@ const CLAIM_PORT: u16 = 2370;
 const NETWORKS: std::ops::Range<u16> = 100..180;
 
 const GUARD: &str = r#"
+# The lock keeps the next test run from repeating a cleanup that is in progress.
+exec 9<"$1"
+flock --nonblock 9 || [ $? != 1 ] || exit
 cat >/dev/null
 # A process that waits for a frozen disk cannot be killed, so unfreeze all disks first.
 for disk in $(awk '{print $2}' /proc/mounts | grep -F -- "$1/"); do
   fsfreeze -u "$disk" 2>/dev/null
 done
-for process in /proc/[0-9]*; do
-  if tr '\0' ' ' <"$process/cmdline" 2>/dev/null | grep -qF -- "--state-dir $1/"; then
-    kill -KILL "${process#/proc/}" 2>/dev/null
-  fi
-done
-# Kill the browsers and Docker Engines of tests. The containers end with their engine.
-for process in /proc/[0-9]*; do
-  if tr '\0' ' ' <"$process/cmdline" 2>/dev/null | grep -qF -e "--user-data-dir=$1/" -e "--data-root $1/"; then
-    kill -KILL "${process#/proc/}" 2>/dev/null
-  fi
-done
+# signal NAME OPTIONS...: signals the processes whose command line matches these options of grep.
+signal() {
+  name=$1
+  shift
+  # The list is complete before grep starts, because the command line of grep would match.
+  processes=$(grep -a '' /proc/[0-9]*/cmdline | tr '\0' ' ')
+  printf '%s\n' "$processes" | grep -aF "$@" | cut -d / -f 3 | while read -r id; do kill "-$name" "$id"; done
+}
+# Kill the daemons, browsers and Docker Engines. The containers end with their engine.
+signal KILL -e "--state-dir $1/" -e "--user-data-dir=$1/" -e "--data-root $1/"
 # Tasks continue to run without their daemon. Stop their supervisors, which stop the tasks.
-for process in /proc/[0-9]*; do
-  if tr '\0' ' ' <"$process/cmdline" 2>/dev/null | grep -qF -- "task-supervisor task $1/"; then
-    kill -TERM "${process#/proc/}" 2>/dev/null
-  fi
-done
+signal TERM -e "task-supervisor task $1/"
 # Networks and packet filter rules have no label of the test run. Find them by the IDs of the run's nodes: nodes that
 # joined a cluster are already in the file, and nodes with containers are added here.
 docker ps -a --filter "label=swarm-test=$3" --format '{{.Label "com.docker.swarm.node.id"}}' >>"$1/nodes"

@@ -1,6 +1,4 @@
 //! Selects how many cases an exhaustive test checks: a fixed sample by default, and all cases with `SWARM_TEST_FULL=1`.
-//!
-//! `tests/README.md` lists these tests, and the tests that check all cases by default.
 
 /// Returns `true` if `SWARM_TEST_FULL=1` is set.
 pub fn is_full() -> bool {

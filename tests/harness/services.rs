@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 use crate::client::{ApiResponse, NodeClient, RequestError};
 use crate::cluster::TestCluster;
 use crate::run;
-use crate::skip::skipped;
 
 /// Runtime that runs the tasks of a test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,17 +26,11 @@ pub enum TestRuntime {
 pub const IMAGE: &str = "swarm-test-shell:1";
 
 impl TestRuntime {
-    /// Returns `true` if this machine can run tasks with this runtime. Otherwise, reports `test` as skipped.
-    pub fn is_available(self, test: &str) -> bool {
-        match self {
-            TestRuntime::Fake | TestRuntime::Process => true,
-            TestRuntime::Docker => match make_image() {
-                Ok(()) => true,
-                Err(error) => {
-                    skipped(test, "docker", &format!("an engine with a shell image: {error:#}"));
-                    false
-                }
-            },
+    /// Imports the test image into the engine of this machine, if this runtime needs it.
+    pub fn prepare(self) {
+        if self == TestRuntime::Docker {
+            import_image(Path::new("/var/run/docker.sock"))
+                .expect("this test needs a Docker Engine and busybox");
         }
     }
 
@@ -296,13 +289,11 @@ pub fn summary(tasks: &[TestTask]) -> String {
     format!("{counts:?} {errors:?}")
 }
 
-/// Creates the test image in this machine's Docker Engine if it does not exist. It only contains a static shell.
-fn make_image() -> anyhow::Result<()> {
-    import_image(Path::new("/var/run/docker.sock"))
-}
-
 /// Imports the test image into the Docker Engine on this socket, if it does not exist there.
 pub fn import_image(socket: &Path) -> anyhow::Result<()> {
+    // A second import would change the image of services that other tests have already created.
+    let lock = std::fs::File::open(socket.parent().context("the socket has no folder")?)?;
+    lock.lock()?;
     let host = format!("unix://{}", socket.display());
     let has = Command::new("docker")
         .args(["-H", &host, "image", "inspect", IMAGE])

@@ -6,7 +6,7 @@ use super::{SourceFile, Violations};
 
 /// Maximum number of test programs in a package. Each one links the whole product, which takes longer than most of its
 /// tests.
-const TEST_PROGRAMS_MAX: usize = 2;
+const TEST_PROGRAMS_MAX: usize = 3;
 
 pub fn packages_have_few_test_programs(files: &[SourceFile]) -> Violations {
     let mut complaints = Vec::new();
@@ -54,15 +54,18 @@ fn test_programs(files: &[SourceFile], manifest: &SourceFile) -> BTreeSet<String
 #[test]
 fn packages_with_too_many_test_programs_are_found() {
     let package = "[package]\nname = \"a\"\n";
-    let listed = "[package]\nautotests = false\n[[test]]\nname = \"x\"\n[[test]]\nname = \"y\"\npath = \"y/main.rs\"\n";
+    let listed = "[package]\nautotests = false\n[[test]]\nname = \"v\"\n[[test]]\nname = \"x\"\n[[test]]\nname = \"y\"\npath = \"y/main.rs\"\n";
     let with = |manifest: &str, tests: &[&str]| {
         let tests = tests.iter().map(|path| (format!("a/{path}"), String::new()));
         let files = tests.chain([("a/Cargo.toml".into(), manifest.to_owned())]);
         let files: Vec<_> = files.map(|(path, text)| SourceFile { path, text }).collect();
         packages_have_few_test_programs(&files).len()
     };
-    assert_eq!(with(package, &["tests/x.rs", "tests/y/main.rs", "tests/y/z.rs", "src/tests/w.rs"]), 0);
-    assert_eq!(with(package, &["tests/x.rs", "tests/y/main.rs", "tests/z.rs"]), 1);
+    assert_eq!(
+        with(package, &["tests/v.rs", "tests/x.rs", "tests/y/main.rs", "tests/y/z.rs", "src/tests/w.rs"]),
+        0
+    );
+    assert_eq!(with(package, &["tests/x.rs", "tests/y/main.rs", "tests/z.rs", "tests/w.rs"]), 1);
     assert_eq!(with(listed, &["tests/w.rs"]), 0);
     assert_eq!(with(&format!("{listed}[[test]]\nname = \"z\"\n"), &[]), 1);
     assert_eq!(

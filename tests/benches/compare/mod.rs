@@ -31,14 +31,10 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
         MANAGERS.iter().any(is_wanted),
         "only clusters with {MANAGERS:?} managers can be compared"
     );
-    let sides = (
+    let mut sides = [
         ComparedCluster::start(ComparedSystem::Docker).await?,
         ComparedCluster::start(ComparedSystem::Ours).await?,
-    );
-    let (Some(docker), Some(ours)) = sides else {
-        anyhow::bail!("the comparison requires root permissions, dockerd and network namespaces");
-    };
-    let mut sides = [docker, ours];
+    ];
     let mut order: Vec<(String, &'static str, Better)> = Vec::new();
     let mut rounds: BTreeMap<String, [Vec<f64>; 2]> = BTreeMap::new();
     'sizes: for managers in MANAGERS.into_iter().filter(is_wanted) {

@@ -24,7 +24,6 @@ use crate::machine::{ProcessUsage, ProcessorTime, now};
 use crate::services::api::ServiceClient;
 
 pub const MACHINES: usize = 3;
-const SECTION: &str = "measure compare";
 const POLL_PERIOD: Duration = Duration::from_millis(10);
 /// Time limit for each step. Some steps take Docker Swarm mode half a minute.
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -46,11 +45,9 @@ pub enum ComparedSystem {
 }
 
 impl ComparedCluster {
-    /// Starts a cluster with one manager and waits until all nodes are ready. Returns `None` if this machine cannot run
-    /// Docker Engines or create network namespaces.
-    pub async fn start(whose: ComparedSystem) -> anyhow::Result<Option<Self>> {
-        let Some(machines) = TestMachines::start(MACHINES, SECTION).await else { return Ok(None) };
-        let TestMachines { nodes, engines, hosts } = machines;
+    /// Starts a cluster with one manager and waits until all nodes are ready.
+    pub async fn start(whose: ComparedSystem) -> anyhow::Result<Self> {
+        let TestMachines { nodes, engines, hosts } = TestMachines::start(MACHINES).await;
         let (mut clients, mut daemons) = (Vec::new(), Vec::new());
         for (options, engine) in nodes.into_iter().zip(&engines) {
             clients.push(sdk(&engine.socket()).await?);
@@ -71,7 +68,7 @@ impl ComparedCluster {
         for index in 1..MACHINES {
             side.join(index).await?;
         }
-        Ok(Some(side))
+        Ok(side)
     }
 
     pub fn socket(&self, index: usize) -> PathBuf {

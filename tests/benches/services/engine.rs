@@ -29,12 +29,10 @@ pub struct BareEngine {
 }
 
 impl BareEngine {
-    /// Connects to this machine's Docker Engine. If there is none, reports the section as skipped and returns `None`.
-    pub async fn connect(section: &str) -> anyhow::Result<Option<Self>> {
-        if !TestRuntime::Docker.is_available(section) {
-            return Ok(None);
-        }
-        Ok(Some(Self { docker: sdk(Path::new(SOCKET)).await? }))
+    /// Connects to this machine's Docker Engine.
+    pub async fn connect() -> anyhow::Result<Self> {
+        TestRuntime::Docker.prepare();
+        Ok(Self { docker: sdk(Path::new(SOCKET)).await? })
     }
 
     /// Creates and starts `count` containers, at most `parallel` at a time. Returns their IDs and the duration.

@@ -34,20 +34,16 @@ enum WorkerFault {
 }
 
 pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTable> {
-    let engine = BareEngine::connect("measure moving").await?;
+    let engine = BareEngine::connect().await?;
     let mut rows = Vec::new();
     rows.push(killed(TestRuntime::Process, None, options).await?);
-    if let Some(engine) = &engine {
-        rows.push(killed(TestRuntime::Docker, Some(engine), options).await?);
-    }
+    rows.push(killed(TestRuntime::Docker, Some(&engine), options).await?);
     for runtime in [TestRuntime::Fake, TestRuntime::Process] {
         rows.extend(lost(runtime, options).await?);
     }
     rows.push(drained(TestRuntime::Fake, None, options).await?);
     rows.push(drained(TestRuntime::Process, None, options).await?);
-    if let Some(engine) = &engine {
-        rows.push(drained(TestRuntime::Docker, Some(engine), options).await?);
-    }
+    rows.push(drained(TestRuntime::Docker, Some(&engine), options).await?);
     Ok(MeasurementTable(rows))
 }
 

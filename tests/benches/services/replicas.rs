@@ -41,10 +41,7 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
     for runtime in [TestRuntime::Fake, TestRuntime::Process, TestRuntime::Docker] {
         let engine = match runtime {
             TestRuntime::Fake | TestRuntime::Process => None,
-            TestRuntime::Docker => match BareEngine::connect("measure replicas").await? {
-                None => continue,
-                engine => engine,
-            },
+            TestRuntime::Docker => Some(BareEngine::connect().await?),
         };
         let (counts, many): (&[usize], usize) = match options.is_short() {
             true => (&[1, 2], 3),

@@ -26,10 +26,7 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
     for runtime in [TestRuntime::Fake, TestRuntime::Process, TestRuntime::Docker] {
         let engine = match runtime {
             TestRuntime::Fake | TestRuntime::Process => None,
-            TestRuntime::Docker => match BareEngine::connect("measure rolling").await? {
-                None => continue,
-                engine => engine,
-            },
+            TestRuntime::Docker => Some(BareEngine::connect().await?),
         };
         let mut scene = BenchmarkCluster::new(runtime, 1, 0).await?;
         scene.services.create(&scene.runtime.service("web", count as u64).env(&["VERSION=0"])).await?;

@@ -26,7 +26,7 @@ async fn cluster_with_short_certificates(clock: &WallClock, managers: usize, wor
 
 #[tokio::test]
 async fn certificates_are_renewed_in_time_without_interruptions() {
-    let Some(clock) = wall_clock("certificates_are_renewed_in_time_without_interruptions") else { return };
+    let clock = wall_clock();
     let mut cluster = cluster_with_short_certificates(&clock, 3, 1).await;
     let load = load(&cluster, 3, 22);
     let term = cluster.client(0).raft().await.unwrap().term;

@@ -1,4 +1,5 @@
-//! Picture of the dashboard for the README, with prepared data. `tests/README.md` contains the command.
+//! Picture of the dashboard for the README, with prepared data:
+//! `cargo test --workspace --test cluster picture_of_the_readme -- --ignored`.
 
 use std::path::PathBuf;
 
@@ -45,7 +46,7 @@ fn responses() -> Responses {
 #[tokio::test]
 #[ignore = "replaces the picture in the README"]
 async fn picture_of_the_readme() {
-    let Some(mut browser) = Browser::start("picture_of_the_readme").await else { return };
+    let mut browser = Browser::start().await;
     let api = PreparedApi::start(responses()).unwrap();
     // Commands for the current context need no option that selects the cluster.
     let config = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ addEventListener('DOMContentLoaded', () => {
 
 #[tokio::test]
 async fn shell_ends_with_its_page() {
-    let Some(mut browser) = Browser::start("shell_ends_with_its_page").await else { return };
+    let mut browser = Browser::start().await;
     let cluster = TestCluster::with_options(1, nodes(&["manager1"])).await.unwrap();
     deploy_shop(&cluster, 1).await;
     let dashboard = DashboardProcess::start(&cluster.nodes[0].socket()).await.unwrap();

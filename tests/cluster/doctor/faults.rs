@@ -10,15 +10,14 @@ use harness::browser::dashboard::DashboardProcess;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::{TestShell, row, run_swarm};
 use harness::docker::DockerCommand;
+use harness::run;
 use harness::services::{IMAGE, TEST_LABEL, TestRuntime};
-use harness::{disk, run};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::doctor;
 
-const TEST: &str = "all_commands_show_the_same_cause_and_next_command";
 /// Published ports that another program uses on all nodes: one for a single service, and one for a stack.
 const TAKEN: [u16; 2] = [28_094, 28_095];
 
@@ -150,14 +149,12 @@ struct UserSession {
 
 #[tokio::test]
 async fn all_commands_show_the_same_cause_and_next_command() {
-    if !TestRuntime::Docker.is_available(TEST) || !disk::available(TEST) {
-        return;
-    }
+    TestRuntime::Docker.prepare();
     let mut nodes = options(2, 1);
     nodes[2] = nodes[2].clone().on_a_disk_of(24 << 20).with_argument("--node-name=w1");
     let mut cluster = TestCluster::with_slow_failure_detection(2, nodes).await.unwrap();
     let socket = cluster.nodes[0].socket();
-    let Some(docker) = DockerCommand::at(&socket, TEST) else { return };
+    let docker = DockerCommand::at(&socket);
     let registry = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let user = UserSession {
         shell: TestShell::new(docker, &socket),

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
-use harness::disk;
 use harness::faketime::wall_clock;
 use model::time::{Clock, Timestamp};
 
@@ -30,8 +29,7 @@ async fn expect(cluster: &TestCluster, index: usize, expected: &[(&str, &str)]) 
 
 #[tokio::test]
 async fn doctor_reports_exactly_the_injected_faults_of_nodes() {
-    const TEST: &str = "doctor_reports_exactly_the_injected_faults_of_nodes";
-    let Some(clock) = wall_clock(TEST).filter(|_| disk::available(TEST)) else { return };
+    let clock = wall_clock();
     let mut options: Vec<_> = options(3, 2)
         .into_iter()
         .map(|options| {

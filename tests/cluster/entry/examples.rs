@@ -6,8 +6,7 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::sync::mpsc;
 
-use harness::run;
-use harness::skip::skipped;
+use harness::{require, run};
 
 const TOKEN: &str = "token-of-the-provider";
 
@@ -49,19 +48,9 @@ fn is_token_in_process_list() -> bool {
     lines.any(|line| String::from_utf8_lossy(&line).contains(TOKEN))
 }
 
-fn has_jq(test: &str) -> bool {
-    Command::new("/usr/bin/jq")
-        .arg("--version")
-        .output()
-        .inspect_err(|error| skipped(test, "jq", &error.to_string()))
-        .is_ok()
-}
-
 #[test]
 fn floating_address_is_assigned_to_the_first_server() {
-    if !has_jq("floating_address") {
-        return;
-    }
+    require::programs(&["jq"]);
     const ON_41: (u16, &str) = (200, r#"{"floating_ip": {"id": 7, "server": 41}}"#);
     const RUNNING: (u16, &str) = (201, r#"{"action": {"id": 13, "status": "running"}}"#);
     let call = |server, responses| call("entry-hetzner.sh", &[server, "43"], responses);
@@ -79,9 +68,7 @@ fn floating_address_is_assigned_to_the_first_server() {
 
 #[test]
 fn new_records_are_created_before_old_ones_are_deleted() {
-    if !has_jq("new_records") {
-        return;
-    }
+    require::programs(&["jq"]);
     const RECORDS: (u16, &str) = (
         200,
         r#"{"result": [{"id": "kept", "type": "A", "content": "192.0.2.1"}, {"id": "old", "type": "A", "content": "192.0.2.11"},

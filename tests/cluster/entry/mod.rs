@@ -30,7 +30,7 @@ const ATTEMPT_TIME_MAX: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn clients_reach_the_cluster_after_a_drain_and_a_power_failure() {
-    let Some(hosts) = netns::hosts(NODES + 1, "clients_reach_the_cluster") else { return };
+    let hosts = netns::hosts(NODES + 1);
     let nodes = hosts.options().into_iter().take(NODES).map(|node| node.with_argument("--engine=none"));
     let mut cluster = TestCluster::with_slow_failure_detection(1, nodes.collect()).await.unwrap();
     // Only clients behind a load balancer may use the route.

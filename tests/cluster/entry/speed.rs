@@ -6,13 +6,13 @@ use std::process::{Child, Stdio};
 use std::time::Duration;
 
 use harness::cluster::{SOON, TestCluster};
+use harness::mesh_load::MeshLoad;
 use harness::netns::{self, NetworkHosts};
 use harness::run;
-use harness::skip::skipped;
 use tokio::time::{Instant, sleep};
 
 use super::{CLIENT, ENTRY, NODES, PORT, has_address, on_host, wait_for_entry};
-use crate::mesh::load::{MeshLoad, PEER};
+use crate::mesh::PEER;
 use crate::mesh::web_service;
 use crate::reboot::expect_output;
 
@@ -27,11 +27,8 @@ struct Keepalived(Child);
 #[tokio::test]
 #[ignore = "measures times, and needs keepalived"]
 async fn drain_loses_no_connection_and_a_power_failure_costs_three_seconds() {
-    let test = "drain_loses_no_connection";
-    if std::process::Command::new("keepalived").arg("--version").output().is_err() {
-        return skipped(test, "keepalived", "it is not installed");
-    }
-    let Some(hosts) = netns::hosts(NODES + 1, test) else { return };
+    std::process::Command::new("keepalived").arg("--version").output().expect("this test needs keepalived");
+    let hosts = netns::hosts(NODES + 1);
     let nodes = hosts.options().into_iter().take(NODES).map(|node| node.with_argument("--engine=none"));
     let mut cluster = TestCluster::with_options(NODES, nodes.collect()).await.unwrap();
     cluster.client(0).create_service(&web_service(3, PORT)).await.unwrap();

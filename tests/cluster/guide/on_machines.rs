@@ -7,8 +7,7 @@ use std::fs::{self, File};
 use std::process::Stdio;
 use std::time::Duration;
 
-use harness::skip::skipped;
-use harness::{binary, netns, run};
+use harness::{binary, netns, require, run};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -20,12 +19,8 @@ const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/guide");
 const PAGE_DEADLINE: Duration = Duration::from_secs(900);
 
 async fn run_page(page: &str) {
-    for program in ["docker-registry", "curl", "openssl", "age", "zstd"] {
-        if let Err(error) = std::process::Command::new(program).arg("--help").output() {
-            return skipped(page, "servers", &format!("{program}: {error}"));
-        }
-    }
-    let Some(machines) = Machines::start(page).await else { return };
+    require::programs(&["docker-registry", "curl", "openssl", "age", "zstd"]);
+    let machines = Machines::start().await;
     let folder = run::folder();
     for part in ["bin", "blocks"] {
         fs::create_dir(folder.join(part)).unwrap();
@@ -100,67 +95,67 @@ async fn backups_commands_have_their_effects() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn data_commands_have_their_effects() {
     run_page("data").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn migrating_commands_have_their_effects() {
     run_page("migrating").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn networking_commands_have_their_effects() {
     run_page("networking").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn operating_commands_have_their_effects() {
     run_page("operating").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn production_commands_have_their_effects() {
     run_page("production").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn quick_start_commands_have_their_effects() {
     run_page("quick-start").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn secrets_commands_have_their_effects() {
     run_page("secrets").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn security_commands_have_their_effects() {
     run_page("security").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn services_commands_have_their_effects() {
     run_page("services").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn stacks_commands_have_their_effects() {
     run_page("stacks").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn troubleshooting_commands_have_their_effects() {
     run_page("troubleshooting").await;
 }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use harness::skip::skipped;
+use harness::require;
 use tokio::process::Child;
 
 use super::*;
@@ -22,14 +22,6 @@ pub(super) struct Pebble {
     /// The root of the certificates that the server issues.
     pub root: PathBuf,
     _servers: [Child; 2],
-}
-
-pub(super) fn is_installed(test: &str) -> bool {
-    let is_installed = Command::new("pebble").arg("-h").output().is_ok();
-    if !is_installed {
-        skipped(test, "pebble", "the program is not installed");
-    }
-    is_installed
 }
 
 impl Pebble {
@@ -156,9 +148,7 @@ async fn create(cluster: &TestCluster, name: &str, domain: &str) {
 
 #[tokio::test]
 async fn domains_get_their_certificates_with_one_order_each() {
-    if !is_installed("domains_get_their_certificates_with_one_order_each") {
-        return;
-    }
+    require::programs(&["pebble"]);
     let cluster = start(1, 1).await;
     let pebble = Pebble::start(&cluster, 1, 90 * 24 * 3600).await;
     create(&cluster, "shop", "shop.example.com").await;
@@ -188,9 +178,7 @@ async fn domains_get_their_certificates_with_one_order_each() {
 
 #[tokio::test]
 async fn external_account_is_only_bound_once() {
-    if !is_installed("external_account_is_only_bound_once") {
-        return;
-    }
+    require::programs(&["pebble"]);
     let cluster = start(1, 0).await;
     let pebble = Pebble::start_with(&cluster, 0, 90 * 24 * 3600, true).await;
     pebble.accept_terms(&cluster.nodes[0], "--eab-key-id customer").await;
@@ -200,12 +188,9 @@ async fn external_account_is_only_bound_once() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
-    let test = "orders_survive_failures_the_loss_of_the_leader_and_a_restore";
-    if !is_installed(test) {
-        return;
-    }
+    require::programs(&["pebble"]);
     let mut cluster = start(3, 2).await;
     let pebble = Pebble::start(&cluster, 4, 90 * 24 * 3600).await;
     pebble.accept_terms(&cluster.nodes[0], &format!("--dns-program {}", pebble.dns_program())).await;
@@ -248,12 +233,9 @@ async fn orders_survive_failures_the_loss_of_the_leader_and_a_restore() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn certificates_are_renewed_before_they_expire() {
-    let test = "certificates_are_renewed_before_they_expire";
-    if !is_installed(test) {
-        return;
-    }
+    require::programs(&["pebble"]);
     let cluster = start(1, 1).await;
     let pebble = Pebble::start(&cluster, 1, 30).await;
     pebble.accept_terms(&cluster.nodes[0], "").await;
@@ -274,15 +256,10 @@ async fn certificates_are_renewed_before_they_expire() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn rate_limit_is_shown_and_no_request_is_sent_until_it_ends() {
-    let test = "rate_limit_is_shown_and_no_request_is_sent_until_it_ends";
-    if !is_installed(test) {
-        return;
-    }
-    if Command::new("nginx").arg("-v").output().is_err() {
-        return skipped(test, "nginx", "the program is not installed");
-    }
+    require::programs(&["pebble"]);
+    require::programs(&["nginx"]);
     let cluster = start(1, 1).await;
     let pebble = Pebble::start(&cluster, 1, 90 * 24 * 3600).await;
     let (_proxy, directory) = pebble.start_proxy(&cluster).await;

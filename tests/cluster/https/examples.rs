@@ -1,11 +1,11 @@
 //! Ten published examples with Traefik's labels, as one stack with containers and ordered certificates, without Traefik.
 
+use harness::require;
 use harness::services::TEST_LABEL;
 
-use super::acme::{Pebble, is_installed};
+use super::acme::Pebble;
 use super::*;
 
-const TEST: &str = "published_examples_for_traefik_work_without_it";
 const STACK: &str = include_str!("examples.yaml");
 
 /// The URL without `.example.com`, options of curl, the status, and a part of the response.
@@ -39,11 +39,10 @@ const REQUESTS: [(&str, &str, u16, &str); 25] = [
 ];
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn published_examples_for_traefik_work_without_it() {
-    if !is_installed(TEST) || !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
+    require::programs(&["pebble"]);
+    TestRuntime::Docker.prepare();
     let cluster = start(1, 1).await;
     let (manager, pebble) = (&cluster.nodes[0], Pebble::start(&cluster, 1, 90 * 24 * 3600).await);
     pebble.accept_terms(manager, "").await;

@@ -8,12 +8,12 @@ use std::process::Command;
 
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
+use harness::mesh_load::MeshLoad;
 use harness::services::TestTask;
 use model::engine_api::node::NodeSpec;
 use serde_json::{Value, json};
 
-use super::load::{MeshLoad, PEER};
-use super::{LATER, get, published_address, published_addresses, wait_until_reached, web_service};
+use super::{LATER, PEER, get, published_address, published_addresses, wait_until_reached, web_service};
 
 const PORT: u16 = 28_081;
 const REPLICAS: usize = 6;

@@ -10,7 +10,7 @@ const PORT: u16 = 28_141;
 
 #[tokio::test]
 async fn one_replica_loses_no_request_during_updates_and_a_drain() {
-    let Some((cluster, mut shell)) = start_session("one_replica_loses_no_request").await else { return };
+    let (cluster, mut shell) = start_session().await;
     // Connections wait for a task for 10 seconds, so a shorter start would hide a wrong order.
     let create = "swarm $create -q --name web -p $port:80 -e DELAY=0 --constraint node.role==worker $image \
                   sh -c 'sleep $(printenv DELAY); exec httpd -f -h /etc'";

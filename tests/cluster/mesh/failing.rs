@@ -5,11 +5,11 @@
 use std::process::Command;
 
 use harness::cluster::{SOON, TestCluster, options};
+use harness::mesh_load::MeshLoad;
 use serde_json::json;
 
-use super::load::{MeshLoad, PEER};
 use super::scaling::swarm;
-use super::{LATER, TARGET, get, published_address, wait_until_reached, web_service};
+use super::{LATER, PEER, TARGET, get, published_address, wait_until_reached, web_service};
 
 const PORT: u16 = 28_099;
 const HTTP: u16 = 28_196;

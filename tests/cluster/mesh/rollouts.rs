@@ -6,12 +6,12 @@ use std::process::Command;
 
 use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
+use harness::mesh_load::{MeshLoad, MeshLoadResults};
 use model::time::Clock;
 use serde_json::json;
 
-use super::load::{MeshLoad, MeshLoadResults, PEER};
 use super::scaling::swarm;
-use super::{LATER, TARGET, get, published_addresses, web_service};
+use super::{LATER, PEER, TARGET, get, published_addresses, web_service};
 
 const PORT: u16 = 28_098;
 const HTTP: u16 = 28_198;

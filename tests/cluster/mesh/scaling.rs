@@ -8,13 +8,12 @@ use std::process::{Command, Stdio};
 use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
+use harness::mesh_load::MeshLoad;
 use harness::run;
 use harness::services::TestTask;
-use harness::skip::skipped;
 use model::time::Clock;
 
-use super::load::{MeshLoad, PEER};
-use super::{LATER, get, published_address, published_addresses, web_service};
+use super::{LATER, PEER, get, published_address, published_addresses, web_service};
 
 const PORT: u16 = 28_095;
 
@@ -58,14 +57,13 @@ async fn service_scales_to_zero_and_back_and_follows_its_requests() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn scaling_and_rollouts_follow_queries_to_prometheus() {
-    const TEST: &str = "scaling_and_rollouts_follow_queries_to_prometheus";
     let (folder, address) = (run::folder(), run::address());
     let mut server = tokio::process::Command::new("prometheus");
     server.args(["--config.file=/dev/null", &format!("--web.listen-address={address}")]);
     server.arg("--storage.tsdb.path").arg(folder).stderr(Stdio::null()).kill_on_drop(true);
-    let Ok(_server) = server.spawn() else { return skipped(TEST, "servers", "Prometheus is not installed") };
+    let _server = server.spawn().expect("Prometheus is installed");
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 0)).await.unwrap();
     cluster.client(0).create_service(&web_service(0, PORT + 1)).await.unwrap();
     swarm(&cluster, "service scale -d --auto 0..5 --query vector(200)+50 --query-target 100 web", 0).await;

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use harness::cluster::{SOON, TestCluster};
+use harness::mesh_load::MeshLoad;
 use harness::{netns, sample};
 use serde_json::json;
 
-use super::load::{MeshLoad, PEER};
+use super::PEER;
 use super::web_service;
 
 const HOSTS: usize = 3;
@@ -19,8 +20,7 @@ const DEVIATIONS: f64 = 6.0;
 
 #[tokio::test]
 async fn requests_are_distributed_evenly_and_carry_the_client_address() {
-    let test = "requests_are_distributed_evenly_and_carry_the_client_address";
-    let Some(hosts) = netns::hosts(HOSTS, test) else { return };
+    let hosts = netns::hosts(HOSTS);
     let cluster = TestCluster::with_options(1, hosts.options()).await.unwrap();
     let client = cluster.client(0);
     // Number of requests from each host through each node.

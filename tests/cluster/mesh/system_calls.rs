@@ -6,7 +6,6 @@ use std::process::{Child, Command, Stdio};
 use anyhow::Context;
 use harness::cluster::SOON;
 use harness::run;
-use harness::skip::skipped;
 use harness::wait::wait_until;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -20,17 +19,6 @@ pub struct SystemCallCounter {
 }
 
 impl SystemCallCounter {
-    pub fn is_available(test: &str) -> bool {
-        let is_root = nix::unistd::geteuid().is_root();
-        let has_strace = Command::new("strace").arg("-V").output().is_ok();
-        if !is_root {
-            skipped(test, "root", "only root can trace a process of another user");
-        } else if !has_strace {
-            skipped(test, "strace", "it is not installed");
-        }
-        is_root && has_strace
-    }
-
     pub async fn start(processes: &[i32]) -> anyhow::Result<Self> {
         let table = run::folder().join("system-calls");
         let mut command = Command::new("strace");

@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
-use harness::netns;
+use harness::mesh_load::MeshLoad;
 use harness::node::NodeOptions;
 use harness::services::TestRuntime;
+use harness::{netns, require};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::json;
@@ -19,9 +20,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::load::{MeshLoad, PEER};
 use super::system_calls::SystemCallCounter;
-use super::{TARGET, get, published_address, web_service};
+use super::{PEER, TARGET, get, published_address, web_service};
 use crate::doctor::doctor;
 
 const WEB: u16 = 28_090;
@@ -220,9 +220,8 @@ async fn several_threads_keep_data_apart_and_lose_no_request() {
 #[tokio::test]
 async fn forwarding_meets_its_budget_of_system_calls() {
     const REQUESTS: usize = 200;
-    if !SystemCallCounter::is_available("forwarding_meets_its_budget_of_system_calls") {
-        return;
-    }
+    require::root();
+    require::programs(&["strace"]);
     let cluster = start(with_threads(1)).await;
     session(&cluster).await;
     let processes = [ENTRY, WITH_TASKS].map(|index| cluster.nodes[index].traffic_processes()[0]);
@@ -254,8 +253,7 @@ async fn forwarding_meets_its_budget_of_system_calls() {
 
 #[tokio::test]
 async fn blocked_tcp_port_is_reported_and_traffic_uses_quic() {
-    let test = "blocked_tcp_port_is_reported_and_traffic_uses_quic";
-    let Some(hosts) = netns::hosts(3, test) else { return };
+    let hosts = netns::hosts(3);
     hosts.block_node_tcp_port(WITH_TASKS).unwrap();
     let cluster = start(hosts.options()).await;
     let door = published_address(&cluster, ENTRY, WEB);
@@ -281,7 +279,7 @@ async fn blocked_tcp_port_is_reported_and_traffic_uses_quic() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn hanging_traffic_process_is_replaced_and_node_without_daemon_is_down_after_30_s() {
     let mut cluster = start(options(1, 2)).await;
     let door = published_address(&cluster, ENTRY, WEB);

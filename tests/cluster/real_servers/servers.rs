@@ -4,7 +4,6 @@
 use std::process::{Command, Stdio};
 
 use harness::services::{TestRuntime, TestSpec};
-use harness::skip::skipped;
 use serde_json::{Value, json};
 
 pub const NGINX_PORT: u16 = 28_700;
@@ -26,17 +25,12 @@ const PROGRAMS: [&str; 10] = [
     "redis-benchmark",
 ];
 
-/// Returns `true` if all programs are installed. Otherwise, prints a message that the test is skipped.
-pub fn are_installed(test: &str) -> bool {
+pub fn require_programs() {
     for program in PROGRAMS {
         let script = format!("{POSTGRES_PATH}; command -v {program}");
-        let found = Command::new("sh").args(["-c", &script]).stdout(Stdio::null()).status();
-        if !found.is_ok_and(|status| status.success()) {
-            skipped(test, "servers", &format!("{program} is not installed: run deploy/ci-dependencies.sh"));
-            return false;
-        }
+        let found = Command::new("sh").args(["-c", &script]).stdout(Stdio::null()).status().unwrap();
+        assert!(found.success(), "this test needs {program}: run deploy/ci-dependencies.sh");
     }
-    true
 }
 
 fn server(name: &str, user: &str, ready: Value, stop_signal: &str, script: &str) -> TestSpec {

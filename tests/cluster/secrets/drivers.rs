@@ -4,20 +4,17 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
-use harness::binary;
 use harness::client::NodeClient;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::docker::DockerCommand;
 use harness::services::{TestRuntime, TestSpec, TestTask, summary};
 use harness::wait::wait_until;
+use harness::{binary, require};
 use serde_json::{Value, json};
 
 use super::provider::{Provider, RespondFn};
 use super::search::is_in_memory;
-use super::{
-    base64, can_search_for_secrets, expect_nowhere_else, host_path, on_node, read_in_task, rotate_answer,
-    secret, value,
-};
+use super::{base64, expect_nowhere_else, host_path, on_node, read_in_task, rotate_answer, secret, value};
 
 /// Returns responses that give each task its own value: `value`, followed by the ID of the task.
 fn value_per_task(value: &str) -> RespondFn {
@@ -55,10 +52,9 @@ async fn wait_for_task_error(cluster: &TestCluster, service: &str, why: &str) {
     cluster.tasks_until(why, service, SOON, says).await.unwrap();
 }
 
-async fn test_provider(runtime: TestRuntime, test: &str) {
-    if !runtime.is_available(test) || !can_search_for_secrets(test) {
-        return;
-    }
+async fn test_provider(runtime: TestRuntime) {
+    require::root(); // to search the memory of other processes
+    runtime.prepare();
     let cluster = TestCluster::with_options(1, options(1, 2)).await.unwrap();
     let (client, value) = (cluster.client(0), value());
     let key = create(&client, "key", "vault").await;
@@ -131,12 +127,12 @@ async fn test_provider(runtime: TestRuntime, test: &str) {
 
 #[tokio::test]
 async fn processes_get_secrets_from_a_provider() {
-    test_provider(TestRuntime::Process, "processes_get_secrets_from_a_provider").await;
+    test_provider(TestRuntime::Process).await;
 }
 
 #[tokio::test]
 async fn containers_get_secrets_from_a_provider() {
-    test_provider(TestRuntime::Docker, "containers_get_secrets_from_a_provider").await;
+    test_provider(TestRuntime::Docker).await;
 }
 
 #[tokio::test]
@@ -218,15 +214,12 @@ async fn invalid_secrets_with_a_driver_are_rejected() {
     assert_eq!(rotated, "cannot rotate secret key: driver vault provides its value. Change the value there");
     let (_, shown) = swarm(&cluster, &["secret", "ls", "--format", "{{.Name}} {{.Driver}}"]).await;
     assert_eq!(shown, "key vault\n");
-    if let Some(docker) =
-        DockerCommand::at(&cluster.nodes[0].socket(), "invalid_secrets_with_a_driver_are_rejected")
-    {
-        docker.run_successfully(&["secret", "create", "--driver", "vault", "theirs"]).await.unwrap();
-        let shown = docker
-            .run_successfully(&["secret", "inspect", "-f", "{{.Spec.Driver.Name}}", "theirs"])
-            .await
-            .unwrap();
-        assert_eq!(shown.trim(), "vault");
-    }
+    let docker = DockerCommand::at(&cluster.nodes[0].socket());
+    docker.run_successfully(&["secret", "create", "--driver", "vault", "theirs"]).await.unwrap();
+    let shown = docker
+        .run_successfully(&["secret", "inspect", "-f", "{{.Spec.Driver.Name}}", "theirs"])
+        .await
+        .unwrap();
+    assert_eq!(shown.trim(), "vault");
     client.delete("/secrets/key").await.unwrap().ok().unwrap();
 }

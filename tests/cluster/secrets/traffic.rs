@@ -195,13 +195,13 @@ async fn test_rotation(order: &str) {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn start_first_rotation_loses_no_request_and_rolls_back_a_bad_value() {
     test_rotation("start-first").await;
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn stop_first_rotation_loses_no_request_and_rolls_back_a_bad_value() {
     test_rotation("stop-first").await;
 }

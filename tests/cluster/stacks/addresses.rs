@@ -9,7 +9,6 @@ use harness::wait::wait_until;
 
 use super::machines::{Machines, NODES};
 
-const TEST: &str = "fixed_addresses_work_on_every_node_and_host_settings_are_applied";
 const LATER: Duration = Duration::from_secs(180);
 
 /// The servers only listen on their fixed address. It is the first one that the cluster would otherwise assign.
@@ -46,9 +45,9 @@ nslookup -type=a a.example | sed -n 's/^Address: //p'
 ";
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn fixed_addresses_work_on_every_node_and_host_settings_are_applied() {
-    let Some(machines) = Machines::start(TEST).await else { return };
+    let machines = Machines::start().await;
     machines.import(NODES, "peer:1", Path::new(env!("CARGO_BIN_EXE_mesh-peer")), "", "[]").await;
     let docker = async |node: usize, arguments: &[&str]| {
         machines.engines[node]

@@ -31,10 +31,7 @@ const LATER: Duration = Duration::from_secs(180);
 
 #[tokio::test]
 async fn compose_files_of_known_projects_work_on_three_machines() {
-    let Some(machines) = Machines::start("compose_files_of_known_projects_work_on_three_machines").await
-    else {
-        return;
-    };
+    let machines = Machines::start().await;
     let mut waiting = Vec::new();
     for (name, files) in selected_projects() {
         waiting.push(StandInProject::new(&machines, &name, &files).await.unwrap());

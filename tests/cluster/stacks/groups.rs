@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use harness::skip::skipped;
+use harness::require;
 use harness::wait::wait_until;
 
 use super::machines::{Machines, NODES};
@@ -62,11 +62,8 @@ services:
 
 #[tokio::test]
 async fn nginx_works_with_redis_and_with_a_sidecar() {
-    let test = "nginx_works_with_redis_and_with_a_sidecar";
-    if ![NGINX, REDIS].iter().all(|program| Path::new(program).exists()) {
-        return skipped(test, "servers", "nginx or Redis is not installed: run deploy/ci-dependencies.sh");
-    }
-    let Some(machines) = Machines::start(test).await else { return };
+    require::programs(&[NGINX, REDIS]);
+    let machines = Machines::start().await;
     machines.import(NODES, "nginx:1", Path::new(NGINX), "app", "[]").await;
     machines.import(NODES, "redis:1", Path::new(REDIS), "", "[]").await;
     machines.swarm(DEPLOY, SERVERS).await.unwrap();
@@ -100,9 +97,7 @@ async fn nginx_works_with_redis_and_with_a_sidecar() {
 
 #[tokio::test]
 async fn members_get_the_network_of_a_replaced_vpn_container() {
-    let Some(machines) = Machines::start("members_get_the_network_of_a_replaced_vpn_container").await else {
-        return;
-    };
+    let machines = Machines::start().await;
     machines.import(NODES, "shell:1", Path::new("/bin/true"), "", "[]").await;
     machines.swarm(DEPLOY, VPN).await.unwrap();
     let mut killed = String::new();

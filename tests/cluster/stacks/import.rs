@@ -9,9 +9,6 @@ use harness::commands::run_swarm;
 use harness::engine::{TestEngine, start_engines};
 use harness::run;
 use harness::services::IMAGE;
-use harness::skip::skipped;
-
-const TEST: &str = "compose_project_is_imported_with_its_data_or_runs_again";
 
 /// Each start of `db` appends a line to its volume. The line `overlap` means that the previous writer has not stopped.
 /// Without its data, `db` would start on the other node, because `ballast` runs on the node of the project.
@@ -55,8 +52,7 @@ services:
     healthcheck: {test: "[ $$(wc -l < /data/log) = 2 ]", interval: 200ms, retries: 1000}
 "#;
 
-/// Runs `up` with the installed version of Docker Compose. Returns `false` if there is none.
-async fn compose_up(engine: &TestEngine, folder: &Path) -> bool {
+async fn compose_up(engine: &TestEngine, folder: &Path) {
     for program in [&["docker", "compose"][..], &["docker-compose"]] {
         let run = async |arguments: &[&str]| {
             let mut command = tokio::process::Command::new(program[0]);
@@ -67,17 +63,17 @@ async fn compose_up(engine: &TestEngine, folder: &Path) -> bool {
             let output =
                 run(&["-p", "shop", "-f", "shop.yaml", "--env-file", "shop.env", "up", "-d"]).await.unwrap();
             assert!(output.status.success(), "{output:?}");
-            return true;
+            return;
         }
     }
-    false
+    panic!("this test needs Docker Compose: run deploy/ci-dependencies.sh");
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn compose_project_is_imported_with_its_data_or_runs_again() {
     let mut nodes = options(1, 1);
-    let Some(engines) = start_engines(&mut nodes, TEST).await else { return };
+    let engines = start_engines(&mut nodes).await;
     let engine = &engines[0];
     let folder = run::folder();
     for (name, content) in [
@@ -90,9 +86,7 @@ async fn compose_project_is_imported_with_its_data_or_runs_again() {
         std::fs::write(folder.join(name), content).unwrap();
     }
     let cluster = TestCluster::with_slow_failure_detection(1, nodes).await.unwrap();
-    if !compose_up(engine, &folder).await {
-        return skipped(TEST, "compose", "Docker Compose is not installed");
-    }
+    compose_up(engine, &folder).await;
     let swarm = async |line: &str, code: i32| {
         let line = line.replace("FOLDER", &folder.to_string_lossy());
         let output = run_swarm(&cluster.nodes[0], &line.split(' ').collect::<Vec<_>>(), "").await.unwrap();

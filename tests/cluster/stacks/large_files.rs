@@ -38,14 +38,11 @@ struct LargeFileCluster {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
-    const TEST: &str = "large_file_bypasses_raft_and_survives_lost_managers_and_a_restore";
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
+    TestRuntime::Docker.prepare();
     let mut options = options(3, 1);
-    let Some(mut engines) = start_engines(&mut options[WORKER..], TEST).await else { return };
+    let mut engines = start_engines(&mut options[WORKER..]).await;
     let cluster = TestCluster::with_slow_failure_detection(3, options).await.unwrap();
     let mut test = LargeFileCluster { cluster, engine: engines.remove(0), folder: run::folder() };
     fs::create_dir_all(test.folder.join("rows")).unwrap();

@@ -31,14 +31,14 @@ pub struct Machines {
 }
 
 impl Machines {
-    pub async fn start(test: &str) -> Option<Self> {
-        let TestMachines { nodes, engines, hosts } = TestMachines::start(NODES, test).await?;
+    pub async fn start() -> Self {
+        let TestMachines { nodes, engines, hosts } = TestMachines::start(NODES).await;
         let options = nodes
             .into_iter()
             .zip(1..)
             .map(|(node, number)| node.with_environment("SWARM_NODE_NAME", &format!("node{number}")));
         let cluster = TestCluster::with_slow_failure_detection(1, options.collect()).await.unwrap();
-        Some(Self { cluster, engines, hosts })
+        Self { cluster, engines, hosts }
     }
 
     /// Creates an image on the first `nodes` nodes. It has the program as `/bin/server`, and these users.

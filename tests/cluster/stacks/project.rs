@@ -43,10 +43,7 @@ struct ProjectCluster {
 
 #[tokio::test]
 async fn project_files_travel_with_the_stack_and_only_data_remains() {
-    let Some(test) = ProjectCluster::start("project_files_travel_with_the_stack_and_only_data_remains").await
-    else {
-        return;
-    };
+    let test = ProjectCluster::start().await;
     let shown = test.swarm("stack deploy --detach FILE", true).await;
     for choice in ["./conf: project files", "./pages: project files", "./missing: data", "./rows: data"] {
         assert!(shown.contains(choice), "{shown}");
@@ -114,10 +111,9 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() {
-    const TEST: &str = "host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them";
-    let Some(mut test) = ProjectCluster::start(TEST).await else { return };
+    let mut test = ProjectCluster::start().await;
     // The nodes share their file system, but each daemon only sees its own threads in `/proc/self`.
     let (outside, worker) = (run::folder(), test.cluster.nodes[1].id().unwrap());
     let (only_worker, missing) = (format!("/proc/self/task/{worker}"), outside.join("new/folder"));
@@ -149,9 +145,9 @@ async fn host_paths_select_the_nodes_and_are_only_created_if_no_node_has_them() 
 }
 
 impl ProjectCluster {
-    async fn start(test: &str) -> Option<Self> {
+    async fn start() -> Self {
         let mut nodes = options(1, 1);
-        let engines = start_engines(&mut nodes, test).await?;
+        let engines = start_engines(&mut nodes).await;
         let docker = engines[0].docker();
         docker.run_successfully(&["create", "--name", "base", IMAGE, "true"]).await.unwrap();
         docker
@@ -167,7 +163,7 @@ impl ProjectCluster {
         chown(&site, Some(1000), Some(1001)).unwrap();
         fs::set_permissions(&site, Permissions::from_mode(0o640)).unwrap();
         symlink("site", test.folder.join("conf/link")).unwrap();
-        Some(test)
+        test
     }
 
     fn write(&self, name: &str, text: &str) {

@@ -6,10 +6,7 @@ use harness::services::{IMAGE, TEST_LABEL};
 
 #[tokio::test]
 async fn tasks_use_the_cluster_with_their_granted_role() {
-    let Some((_cluster, mut shell)) = start_session("tasks_use_the_cluster_with_their_granted_role").await
-    else {
-        return;
-    };
+    let (_cluster, mut shell) = start_session().await;
     let service = |role: &str| {
         format!(
             "  {role}:
@@ -88,9 +85,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
 
 #[tokio::test]
 async fn a_task_on_a_worker_loses_its_socket_when_it_begins_to_stop() {
-    let Some((_cluster, mut shell)) = start_session("a_task_on_a_worker_loses_its_socket").await else {
-        return;
-    };
+    let (_cluster, mut shell) = start_session().await;
     shell.set("label", &format!("{TEST_LABEL}={}", run::label()));
     shell.set("image", IMAGE);
     let create = "swarm service create -q --name slow --container-label $label --constraint node.role==worker \

@@ -1,27 +1,19 @@
 //! Deploys the example for Docker Swarm from Traefik's documentation with the real Traefik, on three machines.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use harness::cluster::SOON;
-use harness::run;
-use harness::skip::skipped;
 use harness::wait::wait_until;
+use harness::{require, run};
 
 use super::machines::{Machines, NODES};
 
-const TEST: &str = "example_of_traefik_reaches_all_replicas";
-/// The place at which `tests/clients/run.sh traefik` installs Traefik. `SWARM_TRAEFIK` selects another program.
-const INSTALLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/clients/traefik/bin/traefik");
-
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn example_of_traefik_reaches_all_replicas() {
-    let traefik = std::env::var_os("SWARM_TRAEFIK").map_or(INSTALLED.into(), PathBuf::from);
-    if !traefik.exists() {
-        return skipped(TEST, "traefik", &format!("{} does not exist", traefik.display()));
-    }
-    let Some(machines) = Machines::start(TEST).await else { return };
+    let traefik = require::program("traefik");
+    let machines = Machines::start().await;
     machines.import(1, "traefik:v3.4", &traefik, "", r#"["server"]"#).await;
     let (peer, whoami) = (env!("CARGO_BIN_EXE_mesh-peer"), "VERSION=replica-$(hostname) server serve 80");
     machines.import(NODES, "traefik/whoami", Path::new(peer), "", whoami).await;

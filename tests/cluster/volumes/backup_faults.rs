@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use harness::disk::{self, SmallDisk};
+use harness::disk::SmallDisk;
 use harness::wait::wait_until;
 use model::random::{Random, SeededRandom};
 use serde_json::{Value, json};
@@ -12,10 +12,9 @@ use super::setup::VolumeCluster;
 use super::{LATER, running};
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
-    const TEST: &str = "backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase";
-    let Some(mut test) = VolumeCluster::start(TEST, 3).await else { return };
+    let mut test = VolumeCluster::start(3).await;
     // The new data and the pause make the phases long enough to be observed.
     let script = "trap 'stop=1' INT; while [ -z \"$stop\" ]; do echo >>/shared/beats; sleep 0.1; done
         head -c 6000000 /dev/urandom >/data/blob; sleep 2";
@@ -95,13 +94,9 @@ async fn backup_and_restore_lose_nothing_if_any_node_is_killed_in_any_phase() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn service_continues_after_a_full_disk_and_a_cancelled_command() {
-    const TEST: &str = "service_continues_after_a_full_disk_and_a_cancelled_command";
-    if !disk::available(TEST) {
-        return;
-    }
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let test = VolumeCluster::start(1).await;
     test.engines[0].docker().run_successfully(&["volume", "create", "data"]).await.unwrap();
     let volume_disk = SmallDisk::mount(test.folder(1, "data").parent().unwrap(), 20 << 20).unwrap();
     fs::create_dir(test.folder(1, "data")).unwrap();

@@ -20,8 +20,7 @@ const IDLE: &str = "trap exit INT; while :; do sleep 0.1; done";
 
 #[tokio::test]
 async fn files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete() {
-    const TEST: &str = "files_and_dumps_are_restored_from_a_folder_unless_they_are_incomplete";
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let test = VolumeCluster::start(1).await;
     let log = json!({ "Type": "volume", "Source": "log", "Target": "/log" });
     let labels = json!({ "swarm.backup.command": "echo start; cat /data/rows", "swarm.restore.command": "cat >/data/imported" });
     test.cluster
@@ -89,12 +88,8 @@ fn kept_volume(output: &str) -> String {
 
 #[tokio::test]
 async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
-    const TEST: &str = "scheduled_backup_to_s3_is_restored_into_a_new_cluster";
-    if !TestRuntime::Docker.is_available(TEST) || !TestS3Server::is_available(TEST) {
-        return;
-    }
-    let (server, old) = tokio::join!(TestS3Server::start(), single_node(TEST));
-    let Some(old) = old else { return };
+    TestRuntime::Docker.prepare();
+    let (server, old) = tokio::join!(TestS3Server::start(), single_node());
     let key = old.new_key().await;
     let add_target = async |test: &VolumeCluster, secret: &str| {
         let line = format!(
@@ -137,7 +132,7 @@ async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
     assert!(old.swarm("volume ls", true).await.contains(" ago"));
     drop(old);
 
-    let Some(new) = single_node(TEST).await else { return };
+    let new = single_node().await;
     assert_eq!(add_target(&new, SECRET_KEY).await.code, Some(0));
     let restore = format!("volume restore data --node {} --key-file", new.cluster.id(0));
     assert!(new.swarm(&format!("{restore} {}", new.new_key().await), false).await.contains("another key"));
@@ -151,13 +146,13 @@ async fn scheduled_backup_to_s3_is_restored_into_a_new_cluster() {
 }
 
 /// Starts a cluster whose only node has an engine of its own.
-async fn single_node(test: &str) -> Option<VolumeCluster> {
+async fn single_node() -> VolumeCluster {
     let mut options = options(1, 0);
-    let engines = start_engines(&mut options, test).await?;
+    let engines = start_engines(&mut options).await;
     let cluster = TestCluster::with_slow_failure_detection(1, options).await.unwrap();
     let shared = run::folder().join("shared.sock");
     fs::create_dir(&shared).unwrap();
-    Some(VolumeCluster { cluster, engines, managers: 0, shared })
+    VolumeCluster { cluster, engines, managers: 0, shared }
 }
 
 async fn wait_for_file(path: &Path) -> Vec<u8> {

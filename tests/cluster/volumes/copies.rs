@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 
 use harness::commands::run_swarm;
-use harness::disk::{self, SmallDisk};
+use harness::disk::SmallDisk;
 use harness::services::{TestSpec, TestTask};
 use harness::wait::wait_until;
 use serde_json::{Value, json};
@@ -14,10 +14,7 @@ use super::{LATER, running};
 
 #[tokio::test]
 async fn volumes_move_back_and_forth_and_changed_copies_are_kept() {
-    let Some(test) = VolumeCluster::start("volumes_move_back_and_forth_and_changed_copies_are_kept", 1).await
-    else {
-        return;
-    };
+    let test = VolumeCluster::start(1).await;
     let log = json!({ "Type": "volume", "Source": "log", "Target": "/log" });
     test.cluster.client(0).create_service(&test.counter("echo >>/log/stops", vec![log])).await.unwrap();
     let first = test.counts().await;
@@ -47,10 +44,9 @@ async fn volumes_move_back_and_forth_and_changed_copies_are_kept() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn standby_update_only_transfers_the_changed_block() {
-    const TEST: &str = "standby_update_only_transfers_the_changed_block";
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let test = VolumeCluster::start(1).await;
     let service = test.service("head -c 8000000 /dev/urandom >/data/table; exec sleep 1000", vec![]);
     test.cluster
         .client(0)
@@ -70,8 +66,7 @@ async fn standby_update_only_transfers_the_changed_block() {
 
 #[tokio::test]
 async fn standby_copy_is_recovered_with_the_announced_loss() {
-    const TEST: &str = "standby_copy_is_recovered_with_the_announced_loss";
-    let Some(mut test) = VolumeCluster::start(TEST, 1).await else { return };
+    let mut test = VolumeCluster::start(1).await;
     // A pause must not make the task unhealthy.
     let health = json!({ "Test": ["CMD", "true"], "Interval": 1_000_000_000 });
     let service = test
@@ -134,10 +129,9 @@ async fn standby_copy_is_recovered_with_the_announced_loss() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn move_loses_nothing_if_any_node_is_killed_in_any_phase() {
-    const TEST: &str = "move_loses_nothing_if_any_node_is_killed_in_any_phase";
-    let Some(mut test) = VolumeCluster::start(TEST, 3).await else { return };
+    let mut test = VolumeCluster::start(3).await;
     // The new data and the pause make each phase long enough to be observed.
     let service = test.counter("head -c 60000000 /dev/urandom >/data/blob; sleep 2", vec![]);
     test.cluster.client(0).create_service(&service).await.unwrap();
@@ -172,13 +166,9 @@ async fn move_loses_nothing_if_any_node_is_killed_in_any_phase() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn move_fails_safely_with_a_full_disk_or_an_anonymous_volume() {
-    const TEST: &str = "move_fails_safely_with_a_full_disk_or_an_anonymous_volume";
-    if !disk::available(TEST) {
-        return;
-    }
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    let test = VolumeCluster::start(1).await;
     let service = test.counter("head -c 30000000 /dev/urandom >/data/blob", vec![]);
     test.cluster.client(0).create_service(&service).await.unwrap();
     let source = test.counts().await;

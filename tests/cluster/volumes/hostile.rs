@@ -8,9 +8,7 @@ use super::setup::VolumeCluster;
 
 #[tokio::test]
 async fn deeply_nested_folders_only_fail_their_job() {
-    let Some(test) = VolumeCluster::start("deeply_nested_folders_only_fail_their_job", 1).await else {
-        return;
-    };
+    let test = VolumeCluster::start(1).await;
     let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
     test.cluster.client(0).create_service(&service).await.unwrap();
     let node = test.node_of_task().await;
@@ -33,9 +31,7 @@ async fn deeply_nested_folders_only_fail_their_job() {
 
 #[tokio::test]
 async fn the_clone_of_a_reserved_volume_is_reserved() {
-    let Some(test) = VolumeCluster::start("the_clone_of_a_reserved_volume_is_reserved", 1).await else {
-        return;
-    };
+    let test = VolumeCluster::start(1).await;
     for engine in &test.engines {
         for volume in [&["--label", "swarm.operators=deny", "data"][..], &["open"]] {
             engine.docker().run_successfully(&[&["volume", "create"], volume].concat()).await.unwrap();
@@ -54,9 +50,7 @@ async fn the_clone_of_a_reserved_volume_is_reserved() {
 
 #[tokio::test]
 async fn a_reserved_volume_receives_no_foreign_data() {
-    let Some(test) = VolumeCluster::start("a_reserved_volume_receives_no_foreign_data", 2).await else {
-        return;
-    };
+    let test = VolumeCluster::start(2).await;
     let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
     test.cluster.client(0).create_service(&service).await.unwrap();
     test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;

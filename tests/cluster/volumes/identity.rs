@@ -11,11 +11,7 @@ use super::setup::VolumeCluster;
 
 #[tokio::test]
 async fn task_waits_for_deleted_data_and_its_standby_copy_is_kept() {
-    let Some(test) =
-        VolumeCluster::start("task_waits_for_deleted_data_and_its_standby_copy_is_kept", 1).await
-    else {
-        return;
-    };
+    let test = VolumeCluster::start(1).await;
     let script =
         "trap exit INT; [ -e /data/rows ] || echo >>/shared/empty; touch /data/rows; sleep 1000 & wait";
     let service = test.service(script, vec![]).with("Labels", json!({ "swarm.copy": "5s" }));

@@ -11,10 +11,9 @@ use super::LATER;
 use super::setup::VolumeCluster;
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn task_without_a_daemon_is_killed_before_its_replacement_starts() {
-    const TEST: &str = "task_without_a_daemon_is_killed_before_its_replacement_starts";
-    let Some(mut test) = VolumeCluster::start(TEST, 1).await else { return };
+    let mut test = VolumeCluster::start(1).await;
     // Both engines mount the same folder. The type makes the volume count as shared storage, and `bind` overrides it.
     let folder = run::folder().join("storage");
     fs::create_dir(&folder).unwrap();

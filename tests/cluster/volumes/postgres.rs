@@ -11,10 +11,9 @@ use std::time::Duration;
 
 use common::clock::SystemClock;
 use harness::cluster::{TestCluster, options};
-use harness::run;
 use harness::services::{TestRuntime, TestSpec, TestTask};
-use harness::skip::skipped;
 use harness::wait::wait_until;
+use harness::{require, run};
 use model::time::{Clock, Monotonic};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -28,11 +27,8 @@ type Commits = RefCell<Vec<(String, Monotonic)>>;
 
 #[tokio::test]
 async fn postgres_under_load_loses_no_committed_row_in_a_move() {
-    const TEST: &str = "postgres_under_load_loses_no_committed_row_in_a_move";
-    if !Path::new("/usr/lib/postgresql").exists() {
-        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
-    }
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    require::programs(&["/usr/lib/postgresql"]);
+    let test = VolumeCluster::start(1).await;
     let megabytes: u32 = std::env::var("SWARM_VOLUME_MEGABYTES").map_or(100, |text| text.parse().unwrap());
     let deadline = LATER * (1 + megabytes / 500);
     test.cluster.client(0).create_service(&postgres(&test)).await.unwrap();
@@ -96,13 +92,10 @@ async fn postgres_under_load_loses_no_committed_row_in_a_move() {
 
 /// Uses the commands of the guide on a backup that was made under load.
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
-    const TEST: &str = "postgres_is_restored_without_swarm_and_passes_amcheck";
-    if !Path::new("/usr/lib/postgresql").exists() {
-        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
-    }
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    require::programs(&["/usr/lib/postgresql"]);
+    let test = VolumeCluster::start(1).await;
     test.cluster.client(0).create_service(&postgres(&test)).await.unwrap();
     let node = test.node_of_task().await;
     let (target, key) = test.add_folder_target(node).await;
@@ -146,13 +139,10 @@ async fn postgres_is_restored_without_swarm_and_passes_amcheck() {
 
 /// Uses the commands of the guide, while another client is connected.
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn postgres_is_restored_from_its_dump() {
-    const TEST: &str = "postgres_is_restored_from_its_dump";
-    if !Path::new("/usr/lib/postgresql").exists() {
-        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
-    }
-    let Some(test) = VolumeCluster::start(TEST, 1).await else { return };
+    require::programs(&["/usr/lib/postgresql"]);
+    let test = VolumeCluster::start(1).await;
     let folder = "$(ls -d /usr/lib/postgresql/*/bin | tail -1)";
     let labels = json!({
         "swarm.backup.command": format!("{folder}/pg_dump -h /shared -U postgres -Fc postgres"),
@@ -176,15 +166,10 @@ async fn postgres_is_restored_from_its_dump() {
 }
 
 #[tokio::test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 async fn idle_postgres_stops_and_starts_for_the_next_client() {
-    const TEST: &str = "idle_postgres_stops_and_starts_for_the_next_client";
-    if !Path::new("/usr/lib/postgresql").exists() {
-        return skipped(TEST, "servers", "PostgreSQL is not installed: run deploy/ci-dependencies.sh");
-    }
-    if !TestRuntime::Docker.is_available(TEST) {
-        return;
-    }
+    require::programs(&["/usr/lib/postgresql"]);
+    TestRuntime::Docker.prepare();
     // The mesh cannot reach the containers of separate engines, so this test uses the engine of the machine.
     let cluster = TestCluster::with_slow_failure_detection(1, options(1, 1)).await.unwrap();
     let test = VolumeCluster::of(cluster, Vec::new(), 1);

@@ -3,9 +3,8 @@
 use std::fs::{self, File};
 use std::net::TcpListener;
 
-use harness::run;
-use harness::skip::skipped;
 use harness::wait::wait_until;
+use harness::{require, run};
 use serde_json::json;
 use tokio::process::{Child, Command};
 
@@ -24,15 +23,8 @@ pub struct TestS3Server {
 }
 
 impl TestS3Server {
-    pub fn is_available(test: &str) -> bool {
-        let is_found = std::process::Command::new("weed").arg("version").output().is_ok();
-        if !is_found {
-            skipped(test, "seaweedfs", "SeaweedFS is not installed: run deploy/ci-dependencies.sh");
-        }
-        is_found
-    }
-
     pub async fn start() -> Self {
+        require::programs(&["weed"]);
         let folder = run::folder();
         let credentials = json!([{ "accessKey": ACCESS_KEY, "secretKey": SECRET_KEY }]);
         let identity = json!({ "name": "test", "credentials": credentials, "actions": ["Admin", "Read", "Write", "List"] });

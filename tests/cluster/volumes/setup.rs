@@ -25,14 +25,12 @@ pub struct VolumeCluster {
 }
 
 impl VolumeCluster {
-    pub async fn start(test: &str, managers: usize) -> Option<Self> {
-        if !TestRuntime::Docker.is_available(test) {
-            return None;
-        }
+    pub async fn start(managers: usize) -> Self {
+        TestRuntime::Docker.prepare();
         let mut options = options(managers, 2);
-        let engines = start_engines(&mut options[managers..], test).await?;
+        let engines = start_engines(&mut options[managers..]).await;
         let cluster = TestCluster::with_slow_failure_detection(managers, options).await.unwrap();
-        Some(Self::of(cluster, engines, managers))
+        Self::of(cluster, engines, managers)
     }
 
     pub fn of(cluster: TestCluster, engines: Vec<TestEngine>, managers: usize) -> Self {

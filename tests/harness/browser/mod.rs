@@ -21,7 +21,6 @@ use serde_json::{Value, json};
 
 use self::protocol::DevTools;
 use crate::cluster::SOON;
-use crate::skip::skipped;
 use crate::wait::wait_until;
 
 /// Size of the window, in CSS pixels.
@@ -38,12 +37,9 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts the browser. Returns `None` and reports `test` as skipped if Chromium is not installed.
-    pub async fn start(test: &str) -> Option<Browser> {
-        if let Err(error) = protocol::version() {
-            skipped(test, "chromium", &error.to_string());
-            return None;
-        }
+    /// Starts the browser.
+    pub async fn start() -> Browser {
+        protocol::version().expect("this test needs Chromium: run deploy/ci-dependencies.sh");
         let mut browser = Browser { devtools: DevTools::start().await.expect("Chromium starts") };
         // A page only shows the focus and can only use the clipboard if its window is active.
         let focus = json!({ "enabled": true });
@@ -53,7 +49,7 @@ impl Browser {
             .await
             .expect("the window is active");
         browser.set_window(Window::Desktop).await.expect("the window has a size");
-        Some(browser)
+        browser
     }
 
     /// Opens an address and waits until the page has loaded.
@@ -211,8 +207,9 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs Chromium"]
     async fn browser_reports_each_kind_of_error() {
-        let Some(mut browser) = Browser::start("browser_reports_each_kind_of_error").await else { return };
+        let mut browser = Browser::start().await;
         let address = page(
             "<!doctype html><link rel=icon href='data:,'>
              <meta http-equiv=Content-Security-Policy content=\"script-src file:\">
@@ -234,9 +231,9 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs Chromium"]
     async fn browser_finds_violations_of_accessibility_rules() {
-        const TEST: &str = "browser_finds_violations_of_accessibility_rules";
-        let Some(mut browser) = Browser::start(TEST).await else { return };
+        let mut browser = Browser::start().await;
         let start = "<!doctype html><html lang=en><title>Test</title>";
         let good = "<main><h1>Title</h1><h2>Part</h2><button>Run</button><p id=a>Text</p></main>";
         #[rustfmt::skip]
@@ -261,9 +258,9 @@ mod tests {
     }
 
     #[tokio::test]
+    #[ignore = "needs Chromium"]
     async fn browser_uses_keys_window_size_and_colour_scheme() {
-        const TEST: &str = "browser_uses_keys_window_size_and_colour_scheme";
-        let Some(mut browser) = Browser::start(TEST).await else { return };
+        let mut browser = Browser::start().await;
         let script = "addEventListener('keydown', (event) => { document.title += event.key })";
         let address = page(
             "<!doctype html><meta name=viewport content='width=device-width, initial-scale=1'>

@@ -2,13 +2,10 @@
 
 use std::process::Command;
 
-use harness::skip::skipped;
+use harness::require;
 
-fn search(name: &str, options: &[&str]) -> Option<(bool, String)> {
-    if let Err(reason) = harness::netns::available() {
-        skipped(name, "namespaces", &reason);
-        return None;
-    }
+fn search(name: &str, options: &[&str]) -> (bool, String) {
+    require::root();
     let out = harness::run::folder();
     let mut command = Command::new(env!("CARGO_BIN_EXE_search"));
     command
@@ -18,16 +15,12 @@ fn search(name: &str, options: &[&str]) -> Option<(bool, String)> {
         .arg(&out);
     let output = command.env("SWARM_BIN", harness::binary::swarm()).output().unwrap();
     let log = std::fs::read(out.join(format!("{name}.log"))).unwrap_or_default();
-    Some((
-        output.status.success(),
-        String::from_utf8_lossy(&[output.stdout, output.stderr, log].concat()).into(),
-    ))
+    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr, log].concat()).into())
 }
 
 fn passes(name: &str, options: &[&str]) {
-    if let Some((has_passed, output)) = search(name, &[options, &["--keep-going"]].concat()) {
-        assert!(has_passed, "{output}");
-    }
+    let (has_passed, output) = search(name, &[options, &["--keep-going"]].concat());
+    assert!(has_passed, "{output}");
 }
 
 #[test]
@@ -36,7 +29,7 @@ fn no_row_is_lost_in_any_fault() {
 }
 
 #[test]
-#[ignore = "would make CI too slow: deploy/check-release.sh runs it"]
+#[ignore = "long"]
 fn no_row_is_lost_in_any_fault_of_real_machines() {
     passes("every-fault", &["--real"]);
 }
@@ -83,7 +76,7 @@ fn three_managers_meet_their_budgets() {
 
 #[test]
 fn counterexample_is_found_and_reduced() {
-    let Some((has_passed, output)) = search("two-writers", &[]) else { return };
+    let (has_passed, output) = search("two-writers", &[]);
     let reduced =
         "same data\nmanagers 1\nservice db data=volume replicas=2 swarm.volume.writers=many\ndeploy\nwait";
     assert!(!has_passed && output.contains("# G3: ") && output.contains(reduced), "{output}");

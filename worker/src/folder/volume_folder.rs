@@ -112,6 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn standby_copy_is_only_replaced_by_a_later_state_of_the_same_data() {
         let top = tempfile::tempdir().unwrap();
         let folder = VolumeFolder { data: top.path().join("_data") };
@@ -119,13 +120,7 @@ mod tests {
         fs::write(folder.data.join("rows"), "1").unwrap();
         folder.seal(1).unwrap();
         let stamp = DataStamp::new;
-        if stamp::update(&folder.data, |_| stamp(7, 10)).unwrap().is_none() {
-            return common::skip::skipped(
-                "stamps of volumes",
-                "trusted attributes",
-                "only root can store them",
-            );
-        }
+        stamp::update(&folder.data, |_| stamp(7, 10)).unwrap().expect("root can store a stamp");
         let incoming = [Some(stamp(7, 11)), Some(stamp(7, 9)), Some(stamp(8, 11)), None];
         assert_eq!(
             incoming.map(|stamp| folder.is_replaceable(1, stamp).unwrap()),

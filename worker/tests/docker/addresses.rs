@@ -32,9 +32,7 @@ exec sleep 1000
 
 #[tokio::test]
 async fn container_has_its_cluster_addresses_from_its_first_command() {
-    let Some(node) = DockerTestNode::of("container_has_its_cluster_addresses_from_its_first_command") else {
-        return;
-    };
+    let node = DockerTestNode::new();
     node.without_names();
     let own = |address: &str, subnet: &str| ClusterAddress {
         address: address.parse().unwrap(),

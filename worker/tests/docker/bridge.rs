@@ -11,12 +11,14 @@ use tokio::time::timeout;
 use worker::runtime::{RunError, TaskSetup};
 
 use crate::page;
-use crate::support::{DockerTestNode, SOON, shell, skipped};
+use crate::support::{DockerTestNode, SOON, shell};
 
 const NETWORK: NetworkId = NetworkId(1);
 
-fn node(test: &str) -> Option<DockerTestNode> {
-    DockerTestNode::of(test).inspect(DockerTestNode::without_names)
+fn node() -> DockerTestNode {
+    let node = DockerTestNode::new();
+    node.without_names();
+    node
 }
 
 fn sleeper(node: &DockerTestNode) -> TaskSetup {
@@ -71,8 +73,8 @@ fn accept(action: &str, packets: &[String]) -> bool {
 
 #[tokio::test]
 async fn containers_reach_node_but_not_each_other() {
-    let test = "containers_reach_node_but_not_each_other";
-    let (Some(node), Some(elsewhere)) = (node(test), node(test)) else { return };
+    let elsewhere = node();
+    let node = node();
     let serves = node.task_on(NETWORK, shell("echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"));
     node.run(&serves).await;
     let address = node.runtime.addresses(serves.task).await.unwrap().addresses[0];
@@ -102,21 +104,6 @@ async fn containers_reach_node_but_not_each_other() {
     node.run(&neighbour).await;
     assert_eq!(node.inside(&neighbour, &ask_node).await, "node");
     assert_eq!(node.inside(&neighbour, &ask_neighbour).await, "nobody");
-    if !has_own_rule(&node) {
-        skipped(
-            test,
-            "nft_meta_bridge",
-            "this kernel cannot match bridge names: only the engine's rule was tested",
-        );
-    } else if let Some(_unruled) =
-        DisabledEngineRules::matching(&["-i", &own.interface, "-o", &own.interface])
-    {
-        assert_eq!(node.inside(&neighbour, &ask_node).await, "node");
-        assert!(
-            node.inside(&neighbour, &ask_neighbour).await.ends_with("nobody"),
-            "must be isolated without the engine's rule"
-        );
-    }
     // Containers without a cluster network and containers of another daemon on the same engine cannot reach the task,
     // either. The engine disables its rules for a moment when it creates a network, so the node's own must be sufficient.
     let _unruled = ["-i", "-o"].map(|direction| DisabledEngineRules::matching(&[direction, &own.interface]));
@@ -130,8 +117,30 @@ async fn containers_reach_node_but_not_each_other() {
 }
 
 #[tokio::test]
+async fn containers_are_isolated_without_the_rule_of_the_engine() {
+    let node = node();
+    let server = node.task_on(NETWORK, shell("echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"));
+    let neighbour = sleeper(&node);
+    node.run(&server).await;
+    node.run(&neighbour).await;
+    assert!(has_own_rule(&node), "this test needs the kernel module nft_meta_bridge");
+    let own = node.bridge.borrow().clone().unwrap();
+    let _unruled = DisabledEngineRules::matching(&["-i", &own.interface, "-o", &own.interface])
+        .expect("the engine has a rule");
+    let address = node.runtime.addresses(server.task).await.unwrap().addresses[0];
+    tokio::task::spawn_blocking(move || page(SocketAddr::new(address, 8000))).await.unwrap();
+    let on_node = TcpListener::bind((own.address, 0)).unwrap();
+    let connects = async |to: SocketAddr, seconds: u32| {
+        let line = format!("nc -w {seconds} {} {} -e true && echo yes || echo no", to.ip(), to.port());
+        node.inside(&neighbour, &line).await.ends_with("yes")
+    };
+    assert!(connects(on_node.local_addr().unwrap(), 10).await);
+    assert!(!connects(SocketAddr::new(address, 8000), 1).await);
+}
+
+#[tokio::test]
 async fn network_exists_as_long_as_its_containers() {
-    let Some(node) = node("network_exists_as_long_as_its_containers") else { return };
+    let node = node();
     let name = format!("swarm-{}", node.id);
     let tasks = [(); 4].map(|()| sleeper(&node));
     // All containers are created at the same time, but they share one network.
@@ -166,7 +175,7 @@ async fn network_exists_as_long_as_its_containers() {
 
 #[tokio::test]
 async fn network_is_removed_if_container_creation_fails() {
-    let Some(node) = node("network_is_removed_if_container_creation_fails") else { return };
+    let node = node();
     let scarce = ResourceLimits { memory_bytes: 4096, ..ResourceLimits::default() };
     let refused = node.task_of(TaskSpec {
         resources: Requirements { limits: scarce, ..Requirements::default() },

@@ -83,8 +83,7 @@ async fn carry(mut client: UnixStream, engine: PathBuf, mut way: watch::Receiver
 
 #[tokio::test]
 async fn missing_engine_is_retried() {
-    let test = "missing_engine_is_retried";
-    let Some(engine) = engine(test) else { return };
+    let engine = engine();
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("later.sock");
     let node = DockerTestNode::on(&engine, &socket);
@@ -99,8 +98,7 @@ async fn missing_engine_is_retried() {
 
 #[tokio::test]
 async fn changes_during_outage_are_detected() {
-    let test = "changes_during_outage_are_detected";
-    let Some(engine) = engine(test) else { return };
+    let engine = engine();
     let gate = FaultyEngineProxy::before(&engine);
     let node = DockerTestNode::on(&engine, &gate.socket);
     let (ends, stays) = (node.task(ContainerSpec::default()), node.task(ContainerSpec::default()));
@@ -125,8 +123,7 @@ async fn changes_during_outage_are_detected() {
 /// waits.
 #[tokio::test(start_paused = true)]
 async fn steps_time_out_if_engine_hangs() {
-    let test = "steps_time_out_if_engine_hangs";
-    let Some(engine) = engine(test) else { return };
+    let engine = engine();
     let gate = FaultyEngineProxy::before(&engine);
     gate.is(ConnectionFault::Silent);
     let node = DockerTestNode::on(&engine, &gate.socket);
@@ -155,8 +152,7 @@ async fn steps_time_out_if_engine_hangs() {
 
 #[tokio::test]
 async fn waiters_share_one_event_stream() {
-    let test = "waiters_share_one_event_stream";
-    let Some(engine) = engine(test) else { return };
+    let engine = engine();
     let gate = FaultyEngineProxy::before(&engine);
     let node = DockerTestNode::on(&engine, &gate.socket);
     let task = node.task(ContainerSpec::default());
@@ -183,7 +179,7 @@ async fn waiters_share_one_event_stream() {
 
 #[tokio::test]
 async fn exit_is_noticed_before_the_engine_reports_it() {
-    let Some(node) = DockerTestNode::of("exit_is_noticed_before_the_engine_reports_it") else { return };
+    let node = DockerTestNode::new();
     let task = node.task(ContainerSpec::default());
     let running = node.run(&task).await;
     let ObservedTask::Running { container, .. } = &running else { panic!("expected a running task") };
@@ -203,7 +199,7 @@ async fn exit_is_noticed_before_the_engine_reports_it() {
 
 #[tokio::test]
 async fn cancelled_steps_leave_no_containers() {
-    let Some(node) = DockerTestNode::of("cancelled_steps_leave_no_containers") else { return };
+    let node = DockerTestNode::new();
     // The preparation is cancelled after different times. Removing the task must then find everything that the
     // preparation has created.
     for patience in [0, 1, 3, 5, 10, 20, 40, 80, 160] {
@@ -229,7 +225,7 @@ async fn cancelled_steps_leave_no_containers() {
 
 #[tokio::test]
 async fn container_in_creation_is_not_absent() {
-    let Some(node) = DockerTestNode::of("container_in_creation_is_not_absent") else { return };
+    let node = DockerTestNode::new();
     for patience in (2..60).step_by(3) {
         let task = node.task(ContainerSpec::default());
         let _ = timeout(Duration::from_millis(patience), node.prepare(&task)).await;

@@ -169,9 +169,8 @@ fn task_image(image: String) -> ContainerSpec {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_is_sent_without_the_layers_that_the_receiver_has() {
-    let test = "image_is_sent_without_the_layers_that_the_receiver_has";
-    let Some(engine) = engine(test) else { return };
-    let Some(other) = SeparateEngine::start(test, 500) else { return };
+    let engine = engine();
+    let other = SeparateEngine::start(500);
     let sender = Arc::new(DockerTestNode::on(&engine, &engine));
     let receiver = Arc::new(DockerTestNode::on(&other.socket, &other.socket));
     let results = connect(&receiver, Sender::Node(Arc::downgrade(&sender)));
@@ -211,7 +210,7 @@ async fn image_is_sent_without_the_layers_that_the_receiver_has() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn task_waits_for_its_image_while_no_manager_responds() {
-    let Some(engine) = engine("task_waits_for_its_image_while_no_manager_responds") else { return };
+    let engine = engine();
     let node = DockerTestNode::on(&engine, &engine);
     node.images.connect(ImageNodes {
         managers: Arc::new(Vec::new),
@@ -226,9 +225,8 @@ async fn task_waits_for_its_image_while_no_manager_responds() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disk_is_reported_and_nothing_remains() {
-    let test = "full_disk_is_reported_and_nothing_remains";
-    let Some(engine) = engine(test) else { return };
-    let Some(other) = SeparateEngine::start(test, 10) else { return };
+    let engine = engine();
+    let other = SeparateEngine::start(10);
     let sender = Arc::new(DockerTestNode::on(&engine, &engine));
     let receiver = Arc::new(DockerTestNode::on(&other.socket, &other.socket));
     let results = connect(&receiver, Sender::Node(Arc::downgrade(&sender)));
@@ -249,7 +247,7 @@ async fn full_disk_is_reported_and_nothing_remains() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn manipulated_archives_are_refused() {
-    let Some(engine) = engine("manipulated_archives_are_refused") else { return };
+    let engine = engine();
     let save = |name: &str| {
         let host = format!("unix://{}", engine.display());
         let saved = Command::new("docker").args(["-H", &host, "save", name]).output().unwrap();

@@ -41,7 +41,7 @@ use support::{DockerTestNode, SOON, everything, shell, texts};
 
 #[tokio::test]
 async fn task_runs_from_prepare_to_remove() {
-    let Some(node) = DockerTestNode::of("task_runs_from_prepare_to_remove") else { return };
+    let node = DockerTestNode::new();
     let task = node.task(shell("trap 'exit 3' TERM; echo up; while :; do sleep 0.1; done"));
     assert_eq!(node.look(&task).await, ObservedTask::Absent);
     node.prepare(&task).await.unwrap();
@@ -73,7 +73,7 @@ async fn task_runs_from_prepare_to_remove() {
 
 #[tokio::test]
 async fn repeated_steps_are_idempotent() {
-    let Some(node) = DockerTestNode::of("repeated_steps_are_idempotent") else { return };
+    let node = DockerTestNode::new();
     let task = node.task(shell("exit 7"));
     assert!(
         matches!(node.runtime.start(&task).await, Err(RunError::Fatal(_))),
@@ -92,8 +92,8 @@ async fn repeated_steps_are_idempotent() {
 
 #[tokio::test]
 async fn node_only_sees_its_own_tasks() {
-    let Some(node) = DockerTestNode::of("node_only_sees_its_own_tasks") else { return };
-    let other = DockerTestNode::of("node_only_sees_its_own_tasks").unwrap();
+    let node = DockerTestNode::new();
+    let other = DockerTestNode::new();
     let (mine, theirs) = (node.task(ContainerSpec::default()), other.task(ContainerSpec::default()));
     let seen = node.run(&mine).await;
     other.run(&theirs).await;
@@ -114,7 +114,7 @@ async fn node_only_sees_its_own_tasks() {
 
 #[tokio::test]
 async fn end_is_reported_with_its_reason() {
-    let Some(node) = DockerTestNode::of("end_is_reported_with_its_reason") else { return };
+    let node = DockerTestNode::new();
     let task = node.task(ContainerSpec::default());
     let running = node.run(&task).await;
     let ObservedTask::Running { container, .. } = &running else { panic!("expected a running task") };
@@ -151,7 +151,7 @@ async fn end_is_reported_with_its_reason() {
 
 #[tokio::test]
 async fn stop_uses_signal_and_grace_period() {
-    let Some(node) = DockerTestNode::of("stop_uses_signal_and_grace_period") else { return };
+    let node = DockerTestNode::new();
     let deaf = ContainerSpec {
         stop_grace_period: Some(Duration::from_secs(1)),
         ..shell("trap '' TERM; echo up; while :; do sleep 0.1; done")
@@ -172,7 +172,7 @@ async fn stop_uses_signal_and_grace_period() {
 
 #[tokio::test]
 async fn health_is_observed() {
-    let Some(node) = DockerTestNode::of("health_is_observed") else { return };
+    let node = DockerTestNode::new();
     let check = HealthCheck {
         test: ["CMD-SHELL", "cat /tmp/well || { echo not well; exit 1; }"].map(String::from).into(),
         interval: Duration::from_millis(100),
@@ -197,7 +197,7 @@ async fn health_is_observed() {
 
 #[tokio::test]
 async fn errors_name_their_cause() {
-    let Some(node) = DockerTestNode::of("errors_name_their_cause") else { return };
+    let node = DockerTestNode::new();
     let mount =
         |kind, source: &str| Mount { kind, source: source.into(), target: "/m".into(), ..Mount::default() };
     let bound = ContainerSpec { mounts: vec![mount(MountKind::Bind, "/x-none")], ..ContainerSpec::default() };
@@ -262,7 +262,7 @@ async fn errors_name_their_cause() {
 
 #[tokio::test]
 async fn container_matches_its_spec() {
-    let Some(node) = DockerTestNode::of("container_matches_its_spec") else { return };
+    let node = DockerTestNode::new();
     let texts = |words: &[&str]| -> Vec<String> { words.iter().map(|word| (*word).into()).collect() };
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("file"), "from the host").unwrap();
@@ -356,7 +356,7 @@ async fn container_matches_its_spec() {
 
 #[tokio::test]
 async fn commands_run_inside() {
-    let Some(node) = DockerTestNode::of("commands_run_inside") else { return };
+    let node = DockerTestNode::new();
     let task = node.task(ContainerSpec::default());
     let command = |line: &str| ["sh", "-c", line].map(String::from);
     let run = async |line: &str, limit| node.runtime.exec(task.task, &command(line), limit).await;
@@ -379,7 +379,7 @@ async fn commands_run_inside() {
 
 #[tokio::test]
 async fn ports_are_published_on_the_node() {
-    let Some(node) = DockerTestNode::of("ports_are_published_on_the_node") else { return };
+    let node = DockerTestNode::new();
     let mut task = node.task(shell("echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"));
     task.ports = vec![PortConfig { target: 8000, mode: PublishMode::Host, ..PortConfig::default() }];
     let ObservedTask::Running { ports, .. } = node.run(&task).await else {
@@ -410,10 +410,7 @@ async fn ports_are_published_on_the_node() {
 
 #[tokio::test]
 async fn a_container_on_the_host_network_does_not_expose_other_programs() {
-    let Some(node) = DockerTestNode::of("a_container_on_the_host_network_does_not_expose_other_programs")
-    else {
-        return;
-    };
+    let node = DockerTestNode::new();
     let of_host = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
     let host = NetworkAttachment { target: "host".into(), ..NetworkAttachment::default() };
@@ -457,7 +454,7 @@ fn page(to: SocketAddr) -> String {
 #[tokio::test]
 async fn logs_are_read_by_line() {
     use LogStream::{Stderr, Stdout};
-    let Some(node) = DockerTestNode::of("logs_are_read_by_line") else { return };
+    let node = DockerTestNode::new();
     let begun = Timestamp(model::time::Clock::now(&common::clock::SystemClock).0 - 1);
     let line = "echo one; echo two >&2; until [ -e /tmp/go ]; do sleep 0.05; done; printf three";
     let task = node.task(shell(line));
@@ -500,7 +497,7 @@ async fn logs_are_read_by_line() {
 
 #[tokio::test]
 async fn terminal_logs_and_long_lines_are_complete() {
-    let Some(node) = DockerTestNode::of("terminal_logs_and_long_lines_are_complete") else { return };
+    let node = DockerTestNode::new();
     for tty in [false, true] {
         let line = "echo begin; head -c 50000 /dev/zero | tr '\\0' x; echo; echo end";
         let task = node.task(ContainerSpec { tty, ..shell(line) });

@@ -86,7 +86,7 @@ fn serve(node: &DockerTestNode, on: HashMap<TaskId, NetworkId>) {
 
 #[tokio::test]
 async fn containers_resolve_services_of_their_networks() {
-    let Some(node) = DockerTestNode::of("containers_resolve_services_of_their_networks") else { return };
+    let node = DockerTestNode::new();
     // The container sends DNS queries immediately after its start, before the engine has reported its address.
     let look = "cat /etc/resolv.conf; for name in web tasks.web www.net1 hidden; do nslookup $name; done 2>&1; exit 0";
     let own = DnsConfig {

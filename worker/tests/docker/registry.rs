@@ -13,7 +13,7 @@ use model::object::container::ContainerSpec;
 use model::object::sensitive::Sensitive;
 use worker::runtime::{ObservedTask, RunError};
 
-use crate::support::{DockerTestNode, IMAGE, docker, skipped};
+use crate::support::{DockerTestNode, IMAGE, docker};
 
 /// The encoded credentials contain both characters that differ between standard and URL-safe base64.
 const PASSWORD: &str = "open sesame?>";
@@ -27,8 +27,8 @@ struct Registry {
 }
 
 impl Registry {
-    /// Starts a registry. Returns `None` and reports the test as skipped if this machine has no registry program.
-    fn start(test: &str) -> Option<Registry> {
+    /// Starts a registry.
+    fn start() -> Registry {
         let folder = tempfile::tempdir().unwrap();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let at = |name: &str| folder.path().join(name);
@@ -48,17 +48,11 @@ impl Registry {
             .stdin(Stdio::null())
             .stdout(output.try_clone().unwrap())
             .stderr(output)
-            .spawn();
-        let process = match process {
-            Ok(process) => process,
-            Err(error) => {
-                skipped(test, "docker-registry", &error.to_string());
-                return None;
-            }
-        };
+            .spawn()
+            .expect("docker-registry is installed");
         let registry = Registry { address: format!("127.0.0.1:{port}"), log, process, _folder: folder };
         registry.await_answer();
-        Some(registry)
+        registry
     }
 
     fn await_answer(&self) {
@@ -124,9 +118,8 @@ fn forget(engine: &Path, image: &str) {
 
 #[tokio::test]
 async fn images_are_pulled_with_task_credentials() {
-    let test = "images_are_pulled_with_task_credentials";
-    let Some(node) = DockerTestNode::of(test) else { return };
-    let Some(mut registry) = Registry::start(test) else { return };
+    let node = DockerTestNode::new();
+    let mut registry = Registry::start();
     let image = registry.push(&node, "app:1");
 
     for (auth, wrong) in [(None, "no basic auth credentials"), (login(&registry, "guess"), "unauthorized")] {

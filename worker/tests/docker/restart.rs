@@ -11,7 +11,7 @@ use model::object::{NetworkId, TaskSpec};
 use tokio::time::timeout;
 use worker::runtime::ObservedTask;
 
-use crate::support::{DockerTestNode, SOON, image, skipped, try_docker};
+use crate::support::{DockerTestNode, SOON, image, try_docker};
 
 /// A Docker Engine with its own folders and without networks, except for those that the test creates.
 ///
@@ -25,28 +25,14 @@ struct OwnEngine {
 }
 
 impl OwnEngine {
-    /// Starts a Docker Engine for a test. Returns `None` and reports the test as skipped if this machine cannot run
-    /// one.
-    fn start(test: &str, keeps_containers: bool) -> Option<OwnEngine> {
-        for program in ["dockerd", "unshare"] {
-            if let Err(error) = Command::new(program).arg("--version").stdout(Stdio::null()).status() {
-                skipped(test, program, &error.to_string());
-                return None;
-            }
-        }
-        if !nix::unistd::geteuid().is_root() {
-            skipped(test, "dockerd", "only root can run it");
-            return None;
-        }
+    /// Starts a Docker Engine for a test.
+    fn start(keeps_containers: bool) -> OwnEngine {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("engine.sock");
         let mut engine = OwnEngine { socket, folder, keeps_containers, process: None };
-        if let Err(reason) = engine.begin() {
-            skipped(test, "dockerd", &reason);
-            return None;
-        }
+        engine.begin().expect("root can start an engine");
         image(&engine.socket).unwrap();
-        Some(engine)
+        engine
     }
 
     fn begin(&mut self) -> Result<(), String> {
@@ -116,9 +102,7 @@ fn alone(container: ContainerSpec) -> TaskSpec {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_end_with_engine() {
-    let Some(mut engine) = OwnEngine::start("containers_end_with_engine", false) else {
-        return;
-    };
+    let mut engine = OwnEngine::start(false);
     let node = engine.node();
     let quick = ContainerSpec { stop_grace_period: Some(Duration::from_secs(1)), ..ContainerSpec::default() };
     let (task, waits) = (node.task_of(alone(quick)), node.task_of(alone(ContainerSpec::default())));
@@ -140,7 +124,7 @@ async fn containers_end_with_engine() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn containers_survive_engine_restart() {
-    let Some(mut engine) = OwnEngine::start("containers_survive_engine_restart", true) else { return };
+    let mut engine = OwnEngine::start(true);
     let node = engine.node();
     let task = node.task_of(alone(ContainerSpec::default()));
     let running = node.run(&task).await;
@@ -165,8 +149,7 @@ async fn containers_survive_engine_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn network_survives_engine_restart() {
-    let test = "network_survives_engine_restart";
-    let Some(engine) = OwnEngine::start(test, false) else { return };
+    let engine = OwnEngine::start(false);
     let node = engine.node();
     node.without_names();
     let quick = ContainerSpec { stop_grace_period: Some(Duration::from_secs(1)), ..ContainerSpec::default() };

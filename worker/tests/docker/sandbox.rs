@@ -11,8 +11,10 @@ use worker::runtime::{RunError, TaskSetup};
 
 use crate::support::{DockerTestNode, shell};
 
-fn node(test: &str) -> Option<DockerTestNode> {
-    DockerTestNode::of(test).inspect(DockerTestNode::without_names)
+fn node() -> DockerTestNode {
+    let node = DockerTestNode::new();
+    node.without_names();
+    node
 }
 
 fn sandboxed(node: &DockerTestNode, container: ContainerSpec) -> TaskSetup {
@@ -21,9 +23,7 @@ fn sandboxed(node: &DockerTestNode, container: ContainerSpec) -> TaskSetup {
 
 #[tokio::test]
 async fn containers_of_operators_create_no_devices_and_reach_no_neighbours() {
-    let Some(node) = node("containers_of_operators_create_no_devices_and_reach_no_neighbours") else {
-        return;
-    };
+    let node = node();
     let server = node.task(shell("echo hello >/tmp/index.html; exec httpd -f -p 8000 -h /tmp"));
     node.run(&server).await;
     let address = node.runtime.addresses(server.task).await.unwrap().addresses[0];
@@ -46,7 +46,7 @@ async fn containers_of_operators_create_no_devices_and_reach_no_neighbours() {
 
 #[tokio::test]
 async fn a_task_cannot_select_another_container_as_its_dns_server() {
-    let Some(node) = node("a_task_cannot_select_another_container_as_its_dns_server") else { return };
+    let node = node();
     for task in [node.task(ContainerSpec::default()), node.task_on(NetworkId(1), ContainerSpec::default())] {
         node.run(&task).await;
         assert!(is_container_address(node.runtime.addresses(task.task).await.unwrap().addresses[0]));
@@ -57,7 +57,7 @@ async fn a_task_cannot_select_another_container_as_its_dns_server() {
 
 #[tokio::test]
 async fn a_container_can_only_send_with_its_own_address() {
-    let Some(node) = node("a_container_can_only_send_with_its_own_address") else { return };
+    let node = node();
     let spec = ContainerSpec { capabilities_add: vec!["NET_ADMIN".into()], ..ContainerSpec::default() };
     assert_own_address(&node, node.task_on(NetworkId(1), spec.clone())).await;
     // The node only finds this container after its start.
@@ -92,8 +92,7 @@ async fn assert_own_address(node: &DockerTestNode, task: TaskSetup) {
 
 #[tokio::test]
 async fn containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other_containers() {
-    let test = "containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other_containers";
-    let Some(node) = node(test) else { return };
+    let node = node();
     let [path, permitted] = ["path", "permitted"].map(|name| format!("swarm-tests-{name}-{}", node.id));
     let create = ["volume", "create", "-o", "type=none", "-o", "o=bind", "-o", "device=/usr/share/doc"];
     node.docker(&[&create[..], &[&path]].concat());
@@ -119,7 +118,7 @@ async fn containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other
 
 #[tokio::test]
 async fn a_container_does_not_take_the_port_of_a_program_that_restarts() {
-    let Some(node) = node("a_container_does_not_take_the_port_of_a_program_that_restarts") else { return };
+    let node = node();
     let program = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
     let published = program.local_addr().unwrap().port();
     let port = PortConfig { target: 80, published, mode: PublishMode::Host, ..PortConfig::default() };

@@ -39,10 +39,7 @@ async fn output(node: &DockerTestNode, task: &TaskSetup) -> String {
 
 #[tokio::test]
 async fn container_gets_requested_files() {
-    let Some(node) = DockerTestNode::of("container_gets_requested_files") else { return };
-    if !nix::unistd::geteuid().is_root() {
-        return common::skip::skipped("owners of secrets", "root", "only root can change the owner of files");
-    }
+    let node = DockerTestNode::new();
     let owned =
         TaskFile { uid: 1000, gid: 2000, mode: 0o400, ..file(PayloadKind::Secret, "a/key", "hunter2") };
     let files = vec![
@@ -69,7 +66,7 @@ async fn container_gets_requested_files() {
 
 #[tokio::test]
 async fn refresh_replaces_file_and_signals() {
-    let Some(node) = DockerTestNode::of("refresh_replaces_file_and_signals") else { return };
+    let node = DockerTestNode::new();
     let line =
         "trap 'cat /run/secrets/key /run/secrets/fixed; exit 0' HUP; echo up; while :; do sleep 0.1; done";
     let key =
@@ -94,9 +91,7 @@ async fn refresh_replaces_file_and_signals() {
 
 #[tokio::test]
 async fn missing_files_are_restored_before_start() {
-    let Some(node) = DockerTestNode::of("missing_files_are_restored_before_start") else {
-        return;
-    };
+    let node = DockerTestNode::new();
     let task = with(&node, shell("cat /run/secrets/key"), vec![file(PayloadKind::Secret, "key", "value")]);
     node.prepare(&task).await.unwrap();
     node.files.close(); // like a restart of the machine
@@ -110,7 +105,7 @@ async fn missing_files_are_restored_before_start() {
 
 #[tokio::test]
 async fn invalid_file_targets_are_rejected() {
-    let Some(node) = DockerTestNode::of("invalid_file_targets_are_rejected") else { return };
+    let node = DockerTestNode::new();
     let refreshing = TaskFile { refresh: Some(String::new()), ..file(PayloadKind::Config, "app.conf", "x") };
     for (file, word) in [
         (refreshing, "needs its own folder"),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use crate::support::{skipped, try_docker};
+use crate::support::try_docker;
 
 const START_ATTEMPTS_MAX: u32 = 600;
 
@@ -15,9 +15,8 @@ pub struct SeparateEngine {
 }
 
 impl SeparateEngine {
-    /// Starts an engine whose disk has `disk_megabytes`. If this machine cannot run a second engine, reports `test` as
-    /// skipped.
-    pub fn start(test: &str, disk_megabytes: u32) -> Option<SeparateEngine> {
+    /// Starts an engine whose disk has `disk_megabytes`.
+    pub fn start(disk_megabytes: u32) -> SeparateEngine {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().to_path_buf();
         let at = |name: &str| path.join(name);
@@ -46,19 +45,13 @@ impl SeparateEngine {
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())
             .stderr(log)
-            .spawn();
-        let process = match process {
-            Ok(process) => process,
-            Err(error) => {
-                skipped(test, "dockerd", &format!("unshare: {error}"));
-                return None;
-            }
-        };
+            .spawn()
+            .expect("unshare is installed");
         let mut engine = SeparateEngine { socket: at("engine.sock"), process, _folder: folder };
         let mut failure = String::new();
         for _ in 0..START_ATTEMPTS_MAX {
             match try_docker(&engine.socket, &["version"]) {
-                Ok(_) => return Some(engine),
+                Ok(_) => return engine,
                 Err(error) => failure = error,
             }
             if engine.process.try_wait().unwrap().is_some() {
@@ -67,8 +60,7 @@ impl SeparateEngine {
             std::thread::sleep(Duration::from_millis(100));
         }
         let log = std::fs::read_to_string(at("log")).unwrap_or_default();
-        skipped(test, "dockerd", &format!("{failure}\n{log}"));
-        None
+        panic!("cannot start an engine: {failure}\n{log}")
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
-pub use common::skip::skipped;
 use futures_util::StreamExt;
 use model::object::container::ContainerSpec;
 use model::object::service::NetworkAttachment;
@@ -42,10 +41,10 @@ pub struct DockerTestNode {
 }
 
 impl DockerTestNode {
-    /// Creates a node. Returns `None` and reports the test as skipped if this machine has no engine.
-    pub fn of(test: &str) -> Option<DockerTestNode> {
-        let engine = engine(test)?;
-        Some(Self::on(&engine, &engine))
+    /// Creates a node.
+    pub fn new() -> DockerTestNode {
+        let engine = engine();
+        Self::on(&engine, &engine)
     }
 
     /// Creates a node that connects to the engine at `engine` through `socket`.
@@ -248,18 +247,12 @@ pub fn texts(lines: &[LogLine]) -> Vec<(LogStream, String)> {
 }
 
 /// Returns the socket of an engine that has the test image.
-pub fn engine(test: &str) -> Option<PathBuf> {
+pub fn engine() -> PathBuf {
     let named = std::env::var("DOCKER_HOST").ok();
     let socket = named.as_deref().and_then(|host| host.strip_prefix("unix://"));
     let socket = PathBuf::from(socket.unwrap_or("/var/run/docker.sock"));
-    match try_docker(&socket, &["version"]) {
-        Err(error) => skipped(test, "docker", &error),
-        Ok(_) => match image(&socket) {
-            Ok(()) => return Some(socket),
-            Err(error) => skipped(test, "busybox", &error),
-        },
-    }
-    None
+    image(&socket).expect("this test needs a Docker Engine and busybox");
+    socket
 }
 
 pub fn docker(socket: &Path, arguments: &[&str]) -> String {

@@ -8,9 +8,7 @@ use crate::support::{DockerTestNode, IMAGE, shell};
 
 #[tokio::test]
 async fn a_container_gets_the_anonymous_volumes_of_its_predecessor() {
-    let Some(node) = DockerTestNode::of("a_container_gets_the_anonymous_volumes_of_its_predecessor") else {
-        return;
-    };
+    let node = DockerTestNode::new();
     let image = format!("swarm-tests-volume:{}", node.id);
     let base = node.docker(&["create", IMAGE]);
     node.docker(&["commit", "-c", "VOLUME /declared", &base, &image]);
@@ -55,9 +53,7 @@ async fn a_container_gets_the_anonymous_volumes_of_its_predecessor() {
 
 #[tokio::test]
 async fn a_broken_node_that_leaves_keeps_anonymous_volumes_with_data() {
-    let Some(node) = DockerTestNode::of("a_broken_node_that_leaves_keeps_anonymous_volumes_with_data") else {
-        return;
-    };
+    let node = DockerTestNode::new();
     let mounts = vec![Mount { target: "/anonymous".into(), ..Mount::default() }];
     let container = ContainerSpec { mounts, ..shell("exec sleep 1000") };
     let database = TaskSetup { predecessor: Predecessor::EndsBefore, ..node.task(container.clone()) };

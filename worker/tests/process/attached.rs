@@ -21,21 +21,8 @@ fn on_a_network(line: &str) -> TaskSetup {
     setup
 }
 
-/// Returns the control group of a task, or `None` if this machine does not permit tests to create groups.
-fn group(world: &ProcessTestNode, setup: &TaskSetup) -> Option<PathBuf> {
-    let group = world.runtime.group(setup.task);
-    if group.is_none() {
-        assert!(
-            !nix::unistd::Uid::effective().is_root() || !has_version_two(),
-            "root must be able to create version 2 groups"
-        );
-        common::skip::skipped("attached processes", "control groups", "no write access to version 2");
-    }
-    group
-}
-
-fn has_version_two() -> bool {
-    fs::read_to_string("/proc/self/mountinfo").is_ok_and(|mounts| mounts.contains(" - cgroup2 "))
+fn group(world: &ProcessTestNode, setup: &TaskSetup) -> PathBuf {
+    world.runtime.group(setup.task).expect("root can create control groups of version 2")
 }
 
 fn members(group: &std::path::Path) -> Vec<i32> {
@@ -49,6 +36,7 @@ fn known(world: &ProcessTestNode, setup: &TaskSetup) -> Vec<IpAddr> {
 }
 
 #[tokio::test]
+#[ignore = "needs root and cgroup v2"]
 async fn control_group_contains_all_processes_of_task() {
     let mut world = ProcessTestNode::new();
     let mut web = on_a_network("setsid sleep 1000 & sleep 1001 & echo ready; exec sleep 1002");
@@ -73,33 +61,33 @@ async fn control_group_contains_all_processes_of_task() {
     assert_eq!(known(&world, &web), [address]);
     assert_eq!((known(&world, &other), world.runtime.group(other.task)), (Vec::new(), None));
 
-    if let Some(group) = group(&world, &web) {
-        let mut inside = members(&group);
-        let mut all = processes(&web);
-        inside.sort_unstable();
-        all.sort_unstable();
-        assert_eq!(inside, all);
-        assert_eq!(inside.len(), 4, "three processes of the task and one of its health check");
-        let check = fs::read_to_string(&told).unwrap().trim().parse().unwrap();
-        assert!(inside.contains(&check));
-        let command = ["/bin/sh", "-c", "grep ^0:: /proc/self/cgroup"].map(String::from);
-        let result = world.runtime.exec(web.task, &command, Duration::from_secs(30)).await.unwrap();
-        assert!(result.output.trim().ends_with(&format!("/{}", web.task)), "{}", result.output);
+    let group = group(&world, &web);
+    let mut inside = members(&group);
+    let mut all = processes(&web);
+    inside.sort_unstable();
+    all.sort_unstable();
+    assert_eq!(inside, all);
+    assert_eq!(inside.len(), 4, "three processes of the task and one of its health check");
+    let check = fs::read_to_string(&told).unwrap().trim().parse().unwrap();
+    assert!(inside.contains(&check));
+    let command = ["/bin/sh", "-c", "grep ^0:: /proc/self/cgroup"].map(String::from);
+    let result = world.runtime.exec(web.task, &command, Duration::from_secs(30)).await.unwrap();
+    assert!(result.output.trim().ends_with(&format!("/{}", web.task)), "{}", result.output);
 
-        // A restarted daemon finds the group and the address again.
-        world.restart().await;
-        assert_eq!(world.runtime.group(web.task), Some(group.clone()));
-        assert_eq!(known(&world, &web), [address]);
-        world.stop(&web).await;
-        world.exit(&web).await;
-        assert_eq!((world.runtime.group(web.task), known(&world, &web)), (None, Vec::new()));
-        world.runtime.remove(web.task).await.unwrap();
-        assert!(!group.exists());
-    }
+    // A restarted daemon finds the group and the address again.
+    world.restart().await;
+    assert_eq!(world.runtime.group(web.task), Some(group.clone()));
+    assert_eq!(known(&world, &web), [address]);
+    world.stop(&web).await;
+    world.exit(&web).await;
+    assert_eq!((world.runtime.group(web.task), known(&world, &web)), (None, Vec::new()));
+    world.runtime.remove(web.task).await.unwrap();
+    assert!(!group.exists());
     world.end().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root and cgroup v2"]
 async fn removing_running_task_leaves_no_group() {
     let world = ProcessTestNode::new();
     let web = on_a_network("exec sleep 1000");
@@ -107,7 +95,7 @@ async fn removing_running_task_leaves_no_group() {
     let group = group(&world, &web);
     world.runtime.remove(web.task).await.unwrap();
     assert_eq!(known(&world, &web), [] as [IpAddr; 0]);
-    assert!(group.is_none_or(|group| !group.exists()));
+    assert!(!group.exists());
     world.end().await;
 }
 

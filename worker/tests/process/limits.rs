@@ -1,4 +1,4 @@
-//! Tests the limits and the user of process tasks. Tests that this machine does not permit are reported as skipped.
+//! Tests the limits and the user of process tasks.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -47,10 +47,8 @@ async fn no_new_privileges_is_applied() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn task_runs_as_its_user_in_its_own_folder() {
-    if !nix::unistd::Uid::effective().is_root() {
-        return common::skip::skipped("users of tasks", "root", "only root can run tasks as other users");
-    }
     let world = ProcessTestNode::new();
     let job = shell_with("id -u; id -g; id -G; umask; touch mine && stat -c %u:%g $PWD/mine", |spec| {
         spec.user = "12345:12346".into();
@@ -70,30 +68,23 @@ async fn task_runs_as_its_user_in_its_own_folder() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn memory_and_pids_limits_are_enforced() {
     let world = ProcessTestNode::new();
     let hog = limited("x=$(head -c 200000000 /dev/zero | tr '\\0' x); echo ${#x}", 32 << 20, 0);
-    if !world_has_groups(&world, &hog, "memory").await {
-        common::skip::skipped("memory limit", "control groups", "no write access");
-    } else {
-        world.start(&hog).await;
-        let exit = world.exit(&hog).await;
-        assert!(exit.reason.starts_with("out of memory"), "{exit:?}");
-        assert_ne!(exit.code, 0);
-    }
+    assert!(world_has_groups(&world, &hog, "memory").await, "cannot create a control group");
+    world.start(&hog).await;
+    let exit = world.exit(&hog).await;
+    assert!(exit.reason.starts_with("out of memory"), "{exit:?}");
+    assert_ne!(exit.code, 0);
     let many = limited("for i in 1 2 3 4 5 6 7 8; do sleep 1000 & done; wait", 0, 4);
-    if !world_has_groups(&world, &many, "pids").await {
-        common::skip::skipped("process limit", "control groups", "no write access");
-    } else {
-        world.start(&many).await;
-        assert_ne!(world.exit(&many).await.code, 0);
-        assert!(world.output(&many).await.contains("fork"), "{}", world.output(&many).await);
-    }
+    assert!(world_has_groups(&world, &many, "pids").await, "cannot create a control group");
+    world.start(&many).await;
+    assert_ne!(world.exit(&many).await.code, 0);
+    assert!(world.output(&many).await.contains("fork"), "{}", world.output(&many).await);
     let sleeping = limited("sleep 1000", 32 << 20, 0);
-    if world_has_groups(&world, &sleeping, "memory").await {
-        world.start(&sleeping).await;
-        assert_ne!(groups_of(&sleeping), [""; 0], "the group of a running task should be found");
-    }
+    world.start(&sleeping).await;
+    assert_ne!(groups_of(&sleeping), [""; 0], "the group of a running task should be found");
     // If a command was still running inside the task at its end, the group is only removed together with the task.
     world.end().await;
     assert_eq!([groups_of(&hog), groups_of(&many), groups_of(&sleeping)].concat(), [""; 0]);

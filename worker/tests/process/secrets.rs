@@ -73,10 +73,8 @@ async fn files_are_deleted_with_their_task() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn other_users_cannot_read_secrets() {
-    if !nix::unistd::geteuid().is_root() {
-        return common::skip::skipped("owners of secrets", "root", "only root can switch to another user");
-    }
     let world = ProcessTestNode::new();
     let mut web = with(
         shell("cat $SWARM_SECRETS_DIR/key; echo; exec sleep 1000"),

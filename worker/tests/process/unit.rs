@@ -1,7 +1,6 @@
 //! The systemd unit of the daemon, as far as it can be checked without systemd as process 1.
 
 use std::fs;
-use std::io::ErrorKind;
 use std::process::Command;
 
 const UNIT: &str = include_str!("../../../deploy/swarm.service");
@@ -50,17 +49,17 @@ fn process_tasks_inherit_no_restriction_from_the_daemons_unit() {
 }
 
 #[test]
+#[ignore = "needs systemd"]
 fn systemd_knows_all_settings_of_the_unit() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("swarm.service");
     // Replace the path of the program, which is not installed here.
     fs::write(&file, UNIT.replace("/usr/local/bin/swarm", "/bin/sh")).unwrap();
-    let output = match Command::new("systemd-analyze").args(["--man=no", "verify"]).arg(&file).output() {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            return common::skip::skipped("systemd unit", "systemd-analyze", "the program is not installed");
-        }
-        output => output.unwrap(),
-    };
+    let output = Command::new("systemd-analyze")
+        .args(["--man=no", "verify"])
+        .arg(&file)
+        .output()
+        .expect("systemd-analyze is installed");
     // Other units of the machine can have problems of their own.
     let text = String::from_utf8_lossy(&output.stderr);
     let problems: Vec<&str> = text.lines().filter(|line| line.contains("swarm.service")).collect();

@@ -8,7 +8,6 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::skip::skipped;
 use model::object::{NodeAvailability, NodeId, NodeRole, NodeState};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
@@ -86,15 +85,6 @@ pub async fn docker_stdout(api: &TestApi, words: &[&str]) -> String {
     ran.out
 }
 
-pub async fn has_docker_client(test: &str) -> bool {
-    let found =
-        Command::new("docker").arg("--version").output().await.is_ok_and(|output| output.status.success());
-    if !found {
-        skipped(test, "docker", "the command is not installed");
-    }
-    found
-}
-
 fn served() -> (TestApi, Arc<FakeCluster>) {
     let cluster = FakeCluster::new();
     cluster.add(2, NodeRole::Manager, "host-2", NodeState::Ready);
@@ -103,10 +93,8 @@ fn served() -> (TestApi, Arc<FakeCluster>) {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_node_commands() {
-    if !has_docker_client("docker_node_commands").await {
-        return;
-    }
     let (api, cluster) = served();
     let ls = docker_stdout(&api, &["node", "ls"]).await;
     let rows: Vec<Vec<&str>> = ls.lines().map(|line| line.split_whitespace().collect()).collect();
@@ -166,10 +154,8 @@ async fn docker_node_commands() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_swarm_commands() {
-    if !has_docker_client("docker_swarm_commands").await {
-        return;
-    }
     let host = FakeHost::outside_cluster();
     let api = TestApi::new(host.clone());
     let outside = run_docker(&api, &["node", "ls"]).await;
@@ -221,10 +207,8 @@ async fn docker_swarm_commands() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_info_and_version() {
-    if !has_docker_client("docker_info_and_version").await {
-        return;
-    }
     let (api, cluster) = served();
     let info = docker_stdout(&api, &["info"]).await;
     for line in [
@@ -271,31 +255,16 @@ pub struct ContainerTest {
 }
 
 impl ContainerTest {
-    pub async fn start(test: &str) -> Option<Self> {
-        if !has_docker_client(test).await {
-            return None;
-        }
+    pub async fn start(name: &str) -> Self {
         let busybox =
             ["/bin/busybox", "/usr/bin/busybox"].map(Path::new).into_iter().find(|path| path.exists());
-        let Some(busybox) = busybox else {
-            skipped(test, "busybox", "the program is not installed");
-            return None;
-        };
+        let busybox = busybox.expect("busybox is installed");
         let engine = EngineSettings { socket: Some(PathBuf::from(ENGINE)) };
         let api = TestApi::with_engine(FakeHost::manager(&FakeCluster::new()), engine);
-        if !run_docker(&api, &["ps"]).await.ok {
-            skipped(test, "docker", "the engine does not respond");
-            return None;
-        }
-        let image = format!("swarm-api-test-{}-{test}:latest", std::process::id());
+        let image = format!("swarm-api-test-{}-{name}:latest", std::process::id());
         let containers = Self { api, image };
         containers.import(busybox).await;
-        if !containers.docker(&["run", "--rm", &containers.image, "true"]).await.ok {
-            containers.end().await;
-            skipped(test, "docker", "the engine cannot run a container with a static busybox");
-            return None;
-        }
-        Some(containers)
+        containers
     }
 
     /// Creates the image with `docker import`. The command reads the archive from its input, so the length of the
@@ -334,8 +303,9 @@ impl ContainerTest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Docker"]
 async fn containers_run_through_the_api() {
-    let Some(containers) = ContainerTest::start("containers_run_through_the_api").await else { return };
+    let containers = ContainerTest::start("containers_run_through_the_api").await;
     let (image, docker) = (containers.image.as_str(), async |words: &[&str]| containers.docker(words).await);
 
     let hello = docker(&["run", "--rm", image, "echo", "hello"]).await;
@@ -386,19 +356,15 @@ async fn containers_run_through_the_api() {
     follow.kill().await.expect("kill docker");
 
     // The command in the container runs on a terminal, and the client receives its output.
-    if Path::new("/usr/bin/script").exists() {
-        let socket = containers.api.socket();
-        let line = format!(
-            "docker -H unix://{} exec -it {name} sh -c 'test -t 0 && test -t 1 && echo on a terminal'",
-            socket.display()
-        );
-        let mut command = Command::new("script");
-        command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).kill_on_drop(true);
-        let terminal = run(command).await;
-        assert!(terminal.ok && terminal.out.contains("on a terminal"), "{}{}", terminal.out, terminal.err);
-    } else {
-        skipped("exec -it", "script", "the program is not installed");
-    }
+    let socket = containers.api.socket();
+    let line = format!(
+        "docker -H unix://{} exec -it {name} sh -c 'test -t 0 && test -t 1 && echo on a terminal'",
+        socket.display()
+    );
+    let mut command = Command::new("script");
+    command.args(["-qec", &line, "/dev/null"]).stdin(Stdio::null()).kill_on_drop(true);
+    let terminal = run(command).await;
+    assert!(terminal.ok && terminal.out.contains("on a terminal"), "{}{}", terminal.out, terminal.err);
 
     // `docker cp` transfers files as archives, and the engine describes them in its own header.
     let folder = tempfile::tempdir().expect("create a temporary folder");
@@ -420,8 +386,9 @@ async fn containers_run_through_the_api() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Docker"]
 async fn images_are_built_through_the_api() {
-    let Some(containers) = ContainerTest::start("images_are_built_through_the_api").await else { return };
+    let containers = ContainerTest::start("images_are_built_through_the_api").await;
     let folder = tempfile::tempdir().expect("create a temporary folder");
     let recipe =
         format!("FROM {}\nCOPY big /big\nRUN [\"sh\", \"-c\", \"echo built > /made\"]\n", containers.image);
@@ -437,8 +404,9 @@ async fn images_are_built_through_the_api() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Docker"]
 async fn info_and_version_include_the_engine() {
-    let Some(containers) = ContainerTest::start("info_and_version_include_the_engine").await else { return };
+    let containers = ContainerTest::start("info_and_version_include_the_engine").await;
     let info = docker_stdout(&containers.api, &["info"]).await;
     for line in ["Storage Driver:", "Swarm: active", "Is Manager: true", "Logging Driver:"] {
         assert!(info.contains(line), "{line}: {info}");

@@ -1,7 +1,7 @@
 //! Tests of the real `docker` client's network commands on the API's socket.
 
 use super::client::TestApi;
-use super::docker::{docker_stdout, has_docker_client, run_docker};
+use super::docker::{docker_stdout, run_docker};
 use super::fake::{FakeCluster, FakeHost};
 
 fn rows(table: &str) -> Vec<Vec<&str>> {
@@ -9,10 +9,8 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_network_commands() {
-    if !has_docker_client("docker_network_commands").await {
-        return;
-    }
     let cluster = FakeCluster::new();
     let api = TestApi::new(FakeHost::manager(&cluster));
     #[rustfmt::skip]

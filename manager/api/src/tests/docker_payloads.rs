@@ -9,7 +9,7 @@ use bollard::query_parameters::{UpdateConfigOptionsBuilder, UpdateSecretOptionsB
 use tokio::io::AsyncWriteExt;
 
 use super::client::TestApi;
-use super::docker::{docker_command, docker_stdout, has_docker_client, run_docker};
+use super::docker::{docker_command, docker_stdout, run_docker};
 use super::fake::{FakeCluster, FakeHost};
 
 fn served() -> (TestApi, Arc<FakeCluster>) {
@@ -23,10 +23,8 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_secret_and_config_commands() {
-    if !has_docker_client("docker_secret_and_config_commands").await {
-        return;
-    }
     for kind in ["secret", "config"] {
         let (api, cluster) = served();
         let file = api.socket().with_file_name("value");

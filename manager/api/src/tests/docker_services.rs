@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use common::frame::write_message;
-use common::skip::skipped;
 use model::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
 use model::wire::logs::{LogLine, LogMessage, LogStream};
 
 use super::client::TestApi;
-use super::docker::{ENGINE, docker_stdout, has_docker_client, run_docker};
+use super::docker::{ENGINE, docker_stdout, run_docker};
 use super::fake::{FakeCluster, FakeHost, NOW, id_of};
 use crate::EngineSettings;
 
@@ -27,10 +26,8 @@ fn rows(table: &str) -> Vec<Vec<&str>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_service_commands() {
-    if !has_docker_client("docker_service_commands").await {
-        return;
-    }
     let (api, cluster) = served();
     let create = [
         "service",
@@ -183,10 +180,8 @@ async fn docker_service_commands() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn service_create_waits_until_the_service_converges() {
-    if !has_docker_client("service_create_waits_until_the_service_converges").await {
-        return;
-    }
     let (api, cluster) = served();
     let words = ["service", "create", "--name", "web", "--replicas", "2", "--update-monitor", "1s", "nginx"];
     let tasks = async {
@@ -231,10 +226,8 @@ async fn wait_for_service(cluster: &FakeCluster, name: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_service_logs() {
-    if !has_docker_client("docker_service_logs").await {
-        return;
-    }
     let (api, cluster) = served();
     docker_stdout(&api, &["service", "create", "-d", "-q", "--name", "web", "nginx"]).await;
     let task = cluster.task("web", 1, TaskSlot::Number(1), Some(2), TaskState::Running).id;
@@ -264,10 +257,8 @@ async fn docker_service_logs() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn docker_events_include_the_cluster() {
-    if !has_docker_client("docker_events_include_the_cluster").await {
-        return;
-    }
     let (api, _) = served();
     docker_stdout(&api, &["service", "create", "-d", "-q", "--name", "web", "nginx:1"]).await;
     docker_stdout(&api, &["service", "update", "-d", "-q", "--image", "nginx:2", "web"]).await;
@@ -292,14 +283,9 @@ async fn docker_events_include_the_cluster() {
 /// The client only uses features of the API version that the API reports. With a Docker Engine, this is the engine's
 /// version.
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn old_engine_does_not_limit_service_features() {
-    let test = "old_engine_does_not_limit_service_features";
-    if !has_docker_client(test).await {
-        return;
-    }
-    if !Path::new(ENGINE).exists() {
-        return skipped(test, "docker", "the engine does not respond");
-    }
+    assert!(Path::new(ENGINE).exists(), "this test needs a Docker Engine");
     let cluster = FakeCluster::new();
     let engine = EngineSettings { socket: Some(PathBuf::from(ENGINE)) };
     let api = TestApi::with_engine(FakeHost::manager(&cluster), engine);

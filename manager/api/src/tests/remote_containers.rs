@@ -1,14 +1,13 @@
 //! Tests of requests for the containers of tasks on other nodes: the API forwards them to the node of the task, which
 //! forwards them to its Docker Engine. The transport between the nodes is in memory.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::store::{ObjectWrite, ProposedChange};
 use common::shutdown::BackgroundTasks;
-use common::skip::skipped;
 use model::object::task::ContainerStatus;
 use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::json;
@@ -16,9 +15,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 
 use super::client::{TestApi, read_until};
-use super::docker::{
-    ContainerTest, ENGINE, docker_command, docker_stdout, has_docker_client, run_docker, run_with_input,
-};
+use super::docker::{ContainerTest, ENGINE, docker_command, docker_stdout, run_docker, run_with_input};
 use super::engine::{FakeEngineSocket, expect_closed, send};
 use super::fake::{FakeCluster, FakeHost};
 use super::work::{create_service, spec};
@@ -218,10 +215,8 @@ async fn a_node_forwards_only_requests_for_containers_of_its_tasks() {
 }
 
 #[tokio::test]
+#[ignore = "needs Docker"]
 async fn tasks_are_shown_after_their_process_was_removed() {
-    if !has_docker_client("tasks_are_shown_after_their_process_was_removed").await {
-        return;
-    }
     let cluster = FakeCluster::new();
     let api = TestApi::new(FakeHost::manager(&cluster));
     let template = json!({ "Runtime": "process", "ContainerSpec": { "Command": ["sleep", "1000"] } });
@@ -235,9 +230,10 @@ async fn tasks_are_shown_after_their_process_was_removed() {
 
 /// Runs Docker's commands on a manager that has no engine. The container runs in the engine of this machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Docker"]
 async fn docker_commands_work_for_containers_on_other_nodes() {
     const TEST: &str = "docker_commands_work_for_containers_on_other_nodes";
-    let Some(containers) = ContainerTest::start(TEST).await else { return };
+    let containers = ContainerTest::start(TEST).await;
     let script = "echo first; while ! [ -e /go ]; do sleep 0.1; done; echo second; sleep 1000";
     let arguments = ["run", "-d", "-p", "127.0.0.1::80", &containers.image, "sh", "-c", script];
     let container = docker_stdout(&containers.api, &arguments).await.trim().to_owned();
@@ -270,11 +266,7 @@ async fn docker_commands_work_for_containers_on_other_nodes() {
     let copied = run_with_input(api, &["exec", "-i", "web.1", "cat"], text.clone().into_bytes()).await;
     assert!(copied.ok && copied.out == text, "{} of {} bytes: {}", copied.out.len(), text.len(), copied.err);
 
-    if Path::new("/usr/bin/script").exists() {
-        use_terminal(api).await;
-    } else {
-        skipped("exec -it", "script", "the program is not installed");
-    }
+    use_terminal(api).await;
 
     let folder = tempfile::tempdir().expect("create a temporary folder");
     let path = |name: &str| folder.path().join(name).display().to_string();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use common::clock::SystemClock;
 use harness::engine::{TestEngine, TestMachines};
 use harness::faketime::{WallClock, wall_clock};
@@ -27,7 +27,6 @@ use crate::machines::{
 };
 use crate::program::{Rows, RunningProgram, items, parse_rows, text};
 
-const TEST: &str = "search";
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// A row that takes longer counts as not acknowledged, for example because the container is paused.
 const ROW_TIME_MAX: Duration = Duration::from_secs(5);
@@ -51,8 +50,7 @@ struct RealNode {
 impl RealMachines {
     pub fn start() -> anyhow::Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let machines =
-            runtime.block_on(TestMachines::start(NODES, TEST)).context("cannot start the machines")?;
+        let machines = runtime.block_on(TestMachines::start(NODES));
         let TestMachines { nodes, engines, hosts } = machines;
         let image = build_image()?;
         let starts = nodes.into_iter().zip(engines).enumerate();
@@ -81,7 +79,7 @@ impl RealNode {
                 .run_successfully(&["import", "-c", r#"CMD ["/program"]"#, "-c", change, image, name])
                 .await?;
         }
-        let clock = wall_clock(TEST).context("no libfaketime")?;
+        let clock = wall_clock();
         let options = NodeOptions { name: hostname(index), ..options }
             .with_environment("SWARM_NODE_NAME", &hostname(index));
         let daemon = TestDaemon::start(clock.apply_to(options)).await?;

@@ -139,11 +139,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn ports_that_any_firewall_drops_or_rejects_are_closed() {
         // Only the thread of this test and the programs that it starts use the new namespace.
-        if let Err(reason) = unshare(CloneFlags::CLONE_NEWNET) {
-            return common::skip::skipped("closed ports", "namespaces", &reason.to_string());
-        }
+        unshare(CloneFlags::CLONE_NEWNET).expect("root can create a network namespace");
         let firewall = "table inet other { chain input { type filter hook input priority 10; policy drop;
             tcp dport 80 accept; udp dport 53 accept; tcp dport 81 reject; }; }";
         nft::apply(firewall).await.unwrap();

@@ -110,13 +110,9 @@ async fn run(script: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn container_reaches_only_sockets_of_the_mesh() {
-    let container = match SimulatedContainer::start().await {
-        Ok(container) => container,
-        Err(reason) => {
-            return common::skip::skipped("redirection in the kernel", "namespaces", &reason.to_string());
-        }
-    };
+    let container = SimulatedContainer::start().await.expect("root can create a network namespace");
     let mesh = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0)).await.unwrap();
     marks::mark(&mesh);
     let port = mesh.local_addr().unwrap().port();

@@ -125,10 +125,8 @@ fn symbolic_links_are_not_followed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn folder_of_another_user_is_rejected() {
-    if !nix::unistd::geteuid().is_root() {
-        return common::skip::skipped("folder of another user", "root", "only root can change its owner");
-    }
     let (folder, files) = files();
     let root = folder.path().join("node");
     fs::create_dir(&root).unwrap();

@@ -100,18 +100,17 @@ fn certificate_request(key: &NodeKey) -> CertificateRequest {
 
 #[tokio::test]
 async fn a_new_node_gets_its_certificate_and_becomes_a_member() {
-    for listen in loopbacks() {
-        let manager = JoinTestManager::start(listen, NodeRole::Manager);
-        let root_pem = join::fetch_root(manager.addr(), manager.token().digest()).await.unwrap();
-        assert_eq!(root_pem, manager.root.certificate_pem());
-        let key = NodeKey::generate().unwrap();
-        let answer =
-            join::request_certificate(manager.addr(), &root_pem, certificate_request(&key)).await.unwrap();
-        let NodeJoinResponse::Certificate(issued) = answer else { panic!("{answer:?}") };
-        let identity = NodeIdentity::new(&issued.certificate_pem, key, &issued.root_pem).unwrap();
-        assert_eq!((identity.node, identity.role), (NodeId(20), NodeRole::Worker));
-        manager.stop().await;
-    }
+    let listen = loopback();
+    let manager = JoinTestManager::start(listen, NodeRole::Manager);
+    let root_pem = join::fetch_root(manager.addr(), manager.token().digest()).await.unwrap();
+    assert_eq!(root_pem, manager.root.certificate_pem());
+    let key = NodeKey::generate().unwrap();
+    let answer =
+        join::request_certificate(manager.addr(), &root_pem, certificate_request(&key)).await.unwrap();
+    let NodeJoinResponse::Certificate(issued) = answer else { panic!("{answer:?}") };
+    let identity = NodeIdentity::new(&issued.certificate_pem, key, &issued.root_pem).unwrap();
+    assert_eq!((identity.node, identity.role), (NodeId(20), NodeRole::Worker));
+    manager.stop().await;
 }
 
 /// The clock of a machine without a clock battery starts in the past.
@@ -119,7 +118,7 @@ async fn a_new_node_gets_its_certificate_and_becomes_a_member() {
 async fn a_new_node_whose_clock_is_behind_gets_its_certificate() {
     let root = authority();
     let identity = identity_of_tomorrow(&root, 10, NodeRole::Manager);
-    let manager = JoinTestManager::start_as(loopbacks()[0], root, identity);
+    let manager = JoinTestManager::start_as(loopback(), root, identity);
     let root_pem = join::fetch_root(manager.addr(), manager.token().digest()).await.unwrap();
     let request = certificate_request(&NodeKey::generate().unwrap());
     let answer = join::request_certificate(manager.addr(), &root_pem, request).await.unwrap();
@@ -130,8 +129,8 @@ async fn a_new_node_whose_clock_is_behind_gets_its_certificate() {
 #[tokio::test]
 async fn root_of_another_cluster_is_rejected_before_the_token_is_sent() {
     let (manager, other) = (
-        JoinTestManager::start(loopbacks()[0], NodeRole::Manager),
-        JoinTestManager::start(loopbacks()[0], NodeRole::Manager),
+        JoinTestManager::start(loopback(), NodeRole::Manager),
+        JoinTestManager::start(loopback(), NodeRole::Manager),
     );
     let error = join::fetch_root(manager.addr(), other.token().digest()).await.unwrap_err();
     let hex = model::identity::token::to_hex(&other.token().digest());
@@ -146,7 +145,7 @@ async fn root_of_another_cluster_is_rejected_before_the_token_is_sent() {
 
 #[tokio::test]
 async fn a_worker_cannot_pass_for_a_manager() {
-    let worker = JoinTestManager::start(loopbacks()[0], NodeRole::Worker);
+    let worker = JoinTestManager::start(loopback(), NodeRole::Worker);
     let request = certificate_request(&NodeKey::generate().unwrap());
     let error =
         join::request_certificate(worker.addr(), worker.root.certificate_pem(), request).await.unwrap_err();
@@ -172,7 +171,7 @@ async fn connect_without_certificate(manager: &JoinTestManager) -> (quinn::Endpo
 
 #[tokio::test]
 async fn client_without_certificate_opens_only_few_join_streams() {
-    let manager = JoinTestManager::start(loopbacks()[0], NodeRole::Manager);
+    let manager = JoinTestManager::start(loopback(), NodeRole::Manager);
     let (_endpoint, connection) = connect_without_certificate(&manager).await;
     for kind in StreamKind::ALL.into_iter().filter(|kind| *kind != StreamKind::Join).take(3) {
         let (mut send, mut recv) = connection.open_bi().await.unwrap();
@@ -211,7 +210,7 @@ async fn client_without_certificate_opens_only_few_join_streams() {
 
 #[tokio::test]
 async fn limit_on_joining_clients_does_not_affect_members() {
-    let manager = JoinTestManager::start(loopbacks()[0], NodeRole::Manager);
+    let manager = JoinTestManager::start(loopback(), NodeRole::Manager);
     const { assert!(JOIN_CONNECTIONS_PER_ADDRESS_MAX < JOIN_CONNECTIONS_MAX) };
     let mut held = Vec::new();
     for _ in 0..JOIN_CONNECTIONS_PER_ADDRESS_MAX {
@@ -237,7 +236,7 @@ async fn limit_on_joining_clients_does_not_affect_members() {
 
 #[tokio::test]
 async fn member_protocol_requires_a_certificate() {
-    let manager = JoinTestManager::start(loopbacks()[0], NodeRole::Manager);
+    let manager = JoinTestManager::start(loopback(), NodeRole::Manager);
     let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let config = tls::tests::anonymous_member();
     let connection = endpoint.connect_with(config, manager.addr(), tls::MANAGER_NAME).unwrap().await.unwrap();

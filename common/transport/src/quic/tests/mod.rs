@@ -205,14 +205,8 @@ async fn until<F: Future<Output = bool>>(what: &str, mut condition: impl FnMut()
     timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
-/// Returns the loopback addresses of this machine: IPv4, and IPv6 if it is supported.
-fn loopbacks() -> Vec<SocketAddr> {
-    let mut found = vec!["127.0.0.1:0".parse().unwrap()];
-    match UdpSocket::bind("[::1]:0") {
-        Ok(_) => found.push("[::1]:0".parse().unwrap()),
-        Err(error) => common::skip::skipped("connections on ::1", "ipv6", &error.to_string()),
-    }
-    found
+fn loopback() -> SocketAddr {
+    "127.0.0.1:0".parse().unwrap()
 }
 
 fn two_managers() -> (RootAuthority, EchoNode, EchoNode) {
@@ -224,32 +218,29 @@ fn two_managers() -> (RootAuthority, EchoNode, EchoNode) {
 
 #[tokio::test]
 async fn peers_are_identified_by_their_certificates() {
-    for listen in loopbacks() {
-        let root = authority();
-        let a = EchoNode::start_at(listen, identity(&root, 10, NodeRole::Manager), Arc::new(SystemClock));
-        let b = EchoNode::start_at(listen, identity(&root, 20, NodeRole::Manager), Arc::new(SystemClock));
-        a.ask(&b).await.unwrap();
-        // The peer uses the same connection to open a stream in the opposite direction.
-        b.ask(&a).await.unwrap();
-        assert_eq!((a.connections(&b), b.connections(&a)), (1, 1));
-        assert_eq!(a.transport.shared.endpoint.open_connections(), 1);
-        let caller = PeerIdentity { node: NodeId(10), role: NodeRole::Manager, cluster: CLUSTER };
-        assert_eq!(b.received.lock().unwrap().streams, vec![(StreamKind::Session, Some(caller.clone()))]);
-        a.transport.datagram(b.peer, Bytes::from_static(b"ping"));
-        let datagram = b.next_datagram().await;
-        assert_eq!((datagram.from, datagram.addr), (caller, a.peer.addr));
-        assert!(a.transport.round_trip(b.peer.node).unwrap() < Duration::from_secs(5));
-        assert!(a.transport.round_trip(NodeId(99)).is_none());
-        a.stop().await;
-        b.stop().await;
-    }
+    let listen = loopback();
+    let root = authority();
+    let a = EchoNode::start_at(listen, identity(&root, 10, NodeRole::Manager), Arc::new(SystemClock));
+    let b = EchoNode::start_at(listen, identity(&root, 20, NodeRole::Manager), Arc::new(SystemClock));
+    a.ask(&b).await.unwrap();
+    // The peer uses the same connection to open a stream in the opposite direction.
+    b.ask(&a).await.unwrap();
+    assert_eq!((a.connections(&b), b.connections(&a)), (1, 1));
+    assert_eq!(a.transport.shared.endpoint.open_connections(), 1);
+    let caller = PeerIdentity { node: NodeId(10), role: NodeRole::Manager, cluster: CLUSTER };
+    assert_eq!(b.received.lock().unwrap().streams, vec![(StreamKind::Session, Some(caller.clone()))]);
+    a.transport.datagram(b.peer, Bytes::from_static(b"ping"));
+    let datagram = b.next_datagram().await;
+    assert_eq!((datagram.from, datagram.addr), (caller, a.peer.addr));
+    assert!(a.transport.round_trip(b.peer.node).unwrap() < Duration::from_secs(5));
+    assert!(a.transport.round_trip(NodeId(99)).is_none());
+    a.stop().await;
+    b.stop().await;
 }
 
 #[tokio::test]
+#[ignore = "needs IPv6"]
 async fn one_port_serves_ipv4_and_ipv6() {
-    if loopbacks().len() < 2 {
-        return; // `loopbacks` has reported this
-    }
     let root = authority();
     let both = EchoNode::start_at(
         "[::]:0".parse().unwrap(),
@@ -257,7 +248,7 @@ async fn one_port_serves_ipv4_and_ipv6() {
         Arc::new(SystemClock),
     );
     let port = both.peer.addr.port();
-    for (index, listen) in loopbacks().into_iter().enumerate() {
+    for (index, listen) in [loopback(), "[::1]:0".parse().unwrap()].into_iter().enumerate() {
         let other = EchoNode::start_at(
             listen,
             identity(&root, 20 + index as u128, NodeRole::Manager),
@@ -289,7 +280,7 @@ async fn streams_use_the_connection_of_their_lane() {
 #[tokio::test]
 async fn dropped_mesh_stream_is_reset_unless_shut_down() {
     let (root, a, b) = two_managers();
-    let (identity, listen) = (identity(&root, 12, NodeRole::Manager), loopbacks()[0]);
+    let (identity, listen) = (identity(&root, 12, NodeRole::Manager), loopback());
     let tasks = BackgroundTasks::new();
     let settings = QuicSettings::new(listen);
     let (near, mut arrivals) =

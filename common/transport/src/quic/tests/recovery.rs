@@ -207,7 +207,7 @@ async fn idle_stream_keeps_connection_open_and_unused_connection_closes() {
     let root = authority();
     let idle_time_max = Duration::from_secs(4);
     let node = |id| {
-        let settings = QuicSettings { idle_time_max, ..QuicSettings::new(loopbacks()[0]) };
+        let settings = QuicSettings { idle_time_max, ..QuicSettings::new(loopback()) };
         EchoNode::start_with(settings, identity(&root, id, NodeRole::Manager), Arc::new(SystemClock))
     };
     let (a, b) = (node(10), node(20));

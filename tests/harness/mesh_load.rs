@@ -7,9 +7,6 @@ use std::process::{Child, Command, Stdio};
 use anyhow::Context;
 use serde::Deserialize;
 
-/// Path of the test program `mesh-peer`, which contains the web server and the clients.
-pub const PEER: &str = env!("CARGO_BIN_EXE_mesh-peer");
-
 /// Results of all clients, as printed by `mesh-peer`.
 #[derive(Debug, Deserialize)]
 pub struct MeshLoadResults {
@@ -27,7 +24,7 @@ pub struct MeshLoad(Child);
 
 impl MeshLoad {
     /// Starts clients that send requests to these addresses in turn. The caller decides on which host `command` runs
-    /// `PEER`.
+    /// `mesh-peer`.
     pub fn start(
         mut command: Command,
         (one_shots, keep_alives): (u32, u32),
