@@ -99,6 +99,8 @@ async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
     let place = format!("--listen-addr {listen} --advertise-addr {advertise}");
     test.swarm(0, &format!("restore {place} --passphrase-file FOLDER/passphrase FOLDER/backup"), true).await;
     assert_eq!(test.files(0, "blobs").len(), all);
+    // A task with data waits until all nodes of the restored cluster have reported their volumes.
+    test.swarm(0, &format!("node rm --force {} {}", test.cluster.id(1), test.cluster.id(2)), true).await;
     // The first rollback may have come before the second revision counted as working.
     test.swarm(0, "stack rollback --detach --to 2 --yes shop", true).await;
     test.wait_for_content("/model.bin", &second).await;
