@@ -9,11 +9,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster};
 use harness::commands::run_swarm;
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::run;
 use harness::services::{TestRuntime, TestSpec};
+use model::time::Clock;
 use serde_json::json;
 
 use crate::machine::{self, ProcessUsage};
@@ -29,6 +31,9 @@ const PROTOCOLS: [(&str, &[&str]); 2] =
     [("HTTP/1.1", &["--h1", "--clients=64"]), ("HTTP/2", &["--clients=8", "--max-concurrent-streams=8"])];
 const FIGURES: [(&str, &str); 3] =
     [("requests", "1/s"), ("99th percentile", "ms"), ("memory of the proxy", "MiB")];
+/// The client limits the rate on a small machine, so the processor time is the better figure for comparisons.
+const HANDSHAKE_FIGURES: [(&str, &str); 2] =
+    [("TLS handshakes, route", "1/s"), ("processor time for a handshake, route", "µs")];
 
 struct MeasuredProxy {
     name: &'static str,
@@ -64,7 +69,42 @@ pub async fn measure(options: &BenchmarkOptions) -> anyhow::Result<MeasurementTa
             }
         }
     }
+    let [route, ..] = &proxies;
+    let mut rounds = Vec::new();
+    for _ in 0..options.times(3) {
+        rounds.push(handshakes(route).await?);
+    }
+    for (index, (what, unit)) in HANDSHAKE_FIGURES.into_iter().enumerate() {
+        let figures = Measurements::from_values(rounds.iter().map(|round| round[index]).collect())
+            .context("no rounds")?;
+        rows.push(MeasurementRow { what: what.into(), unit, figures, limits: Vec::new() });
+    }
     Ok(MeasurementTable(rows))
+}
+
+/// Opens connections with a full handshake and one request each, and returns the `HANDSHAKE_FIGURES`.
+async fn handshakes(proxy: &MeasuredProxy) -> anyhow::Result<[f64; 2]> {
+    const CLIENTS: u32 = 100;
+    const BATCHES: u32 = 20;
+    let before = ProcessUsage::of(proxy.process)?.time;
+    let start = SystemClock.monotonic();
+    for _ in 0..BATCHES {
+        let summary =
+            h2load(proxy, &["--h1", &format!("--clients={CLIENTS}"), &format!("--requests={CLIENTS}")])
+                .await?;
+        ensure!(summary.contains(&format!(" {CLIENTS} 2xx")), "a request has failed: {summary}");
+    }
+    let count = f64::from(CLIENTS * BATCHES);
+    let rate = count / SystemClock.monotonic().since(start).as_secs_f64();
+    let used = ProcessUsage::of(proxy.process)?.time.since(before);
+    Ok([rate, used.as_secs_f64() * 1e6 / count])
+}
+
+async fn h2load(proxy: &MeasuredProxy, arguments: &[&str]) -> anyhow::Result<String> {
+    let mut command = tokio::process::Command::new("h2load");
+    command.args(arguments).arg(format!("--connect-to={}", proxy.address)).arg(format!("https://{DOMAIN}/"));
+    let output = command.kill_on_drop(true).output().await.context("run h2load (package nghttp2-client)")?;
+    Ok(String::from_utf8_lossy(&output.stdout).into())
 }
 
 async fn start_proxies(cluster: &TestCluster) -> anyhow::Result<[MeasuredProxy; 3]> {
@@ -137,15 +177,9 @@ async fn load(
     log: &Path,
 ) -> anyhow::Result<[f64; 3]> {
     std::fs::write(log, "")?; // h2load appends to the file
-    let mut command = tokio::process::Command::new("h2load");
-    command.args(arguments).args([
-        format!("--duration={}ms", time.as_millis()),
-        format!("--connect-to={}", proxy.address),
-        format!("--log-file={}", log.display()),
-        format!("https://{DOMAIN}/"),
-    ]);
-    let output = command.kill_on_drop(true).output().await.context("run h2load (package nghttp2-client)")?;
-    let summary = String::from_utf8_lossy(&output.stdout);
+    let duration = format!("--duration={}ms", time.as_millis());
+    let log_file = format!("--log-file={}", log.display());
+    let summary = h2load(proxy, &[arguments, &[&duration, &log_file]].concat()).await?;
     let mut times_ms = Vec::new();
     // Each line contains the start of a request, its status, and its duration in microseconds.
     for line in std::fs::read_to_string(log)?.lines() {
