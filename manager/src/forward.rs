@@ -97,6 +97,16 @@ pub struct Forward {
     pub load: LeaderLoad,
 }
 
+/// Which leaders may accept a proposal.
+#[derive(Clone, Copy)]
+pub enum ProposalRoute {
+    AnyLeader,
+    /// This manager in this term. If the result of an attempt is unknown, the proposal is sent again to any leader, so that
+    /// a client gets a result.
+    FirstInTerm(RaftLeaderTerm),
+    OnlyInTerm(RaftLeaderTerm),
+}
+
 /// Result of one attempt to reach the leader.
 enum AttemptOutcome<T> {
     Done(T),
@@ -114,15 +124,13 @@ impl Forward {
 
     /// Writes a group of changes atomically, and waits until this manager has applied it.
     pub async fn propose(&self, changes: Vec<ProposedChange>) -> Result<Version, ForwardError> {
-        self.propose_in(None, changes).await
+        self.propose_by(ProposalRoute::AnyLeader, changes).await
     }
 
-    /// Writes a group of changes atomically. With `lead`, the write fails with `LeadershipLost` if that leadership has
-    /// ended before Raft accepts the proposal. If Raft may have accepted the proposal but its result is unknown, the
-    /// same proposal is sent again to the current leader, even if `lead` has ended.
-    pub async fn propose_in(
+    /// Like `propose`, but fails with `LeadershipLost` if the term of the route has ended before Raft accepts the proposal.
+    pub async fn propose_by(
         &self,
-        lead: Option<RaftLeaderTerm>,
+        route: ProposalRoute,
         changes: Vec<ProposedChange>,
     ) -> Result<Version, ForwardError> {
         levels::check_features(&self.store.snapshot(), &changes).map_err(ForwardError::Rejected)?;
@@ -131,9 +139,15 @@ impl Forward {
         let deadline = self.clock.monotonic().plus(LEADER_WAIT);
         let mut maybe_written = false;
         loop {
-            let within = lead.filter(|_| !maybe_written);
+            let within = match route {
+                ProposalRoute::AnyLeader => None,
+                ProposalRoute::FirstInTerm(term) => (!maybe_written).then_some(term),
+                ProposalRoute::OnlyInTerm(term) => Some(term),
+            };
             let tried = match self.try_propose(within, &proposal, deadline).await {
-                Err(ForwardError::Stopped(_)) if maybe_written => return Err(ForwardError::Uncertain),
+                Err(ForwardError::Stopped(_) | ForwardError::LeadershipLost) if maybe_written => {
+                    return Err(ForwardError::Uncertain);
+                }
                 tried => tried?,
             };
             match tried {

@@ -6,11 +6,9 @@ use tidy::{contains_identifier, without_comments_and_strings, without_tests};
 
 use crate::{SourceFile, Violations, is_test, is_within, rust};
 
-const PERMITTED: [&str; 11] = [
+const PERMITTED: [&str; 10] = [
     "manager/api/src/context/change.rs",
-    "manager/src/control/term.rs",
-    // A change of the Raft group and its record in the store are one step of the control loop.
-    "manager/src/control/steps.rs",
+    "manager/src/control/writer.rs",
     // These files define the methods.
     "manager/api/src/host.rs",
     "manager/src/forward.rs",
@@ -28,7 +26,9 @@ pub fn changes_are_proposed_in_few_places(files: &[SourceFile]) -> Violations {
     let others = rust(files).filter(|file| !is_test(&file.path) && !is_within(&file.path, &PERMITTED));
     let proposing = others.filter(|file| file.text.contains("propose")).filter(|file| {
         let code = without_comments_and_strings(&file.text);
-        ["propose", "propose_in_term"].iter().any(|method| contains_identifier(without_tests(&code), method))
+        ["propose", "propose_by", "propose_in_term"]
+            .iter()
+            .any(|method| contains_identifier(without_tests(&code), method))
     });
     let complaint = "proposes a change: use `context::change`, or a decision of the control loop";
     proposing.map(|file| format!("{}: {complaint}", file.path)).collect()

@@ -101,7 +101,7 @@ impl ControlLoop {
         let settings = ControlSettings::new(Peer { node: self.forward.me, addr: self.forward.address });
         let (forward, sessions) = (self.forward.clone(), self.sessions.clone());
         let control =
-            LeaderTerm::new(settings, forward, sessions, Some(self.gossip.clone()), self.tasks.clone());
+            LeaderTerm::new(term, settings, forward, sessions, Some(self.gossip.clone()), self.tasks.clone());
         let beside = self.tasks.child();
         beside.spawn_until_stopped(wake_sessions(self.forward.store.clone(), self.sessions.clone()));
         self.sessions.set_lead(SessionLeadership::Leader(CancellationToken::new()));
@@ -113,7 +113,7 @@ impl ControlLoop {
             beside.clone(),
         );
         let effects = EffectRunner::new(self.control.clone(), beside.clone(), self.tasks.clone());
-        control.with_background_work(probes, effects).run(term, &mut self.events).await;
+        control.with_background_work(probes, effects).run(&mut self.events).await;
         beside.stop().await;
         info!(term, "stopped leading");
     }

@@ -39,6 +39,7 @@ pub mod term;
 mod traffic_probes;
 mod volume_jobs;
 mod wake;
+mod writer;
 
 pub use effect::{AdminProgramError, CertificateRequest, ControlEffect, DeliveryError, EffectEvent};
 pub use interface::{

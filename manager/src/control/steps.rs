@@ -9,32 +9,35 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::PlannedRoleStep;
+use super::writer::TermWriter;
 use crate::decide::roles::RoleStep;
-use crate::forward::Forward;
+use crate::raft::RaftHandle;
 
 model::message_error! {
     /// Why a change of the Raft group has failed.
     struct RoleStepError;
 }
 
-pub struct RoleStepRunner {
-    forward: Forward,
+pub(super) struct RoleStepRunner {
+    raft: RaftHandle,
+    writer: TermWriter,
     tasks: BackgroundTasks,
     running: Option<JoinHandle<bool>>,
 }
 
 impl RoleStepRunner {
-    pub fn new(forward: Forward, tasks: BackgroundTasks) -> Self {
-        Self { forward, tasks, running: None }
+    pub fn new(raft: RaftHandle, writer: TermWriter, tasks: BackgroundTasks) -> Self {
+        Self { raft, writer, tasks, running: None }
     }
 
     /// Starts one step of a change to the managers in the background, such as adding a promoted node to the Raft group.
     pub fn begin(&mut self, planned: PlannedRoleStep) {
-        let forward = self.forward.clone();
+        let raft = self.raft.clone();
+        let writer = self.writer.clone();
         let token = self.tasks.token();
         self.running = Some(self.tasks.spawn(async move {
             let name = format!("{:?}", planned.step);
-            let carry_out = tokio::time::timeout(ROLE_STEP_WAIT, carry_out(&forward, planned));
+            let carry_out = tokio::time::timeout(ROLE_STEP_WAIT, carry_out(&raft, &writer, planned));
             let result = tokio::select! {
                 result = carry_out => result.unwrap_or_else(|_| Err("timed out".into())),
                 () = token.cancelled() => Err("this manager is no longer the leader".into()),
@@ -65,8 +68,11 @@ impl RoleStepRunner {
     }
 }
 
-async fn carry_out(forward: &Forward, planned: PlannedRoleStep) -> Result<(), RoleStepError> {
-    let raft = &forward.raft;
+async fn carry_out(
+    raft: &RaftHandle,
+    writer: &TermWriter,
+    planned: PlannedRoleStep,
+) -> Result<(), RoleStepError> {
     let changed = match planned.step {
         RoleStep::Admit { .. } | RoleStep::Dismiss { .. } => Ok(()),
         RoleStep::UpdateAddress { raft_id, addr, .. } => raft.update_address(raft_id, &addr).await,
@@ -77,7 +83,7 @@ async fn carry_out(forward: &Forward, planned: PlannedRoleStep) -> Result<(), Ro
     };
     changed.map_err(|error| error.to_string())?;
     if !planned.changes.is_empty() {
-        forward.propose(planned.changes).await.map_err(|error| error.to_string())?;
+        writer.write(planned.changes).await.map_err(|error| error.to_string())?;
     }
     Ok(())
 }

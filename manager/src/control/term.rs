@@ -18,6 +18,7 @@ use tracing::{Instrument, Span, debug, info_span};
 use super::reasons::log;
 use super::steps::RoleStepRunner;
 use super::traffic_probes::TrafficProbes;
+use super::writer::TermWriter;
 use super::{ControlDecision, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
 use crate::dispatch::{SessionEvent, Sessions};
 use crate::effects::EffectRunner;
@@ -30,6 +31,7 @@ const DECISION_WRITES_MAX: usize = 32;
 
 pub struct LeaderTerm {
     machine: ControlMachine,
+    writer: TermWriter,
     forward: Forward,
     sessions: Sessions,
     /// `None` in benchmarks, which run without gossip.
@@ -44,6 +46,7 @@ pub struct LeaderTerm {
 
 impl LeaderTerm {
     pub fn new(
+        term: u64,
         settings: ControlSettings,
         forward: Forward,
         sessions: Sessions,
@@ -51,8 +54,9 @@ impl LeaderTerm {
         tasks: BackgroundTasks,
     ) -> Self {
         let machine = ControlMachine::new(settings, &forward.store.snapshot(), forward.clock.monotonic());
-        let steps = RoleStepRunner::new(forward.clone(), tasks.child());
-        Self { machine, forward, sessions, gossip, probes: None, effects: None, steps, tasks }
+        let writer = TermWriter::new(forward.clone(), term);
+        let steps = RoleStepRunner::new(forward.raft.clone(), writer.clone(), tasks.child());
+        Self { machine, writer, forward, sessions, gossip, probes: None, effects: None, steps, tasks }
     }
 
     pub(super) fn with_background_work(self, probes: TrafficProbes, effects: EffectRunner) -> Self {
@@ -60,13 +64,13 @@ impl LeaderTerm {
     }
 
     /// Runs the control loop until the leadership of this term ends or the manager stops.
-    pub async fn run(mut self, term: u64, events: &mut mpsc::Receiver<SessionEvent>) {
+    pub async fn run(mut self, events: &mut mpsc::Receiver<SessionEvent>) {
         let mut leadership = self.forward.raft.watch_leadership();
         // The first pass checks all nodes, so earlier gossip events are not needed.
         let mut updates = self.gossip.as_ref().map(GossipHandle::subscribe);
         loop {
             let current = *leadership.borrow_and_update();
-            if !current.is_me || current.term != term {
+            if !current.is_me || current.term != self.writer.term() {
                 break;
             }
             let began = self.forward.clock.monotonic();
@@ -167,10 +171,10 @@ impl LeaderTerm {
         proposals: Vec<Vec<ProposedChange>>,
         tables: &Tables,
     ) -> bool {
-        let forward = &self.forward;
+        let writer = &self.writer;
         // Return the changes together with the result, because the state machine needs them if the write has failed.
         // The loop then drops them, so that the changes of a large decision do not all stay in memory until the end.
-        let write = async |changes: Vec<ProposedChange>| (forward.propose(changes.clone()).await, changes);
+        let write = async |changes: Vec<ProposedChange>| (writer.write(changes.clone()).await, changes);
         // Limit the number of concurrent proposals, because each of them must be committed within its own timeout.
         let mut results = pin!(stream::iter(proposals).map(write).buffered(DECISION_WRITES_MAX));
         let mut is_complete = true;
@@ -181,7 +185,7 @@ impl LeaderTerm {
                     debug!(?topic, error = %Report(error), changes = changes.len(), "decision not written")
                 }
             }
-            self.machine.proposal_ended(&forward.store, &changes, result.is_ok());
+            self.machine.proposal_ended(&self.forward.store, &changes, result.is_ok());
             is_complete &= result.is_ok();
         }
         is_complete

@@ -32,7 +32,7 @@ use crate::audit::select::AuditFilter;
 use crate::ca::sign::{self, CertificateSubject};
 use crate::decide::liveness;
 use crate::effects::{acme, webhook};
-use crate::forward::ForwardError;
+use crate::forward::{ForwardError, ProposalRoute};
 use crate::load::LoadQuery;
 use crate::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
 
@@ -105,7 +105,7 @@ impl ClusterControl for ManagerHandle {
         changes: Vec<ProposedChange>,
     ) -> BoxFuture<'_, Result<Option<Version>, ControlError>> {
         Box::pin(async move {
-            match self.forward.propose_in(Some(lead), changes).await {
+            match self.forward.propose_by(ProposalRoute::FirstInTerm(lead), changes).await {
                 Ok(version) => Ok(Some(version)),
                 Err(ForwardError::LeadershipLost) => Ok(None),
                 Err(error) => Err(to_control(error)),

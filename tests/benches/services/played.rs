@@ -69,10 +69,11 @@ fn start_leader(forward: &Forward) -> (Sessions, BackgroundTasks) {
     tasks.spawn_until_stopped(wake_sessions(forward.store.clone(), sessions.clone()));
     let me = Peer { node: forward.me, addr: forward.address };
     let settings = ControlSettings { topics: &[ControlTopic::Services], ..ControlSettings::new(me) };
-    let control = LeaderTerm::new(settings, forward.clone(), sessions.clone(), None, tasks.clone());
+
     // The term in the Raft status can still be older, and the control loop would then end immediately.
     let term = forward.raft.watch_leadership().borrow().term;
-    tasks.spawn_until_stopped(async move { control.run(term, &mut events).await });
+    let control = LeaderTerm::new(term, settings, forward.clone(), sessions.clone(), None, tasks.clone());
+    tasks.spawn_until_stopped(async move { control.run(&mut events).await });
     tasks.spawn_until_stopped(ping_nodes(forward.store.clone(), sessions.clone()));
     (sessions, tasks)
 }

@@ -2,6 +2,7 @@
 
 mod consensus;
 mod cost;
+mod deposed;
 mod disk;
 mod durability;
 mod group;
