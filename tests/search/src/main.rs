@@ -4,6 +4,7 @@
 //! - `run`: plays one. `steps`: what its lines mean. `application`, `client`, `program`: the stack and its clients.
 //! - `check`: the guarantees.
 //! - `machines`: the interface of `simulated` and `real`.
+//! - `table`: applies each ordinary event to each kind of service, instead of random ones.
 
 mod application;
 mod campaign;
@@ -17,6 +18,7 @@ mod reduce;
 mod run;
 mod simulated;
 mod steps;
+mod table;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -43,11 +45,19 @@ pub struct SearchOptions {
     #[arg(long)]
     keep_going: bool,
     /// Directory for the counterexamples and their logs
-    #[arg(long, default_value = "target/search")]
+    #[arg(long, global = true, default_value = "target/search")]
     out: PathBuf,
     /// Play the scenario on standard input in this process, and print the outcome
     #[arg(long, hide = true)]
     play: bool,
+    #[command(subcommand)]
+    mode: Option<SearchMode>,
+}
+
+#[derive(clap::Subcommand)]
+enum SearchMode {
+    /// Apply each event to each kind of service, on real machines
+    Table(table::TableOptions),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -56,6 +66,9 @@ fn main() -> anyhow::Result<ExitCode> {
         simulated::kernel::sleep_forever();
     }
     let options = SearchOptions::parse();
+    if let Some(SearchMode::Table(table)) = &options.mode {
+        return table::run(table, &options.out);
+    }
     if !options.play {
         return campaign::run(&options);
     }

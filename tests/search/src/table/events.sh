@@ -1,0 +1,189 @@
+# shellcheck shell=bash disable=SC2046 # lists of numbers and IDs
+# The functions that deploy the kinds, and that carry out the events of `events.rs`. They use those of `machines.sh`.
+
+deploy() { swarm stack deploy --yes "$@"; }
+set_variable() { sed -i "/^$1=/d" .env && echo "$1=$2" >>.env; }
+set_version() { echo "$1" | tee version files/version >built/version && set_variable VERSION "$1"; }
+set_availability() { for node in "${@:2}"; do swarm node update --availability "$1" "n$node"; done; }
+is_down() { swarm node ls | grep -i "n$1 .*down"; }
+servers() { docker ps --format '{{.ID}} {{.Names}}' | awk '/ table_/ && !/_job/ { print $1 }'; }
+has_no_servers() { [ -z "$(servers)" ]; }
+containers_with_data() { docker ps -q --filter volume=/data; }
+
+# Starts all kinds on the target.
+deploy_kinds() {
+  mkdir files built
+  printf 'FROM app\nCOPY version /version\n' >built/Dockerfile
+  printf '%s\n' "TARGET=n$TARGET" PORTS=80 REPLICAS=1 ROLLOUT=1 >.env
+  echo first >secret
+  set_version 1
+  swarm volume target keygen "$ROOT/key"
+  swarm volume target create default --key-file "$ROOT/key" --node "n$ADMIN" --folder /srv/backups
+  set_availability pause $(other_nodes)
+  deploy --detach --build
+  swarm service create --detach --name table_process --runtime process --env VERSION=1 --publish "$1:9000" \
+    sh -c "LISTEN=\$SWARM_TASK_ADDRESS:9000 exec sh $ROOT/program"
+}
+
+# Lets tasks run on the other nodes, and begins the rollouts.
+spread_kinds() {
+  set_availability active $(other_nodes)
+  set_variable REPLICAS 3
+  set_variable ROLLOUT 2
+  deploy --detach
+}
+
+is_led_as_at_first() { swarm node ls | grep 'n1 .*Leader'; }
+
+show_state() {
+  swarm node ls
+  swarm stack ps --no-trunc table
+  swarm volume ls
+  swarm doctor
+}
+
+# Docker 20.10 can hang if containers stop together. A container can also end with its group, or because it is idle.
+each_server() { for id in $(servers); do docker "$@" "$id" || true; done; }
+
+pause_containers() {
+  each_server pause
+  sleep 5
+  each_server unpause
+}
+
+restart_engine() {
+  end_process "$TARGET" "$1" dockerd
+  start_engine "$TARGET"
+}
+
+# Without containerd, the engine still answers pings.
+hang_engine() {
+  on "$TARGET" pkill -STOP -x containerd
+  sleep 60
+  on "$TARGET" pkill -CONT -x containerd
+}
+
+restart_daemon() {
+  end_process "$TARGET" "$1" 'swarm daemon'
+  start_daemon "$TARGET"
+}
+
+# The order is that of systemd.
+reboot_cleanly() {
+  end_process "$TARGET" TERM 'swarm daemon'
+  end_process "$TARGET" TERM dockerd
+  on "$TARGET" pkill -TERM -f "^sh $ROOT/program"
+  sleep 1
+  fail_power "$TARGET"
+}
+
+fail_power() {
+  at_once power_off "$@"
+  sleep 3
+  at_once power_on "$@"
+}
+
+# interrupt NODE SECONDS
+interrupt() {
+  unplug "$1"
+  sleep "$2"
+  plug "$1"
+}
+
+freeze() {
+  on "$TARGET" sh -c 'kill -STOP -1'
+  interrupt "$TARGET" 15
+  on "$TARGET" sh -c 'kill -CONT -1'
+}
+
+lose_quorum() {
+  at_once unplug $(other_nodes)
+  sleep 5
+  each_server kill
+}
+
+fill_disk() { fallocate -l $(($(df -BM --output=avail "$ROOT/$1/disk" | tr -dc 0-9) - 80))M "$ROOT/$1/disk/filler"; }
+reports_full_disks() { [ "$(swarm doctor | grep -c 'nearly full')" -ge "$NODES" ]; }
+
+crash_with_full_disks() {
+  at_once fill_disk $(all_nodes)
+  wait_for reports_full_disks
+  each_server kill
+}
+
+prune() { on "$1" docker system prune --force; }
+
+start_foreign_writers() {
+  for id in $(containers_with_data); do
+    docker create --name "foreign-$id" --network none --stop-timeout 0 --volumes-from "$id" app sleep 9999
+    docker kill "$id"
+    docker start "foreign-$id"
+  done
+}
+
+crash_next_to_backup_tools() {
+  tar -C "$ROOT/image" -c bin | docker import - tool
+  for id in $(containers_with_data); do
+    docker run --detach --network none --volumes-from "$id" tool sleep 9999
+    docker kill "$id"
+  done
+}
+
+join_without_state() {
+  end_process "$TARGET" TERM 'swarm daemon'
+  rm -r "$ROOT/$TARGET/disk/swarm"
+  start_daemon "$TARGET"
+  join "$TARGET"
+  wait_for is_down "$TARGET"
+}
+
+drain() {
+  set_availability drain "$TARGET"
+  wait_for has_no_servers
+  set_availability active "$TARGET"
+}
+
+VOLUMES='named shared copy backup both'
+move_volumes() { for name in $VOLUMES; do wait_for swarm volume move "$name" --to n3; done; }
+
+release_volumes() {
+  power_off "$TARGET"
+  wait_for is_down "$TARGET"
+  for name in $VOLUMES; do swarm volume release "$name"; done
+  sleep 5
+  power_on "$TARGET"
+}
+
+scale_to_zero_and_back() {
+  sed 's/replicas: 1/replicas: 0/' compose.yaml >zero.yaml
+  deploy -c zero.yaml
+  deploy_new_version -c zero.yaml
+  deploy
+}
+
+deploy_new_version() {
+  set_version $(($(cat version) + 1))
+  deploy --build "$@"
+}
+
+deploy_through_another_manager() {
+  ADMIN=3 deploy_new_version
+  deploy
+}
+
+roll_back() {
+  deploy_new_version
+  swarm stack rollback table
+  set_version $(($(cat version) - 1))
+}
+
+rotate_secret() {
+  echo second >secret
+  swarm secret rotate table_key secret
+}
+
+# The copy has other ports and no route, so that only its volumes can be the reason for a refusal.
+rename_project() {
+  sed 's/^name: table/name: renamed/; s/${PORTS}/81/; s/table.test/renamed.test/' compose.yaml >renamed.yaml
+  ! deploy --detach -c renamed.yaml || sleep 30
+}
