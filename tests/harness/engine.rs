@@ -14,9 +14,8 @@ use nix::unistd::Pid;
 use crate::docker::DockerCommand;
 use crate::netns::{self, NetworkHosts};
 use crate::node::NodeOptions;
-use crate::services;
 use crate::wait::wait_until;
-use crate::{require, run};
+use crate::{require, run, services};
 
 const START_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -156,6 +155,17 @@ impl TestEngine {
         let name = |id: &u32| std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
         let containerd = children(engine)?.into_iter().filter(|id| name(id).trim_end() == "containerd");
         Ok([engine].into_iter().chain(containerd).collect())
+    }
+
+    /// Lets the engine stop its containers, and waits until it has exited.
+    pub async fn stop(&mut self) -> anyhow::Result<()> {
+        self.signal(Signal::SIGTERM)?;
+        wait_until("the engine exits", START_DEADLINE, async || {
+            self.id().err().ok_or("it still runs".to_owned())
+        })
+        .await?;
+        self.kill();
+        Ok(())
     }
 
     /// Kills the engine and all of its containers with SIGKILL.

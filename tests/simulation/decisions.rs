@@ -272,6 +272,7 @@ fn node_states_are_correct_after_random_faults() {
             let mut cluster = NodeSimulation::ready(seed, count);
             cluster.world.network.loss_percent = 1.0;
             cluster.silence_bound = WORST + seconds(1); // extra time for stalls and lost messages
+            cluster.self_doubt_bound = seconds(15);
             cluster.stall_at_random(seconds(3), ms(300));
             let mut cuts = Vec::new();
             for _ in 0..faults {

@@ -1,6 +1,7 @@
 //! The agent: applies the assignments from the managers, starts a runner for each task, and reports the task states.
 //!
-//! Without a leader, all tasks continue according to the last assignments. A restart of the daemon does not affect
+//! Without a leader, all tasks continue according to the last assignments, and are restarted in place.
+//! A restart of the daemon does not affect
 //! tasks: the journal contains the last known assignments, and the runtimes report which tasks still exist. A task that
 //! is in no assignment is removed only after a complete set of assignments has arrived.
 //!
@@ -16,6 +17,8 @@ mod journal;
 mod logs;
 mod mesh_tasks;
 mod processes;
+#[cfg(test)]
+mod restart_test;
 mod runner;
 mod strays;
 #[cfg(test)]
@@ -50,6 +53,7 @@ use self::runner::{TaskRunner, failed_steps};
 use crate::lease::Leases;
 use crate::machine::port_owner::PortOwners;
 use crate::relays::TrafficRelays;
+use crate::runtime::docker::EngineHealth;
 use crate::runtime::{ClusterAddress, TaskRuntime};
 use crate::setup::{LocalNode, cluster_addresses};
 use crate::task::assigned::AssignmentError;
@@ -117,11 +121,11 @@ pub struct AgentState {
     mesh: watch::Sender<Arc<MeshTable>>,
     /// The routes by domain, with their keys. They are never written to the journal.
     pub(crate) http: watch::Sender<Arc<HttpTable>>,
-    pub(crate) is_engine_dead: watch::Sender<bool>,
+    pub(crate) engine_health: watch::Sender<EngineHealth>,
     /// Notified when a task has changed, so that the traffic process receives the change.
     mesh_tasks: Notify,
-    /// Wakes the runners that wait for another task of their group.
-    group_tasks: Notify,
+    /// Wakes the runners that wait for another task of their group, or for the acknowledgement of a report.
+    table_changes: Notify,
     traffic: TrafficRelays,
     port_owners: PortOwners,
     pub(crate) log_streams: Semaphore,
@@ -157,9 +161,9 @@ impl Agent {
             whole_sets: watch::Sender::new(0),
             mesh: watch::Sender::default(),
             http: watch::Sender::default(),
-            is_engine_dead: watch::Sender::default(),
+            engine_health: watch::Sender::default(),
             mesh_tasks: Notify::new(),
-            group_tasks: Notify::new(),
+            table_changes: Notify::new(),
             traffic: TrafficRelays::default(),
             port_owners: PortOwners::default(),
             log_streams: Semaphore::new(LOG_STREAMS_MAX),
@@ -206,6 +210,7 @@ impl AgentHandle {
     /// again.
     pub fn acknowledge_reports(&self, number: u64) {
         self.shared.table().outbox.acknowledge(number);
+        self.shared.table_changes.notify_waiters();
         self.shared.reports.notify_one();
     }
 
@@ -409,7 +414,7 @@ impl AgentState {
     fn tasks_changed(&self) {
         self.unwritten.notify_one();
         self.mesh_tasks.notify_one();
-        self.group_tasks.notify_waiters();
+        self.table_changes.notify_waiters();
     }
 
     pub(crate) fn local_node(&self) -> &LocalNode {

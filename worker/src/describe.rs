@@ -44,8 +44,7 @@ pub fn describe(provided: ProvidedDescription) -> NodeDescription {
         tls: provided.tls,
         runtimes: provided.runtimes,
         problems: Vec::new(),
-        network_folders: std::fs::read_to_string("/proc/self/mountinfo")
-            .map_or_else(|_| Vec::new(), |text| network_folders(&text)),
+        network_folders: mounted_network_folders(),
         inventory: DataInventory::default(),
         reverted_raft_id: None,
         entry: Default::default(),
@@ -70,6 +69,10 @@ fn nano_cpus() -> i64 {
 /// Returns the memory of the machine, or 0 if it is unknown.
 pub(crate) fn memory_bytes() -> i64 {
     std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| memory_total(&text)).unwrap_or_default()
+}
+
+pub(crate) fn mounted_network_folders() -> Vec<String> {
+    std::fs::read_to_string("/proc/self/mountinfo").map_or_else(|_| Vec::new(), |text| network_folders(&text))
 }
 
 /// Returns the folders with network file systems from the text of `/proc/self/mountinfo`, sorted.

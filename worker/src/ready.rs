@@ -40,17 +40,9 @@ pub fn pause(check: &ReadyCheck, was_ready: bool, age: Duration) -> Duration {
 }
 
 /// Runs the readiness check once. The error tells users why the task is not ready.
+///
+/// Does not ask the runtime for the addresses of the task if the caller has them.
 pub async fn check(
-    runtime: &dyn TaskRuntime,
-    owners: &PortOwners,
-    task: TaskId,
-    check: &ReadyCheck,
-) -> Result<(), ReadyCheckError> {
-    check_at(runtime, owners, task, None, check).await
-}
-
-/// Like `check`, but does not ask the runtime for the addresses of the task if the caller has them.
-pub async fn check_at(
     runtime: &dyn TaskRuntime,
     owners: &PortOwners,
     task: TaskId,
@@ -171,7 +163,7 @@ mod tests {
         let owners = PortOwners::default();
         let checked = async |probe| {
             let probe = ReadyCheck { probe, interval: Duration::ZERO, timeout: Duration::ZERO };
-            check(&runtime, &owners, TaskId(1), &probe).await
+            check(&runtime, &owners, TaskId(1), None, &probe).await
         };
         let no_address = "the task has no address on its node";
         assert_eq!(checked(ReadyProbe::Tcp { port: good }).await, Err(no_address.into()));
@@ -221,7 +213,8 @@ mod tests {
         });
         let probe = ReadyProbe::Http { port, path: "/".into() };
         let probe = ReadyCheck { probe, interval: Duration::ZERO, timeout: Duration::from_secs(60) };
-        let error = check(&runtime, &PortOwners::default(), TaskId(1), &probe).await.unwrap_err().to_string();
+        let error =
+            check(&runtime, &PortOwners::default(), TaskId(1), None, &probe).await.unwrap_err().to_string();
         let holder = format!("(pid {}), which does not belong to the task", std::process::id());
         task.kill().unwrap();
         task.wait().unwrap();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
 use model::identity::DataKey;
+use model::object::lifecycle::{RestartCondition, RestartPolicy};
 use model::object::service::RuntimeKind;
 use model::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState, TaskStatus};
 use model::random::SeededRandom;
@@ -57,6 +58,9 @@ impl AgentFixture {
     /// environment of each task.
     pub fn new(env: &[&str]) -> Self {
         let mut spec = TaskSpec { runtime: RuntimeKind::Fake, ..TaskSpec::default() };
+        // No leader acknowledges the reports, so the node would restart ended tasks.
+        spec.restart =
+            Some(RestartPolicy { condition: Some(RestartCondition::None), ..RestartPolicy::default() });
         spec.container.env = env.iter().map(|entry| entry.to_string()).collect();
         let folder = tempfile::tempdir().unwrap();
         let clock = Arc::new(TestClock::default());

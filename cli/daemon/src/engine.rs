@@ -1,21 +1,22 @@
 //! State of this node's Docker Engine: whether it responds, and its last description.
 //!
 //! A busy engine can take many seconds to describe itself (`docker info`). Therefore, this happens in the background,
-//! and a node can run containers for as long as its engine responds to a ping. The last description stays valid even if
+//! and a node can run containers for as long as its engine responds to a ping, and does not hang.
+//! The last description stays valid even if
 //! the engine does not respond: without the engine's labels, the managers would stop tasks whose constraints refer to
 //! them.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use manager::api::EngineQueryError;
-use manager::api::{EngineInfo, describe_engine, ping_engine};
-use model::limits::{DESCRIBE_PERIOD, ENGINE_SILENCE_MAX};
+use manager::api::{EngineInfo, EngineQueryError, describe_engine, ping_engine};
+use model::limits::{DESCRIBE_PERIOD, ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
+use worker::runtime::docker::{EngineHealth, EngineProgress};
 
 /// Pause before a node queries a Docker Engine again that did not respond.
 const ENGINE_DESCRIBE_RETRY: Duration = Duration::from_secs(1);
@@ -25,11 +26,15 @@ const ENGINE_PING_PERIOD: Duration = Duration::from_secs(5);
 /// An engine that has not responded for this time counts as dead. An orderly restart is faster.
 const ENGINE_DEAD_AFTER: Duration = Duration::from_secs(30);
 
+const HANGS: &str = "this node cannot start or stop containers: its Docker Engine answers pings, but completes no operation. \
+                     Running tasks continue. Restart the engine with `systemctl restart docker`";
+
 /// Monitors the Docker Engine at a socket. The state is kept when this node leaves a cluster and joins another one.
 #[derive(Debug)]
 pub struct EngineWatch {
     socket: PathBuf,
     state: watch::Sender<EngineState>,
+    progress: Mutex<Arc<EngineProgress>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,7 +43,9 @@ pub struct EngineState {
     ping: Option<Result<(), EngineQueryError>>,
     /// Time of the first ping in the current series of failures.
     silent_since: Option<Instant>,
-    pub is_dead: bool,
+    is_dead: bool,
+    /// The engine answers pings, but completes no operation.
+    hangs: bool,
     pub description: Option<EngineDescription>,
     /// Folder with the engine's images, containers and volumes.
     pub data_folder: Option<PathBuf>,
@@ -46,16 +53,26 @@ pub struct EngineState {
 
 impl EngineState {
     pub fn is_available(&self) -> bool {
-        matches!(self.ping, Some(Ok(())))
+        matches!(self.ping, Some(Ok(()))) && !self.hangs
+    }
+
+    pub fn health(&self) -> EngineHealth {
+        match (self.is_dead, self.hangs) {
+            (true, _) => EngineHealth::Dead,
+            (false, true) => EngineHealth::Hung,
+            (false, false) => EngineHealth::Working,
+        }
     }
 
     /// Returns why this node cannot run containers. Returns `None` if the Docker Engine responds or was not queried
     /// yet.
     pub fn problem(&self) -> Option<String> {
-        let reason = self.ping.as_ref()?.as_ref().err()?;
-        Some(format!(
-            "this node cannot run containers: {reason}. Start the engine, or check it with `docker info`"
-        ))
+        match self.ping.as_ref()? {
+            Err(reason) => Some(format!(
+                "this node cannot run containers: {reason}. Start the engine, or check it with `docker info`"
+            )),
+            Ok(()) => self.hangs.then(|| HANGS.into()),
+        }
     }
 
     fn is_known(&self) -> bool {
@@ -65,7 +82,12 @@ impl EngineState {
 
 impl EngineWatch {
     pub fn new(socket: PathBuf) -> Self {
-        Self { socket, state: watch::Sender::default() }
+        Self { socket, state: watch::Sender::default(), progress: Mutex::default() }
+    }
+
+    /// Considers the operations of this runtime from now on.
+    pub fn observe(&self, progress: Arc<EngineProgress>) {
+        *self.progress.lock().expect("no holder panics") = progress;
     }
 
     pub fn socket(&self) -> &Path {
@@ -110,7 +132,14 @@ impl EngineWatch {
         if !answers {
             return false;
         }
-        match describe_engine(&self.socket).await {
+        let began_at = Instant::now();
+        let described = describe_engine(&self.socket).await;
+        let timed_out = described.is_err() && began_at.elapsed() >= ENGINE_DESCRIBE_TIME_MAX;
+        let hangs = self.progress.lock().expect("no holder panics").hangs(timed_out);
+        if self.state.send_if_modified(|state| std::mem::replace(&mut state.hangs, hangs) != hangs) && hangs {
+            warn!(socket = %self.socket.display(), "docker engine completes no operation, this node gets no new containers");
+        }
+        match described {
             Ok(EngineInfo { description, data_folder }) => {
                 let (description, data_folder) = (Some(description), Some(data_folder));
                 self.state.send_if_modified(|state| {

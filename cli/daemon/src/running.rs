@@ -353,7 +353,7 @@ impl RunningNode {
 
     /// Updates the description of this node, and sends it to the managers if it has changed.
     pub fn describe(&self) {
-        self.agent.set_engine_dead(self.setup.describer.engine_state().borrow().is_dead);
+        self.agent.set_engine_health(self.setup.describer.engine_state().borrow().health());
         let file = self.file();
         let mut description = self.setup.describer.describe(&self.identity(), file.level);
         description.problems = self.problems();

@@ -63,9 +63,11 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                     names: attached.containers.clone(),
                     api_sockets: setup.task_sockets.clone(),
                     foreign_ports: setup.folder.path().join("foreign-host-ports"),
+                    data_runs: setup.folder.path().join("data-runs"),
                     image_records: Some(setup.folder.path().join("image-records")),
                 };
                 let docker = DockerRuntime::new(settings, tasks);
+                engine.observe(docker.engine_progress());
                 attached.bridge = docker.bridge();
                 let attachment_runtime = Arc::new(docker.attachments());
                 runtimes.insert(RuntimeKind::Attachment, attachment_runtime.clone());

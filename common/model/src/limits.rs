@@ -125,6 +125,9 @@ pub const DESCRIBE_PERIOD: Duration = Duration::from_secs(20);
 /// How long the Docker Engine can take to respond to `/_ping`. After that, the node reports that it cannot run
 /// containers. Also limits how long a starting node waits for the description of its engine.
 pub const ENGINE_SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Maximum time that the Docker Engine can take to describe itself. `docker info` is slow while many containers
+/// start or stop.
+pub const ENGINE_DESCRIBE_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long `init` and `join` wait until the node is part of its cluster. After that, the node continues in the
 /// background.
 pub const JOIN_WAIT: Duration = Duration::from_secs(20);

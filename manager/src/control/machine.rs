@@ -33,6 +33,7 @@ use super::{
 use crate::decide::{Ctx, Planner};
 use crate::dispatch::SessionEvent;
 use crate::dispatch::session::SessionId;
+use crate::scaling::can_need_service;
 use crate::store::{AppliedChange, ClusterStore, FeedError, ProposedChange, Tables};
 
 pub struct ControlMachine {
@@ -376,6 +377,9 @@ impl ControlMachine {
     fn record_change(&mut self, store: &ClusterStore, change: &AppliedChange) {
         self.planner.record_change(change);
         self.volume_jobs.record_change(change);
+        if can_need_service(change) {
+            self.scaling.check();
+        }
         self.certificates.record_change(change);
         if let AppliedChange::Service { after, .. } = change {
             self.scaling.record_change(after.as_deref());

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::member_state::MemberState;
-use model::object::{FeatureLevel, Node, NodeId};
+use model::object::{FeatureLevel, Node, NodeId, NodeState};
 use model::time::Monotonic;
 use model::wire::session::GoodbyeReason;
 
@@ -17,6 +17,7 @@ use super::{ControlDecision, ControlReason, ControlView};
 use crate::decide::health::{ManagerProgress, NodeMeasurements};
 use crate::decide::liveness::{GossipState, LivenessTimeouts, NodeSignals};
 use crate::decide::nodes::{NodesView, ReceivedDescription, RejectedCopy, decide_nodes};
+use crate::decide::self_doubt::SelfDoubt;
 use crate::dispatch::SessionEvent;
 use crate::store::Tables;
 
@@ -44,6 +45,7 @@ pub struct NodeControl {
     goodbyes: BTreeMap<NodeId, GoodbyeReason>,
     /// Nodes whose traffic process has responded to the last check.
     with_traffic: BTreeSet<NodeId>,
+    self_doubt: SelfDoubt,
 }
 
 impl NodeControl {
@@ -119,8 +121,18 @@ impl NodeControl {
         let patience =
             LivenessTimeouts::of(tables.cluster().map(|cluster| cluster.spec.liveness).unwrap_or_default());
         self.update_observations(tables, view, &patience);
+        let doubted = self.decided.iter().copied().find(|node| {
+            !tables.is_lost(*node)
+                && matches!(
+                    self.signals_of(*node, view, &patience).gossip,
+                    GossipState::Suspect | GossipState::Dead
+                )
+        });
+        // A new leader has no sessions yet, which is no sign of a fault.
+        let doubted = doubted.filter(|_| now >= self.leading_since.plus(patience.gossip_grace));
+        let witnesses = doubted.map(|_| self.check_own_network(tables, view, &patience)).unwrap_or_default();
         let nodes_view = NodesView {
-            signals: &|node| self.signals_of(node, view),
+            signals: &|node| self.signals_of(node, view, &patience),
             measured: &|node| NodeMeasurements {
                 clock_ahead_ms: (view.clock_ahead_ms)(node),
                 log_behind_since: self.progress.behind_since(node, now),
@@ -134,10 +146,13 @@ impl NodeControl {
             wall: view.wall,
         };
         let decision = decide_nodes(tables, &self.decided, &nodes_view);
-        decision.wakes.into_iter().for_each(|(at, node)| self.wake.node_at(at, node));
+        for (at, node) in decision.wakes {
+            let witnesses_due = now.plus(patience.witness_timeout());
+            self.wake.node_at(if Some(node) == doubted { at.min(witnesses_due) } else { at }, node);
+        }
         ControlDecision {
             proposals: decision.changes.chunks(PROPOSAL_CHANGES_MAX).map(<[_]>::to_vec).collect(),
-            probes: decision.probes,
+            probes: [decision.probes, witnesses].concat(),
             role_step: None,
             effects: Vec::new(),
             reasons: decision.reasons.into_iter().map(ControlReason::NodeState).collect(),
@@ -175,7 +190,22 @@ impl NodeControl {
         self.progress.update(matched, view.last_log, view.now, view.wall);
     }
 
-    fn signals_of(&self, node: NodeId, view: &ControlView<'_>) -> NodeSignals {
+    /// Returns the nodes to probe as witnesses.
+    fn check_own_network(
+        &mut self,
+        tables: &Tables,
+        view: &ControlView<'_>,
+        patience: &LivenessTimeouts,
+    ) -> Vec<NodeId> {
+        let expected = tables
+            .nodes
+            .iter()
+            .filter(|node| matches!(node.status.state, NodeState::Ready | NodeState::Unknown));
+        let others = expected.filter(|node| node.id != self.me && !self.goodbyes.contains_key(&node.id));
+        self.self_doubt.observe(others.map(|node| (node.id, (view.session)(node.id))), patience, view.now)
+    }
+
+    fn signals_of(&self, node: NodeId, view: &ControlView<'_>, patience: &LivenessTimeouts) -> NodeSignals {
         let goodbye = self.goodbyes.get(&node).copied();
         let gossip = match goodbye {
             _ if node == self.me => GossipState::Alive,
@@ -191,6 +221,11 @@ impl NodeControl {
             },
         };
         let session = if goodbye.is_some() { None } else { (view.session)(node) };
-        NodeSignals { session, gossip, has_traffic: self.with_traffic.contains(&node) }
+        NodeSignals {
+            session,
+            gossip,
+            has_traffic: self.with_traffic.contains(&node),
+            is_leader_in_doubt: self.self_doubt.is_active(patience, view.now),
+        }
     }
 }

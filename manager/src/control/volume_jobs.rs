@@ -57,6 +57,10 @@ impl JobProgress {
         Self::Unwritten { step, rejections: 0 }
     }
 
+    fn is_new(&self) -> bool {
+        matches!(self, Self::Unwritten { step: JobStep::Begin, .. })
+    }
+
     fn is_failing(&self) -> bool {
         matches!(
             self,
@@ -143,6 +147,14 @@ impl VolumeJobControl {
         let checks_safety = self.safety.take_if_due(view.now);
         for (id, mut progress) in std::mem::take(&mut self.jobs) {
             match StoredJob::find(tables, id) {
+                Some(stored)
+                    if stored.job.is_active()
+                        && progress.is_new()
+                        && volume_jobs::backup::awaits_task(tables, &stored, view.wall) =>
+                {
+                    self.jobs.insert(id, progress);
+                    self.safety.request();
+                }
                 Some(stored) if stored.job.is_active() => {
                     if checks_safety && let Some(reason) = danger(tables, &stored, &progress) {
                         progress = JobProgress::unwritten(JobStep::Fail(reason));

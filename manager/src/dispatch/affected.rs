@@ -45,7 +45,7 @@ pub fn for_each_affected_node(
             };
             let wanted = |task: &Arc<Task>| {
                 let uses = (uses(task), pulls(task), mesh::is_attached(tables, task));
-                (task.node, task.desired, task.spec, is_assigned(task), uses, task.members().len())
+                (task.node, task.desired_on_node(), task.spec, is_assigned(task), uses, task.members().len())
             };
             if before.as_ref().map(wanted) != after.as_ref().map(wanted) {
                 let Some(task) = after.as_ref().or(before.as_ref()) else { return };

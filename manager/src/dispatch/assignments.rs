@@ -324,11 +324,15 @@ fn assigned(tables: &Tables, task: &Arc<Task>) -> Option<(TaskId, AssignedTask)>
         service: task.service,
         slot: task.slot,
         spec: task.spec,
-        desired: task.desired,
+        desired: task.desired_on_node(),
         granted: task.granted.clone(),
         job_iteration: task.job_iteration,
         group: task.group.clone(),
-        data: if task.should_run() { place::assigned_data(tables, task) } else { Vec::new() },
+        data: if task.should_run() || task.is_suspected {
+            place::assigned_data(tables, task)
+        } else {
+            Vec::new()
+        },
     };
     (placed && described).then_some((task.id, assigned))
 }

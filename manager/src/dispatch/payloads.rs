@@ -45,7 +45,9 @@ pub struct ProviderQuery {
 /// has any.
 pub fn is_user(task: &Task) -> bool {
     let state = task.status.state;
-    task.desired < TaskState::Shutdown && state >= TaskState::Assigned && state <= TaskState::Running
+    task.desired_on_node() < TaskState::Shutdown
+        && state >= TaskState::Assigned
+        && state <= TaskState::Running
 }
 
 /// Returns `true` if the task's spec refers to a secret or config, or `None` if the spec no longer exists.

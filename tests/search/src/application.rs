@@ -62,6 +62,12 @@ impl Application {
         self.option("web", "expose").map(|way| if way == "port" { PUBLISHED_PORT } else { 80 })
     }
 
+    /// Returns `true` if a setting lets Swarm stop working tasks without a command.
+    pub fn stops_tasks_by_itself(&self) -> bool {
+        let mut options = self.services.values().flat_map(|service| service.options.keys());
+        options.any(|name| ["swarm.scale", "swarm.priority", "swarm.rollout.hold"].contains(&name.as_str()))
+    }
+
     /// Each service starts with the settings in `base`.
     pub fn compose_file(&self, base: &Value) -> anyhow::Result<Value> {
         let mut file = json!({
@@ -105,6 +111,7 @@ impl Application {
                 service["deploy"]["resources"]["reservations"]["cpus"] = format!("{cpus:.2}").into();
             }
             ("with", _) => service["network_mode"] = format!("service:{}", self.name(value)).into(),
+            ("restart", _) => service["restart"] = value.into(),
             ("secret", _) => service["secrets"] = json!([value]),
             ("expose", "port") => service["ports"] = json!([format!("{PUBLISHED_PORT}:80")]),
             ("expose", "route") => {

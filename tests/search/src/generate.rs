@@ -119,6 +119,12 @@ const FEATURES: &[SearchFeature] = &[
             "note; fault {crash|kill-daemon|cut|cut|slow} @entry; wait {1s|10s|25s}; {|ACTION}; heal",
         ],
     },
+    SearchFeature {
+        setup: "service {db|web} restart=on-failure",
+        actions: &["kill {db|web}", "fault stop-engine NODE; wait {1s|10s}; heal; {|check}"],
+    },
+    SearchFeature { setup: "", actions: &["interrupt {NODE|n1} {1s|2s|3s|5s}"] },
+    SearchFeature { setup: "", actions: &["foreign-writer"] },
     SearchFeature { setup: "", actions: &["note; replace-oldest; {||check}"] },
     SearchFeature {
         setup: "",
@@ -130,8 +136,8 @@ const FEATURES: &[SearchFeature] = &[
     },
 ];
 
-const FAULTS: [&str; 6] =
-    ["crash", "kill-daemon", "cut", "kill-engine", "slow", "{clock-ahead|clock-behind}"];
+const FAULTS: [&str; 7] =
+    ["crash", "kill-daemon", "cut", "kill-engine", "stop-engine", "slow", "{clock-ahead|clock-behind}"];
 /// Some faults last long, and admins often react to them.
 const FAULT: &str =
     "note; fault KIND NODE; {wait 1s|wait 10s|wait 10s|check}; {|ACTION|ACTION; ACTION|RECOVER; PAUSE}; heal";

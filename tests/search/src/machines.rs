@@ -27,6 +27,8 @@ pub enum MachineFault {
     Cut,
     /// The engine does not respond, but its containers run.
     KillEngine,
+    /// The engine stops its containers and ends, as during an update of its package.
+    StopEngine,
     /// The daemon only runs now and then.
     Slow,
     ClockAhead,
@@ -37,6 +39,7 @@ pub enum MachineFault {
 pub struct MachineLayout {
     pub address: IpAddr,
     pub socket: PathBuf,
+    pub engine: PathBuf,
     pub state: PathBuf,
     /// The engine's folder with one folder for each volume.
     pub volumes: PathBuf,
@@ -103,7 +106,11 @@ pub fn send_request(socket: &Path, request: &str) -> io::Result<UnixStream> {
 pub fn send_json(socket: &Path, request: &str, body: &str) -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(socket)?;
     stream.write_all(
-        format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}", body.len()).as_bytes(),
+        format!(
+            "{request} HTTP/1.0\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        )
+        .as_bytes(),
     )?;
     Ok(stream)
 }

@@ -60,6 +60,11 @@ fn cancelled_task_leaves_no_record_of_data() {
 }
 
 #[test]
+fn ordinary_events_do_no_harm() {
+    passes("ordinary-events", &[]);
+}
+
+#[test]
 fn one_node_keeps_the_entry_address() {
     passes("entry-address", &[]);
 }

@@ -42,6 +42,8 @@ pub struct NodeSimulation {
     pub state_changes: Vec<NodeStateChange>,
     /// Maximum time until a failed node is marked down, while the leader does not change.
     pub silence_bound: Duration,
+    /// Additional time while the leader suspects itself. A single fault must not cause this.
+    pub self_doubt_bound: Duration,
     pub patience: LivenessTimeouts,
     /// Deviation of each manager's wall clock, in nanoseconds.
     pub skew: Vec<i64>,
@@ -110,6 +112,7 @@ impl NodeSimulation {
             store: ClusterStore::new(),
             state_changes: Vec::new(),
             silence_bound: silent_is_down_soon::WORST,
+            self_doubt_bound: Duration::ZERO,
             patience: LivenessTimeouts::of(LivenessPreset::Lan),
             skew: vec![0; count],
             sessions: vec![SimulatedNodeSession::new(); count],

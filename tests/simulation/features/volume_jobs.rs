@@ -1,6 +1,7 @@
 //! A database writes while its volume is moved, copied and backed up. It must always find all of its writes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use harness::sample;
@@ -9,7 +10,7 @@ use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::container::Mount;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
-use model::object::{LocalData, NodeId, NodeState, TaskState, VolumeJobId};
+use model::object::{LocalData, NodeId, NodeState, ServiceMode, TaskState, VolumeJobId};
 use model::random::{Random, SeededRandom};
 
 use super::{create_cluster, one_in, spec};
@@ -110,6 +111,13 @@ impl DataWorld {
         Some(id)
     }
 
+    fn stop_idle_database(&mut self) {
+        self.world.edit_service("db", |service| {
+            Arc::make_mut(&mut service.current.spec).mode = ServiceMode::Replicated { replicas: 0 }
+        });
+        self.run(5);
+    }
+
     fn phase(&self, id: VolumeJobId) -> VolumeJobPhase {
         StoredJob::find(&self.world.store.snapshot(), id).unwrap().job.phase
     }
@@ -185,4 +193,27 @@ fn only_rejections_with_a_majority_end_a_job() {
         cluster.run(10);
         assert_eq!(cluster.phase(id), expected);
     }
+}
+
+#[test]
+fn backup_with_a_command_starts_its_idle_service() {
+    let labels =
+        [("scale", "0..1"), ("scale.idle", "1h"), ("backup", "* * * * *"), ("backup.command", "dump")];
+    let mut cluster = DataWorld::new(1, &labels);
+    cluster.stop_idle_database();
+    let writes = cluster.acknowledged;
+    for _ in 0..120 {
+        cluster.run(1);
+        assert!(cluster.jobs.is_empty() || cluster.acknowledged > writes, "the command has no task");
+    }
+    assert!(cluster.copied[2] > 0, "no backup has ended");
+}
+
+#[test]
+fn task_with_an_affinity_starts_its_idle_neighbour() {
+    let mut cluster = DataWorld::new(1, &[("scale", "0..1"), ("scale.idle", "1h")]);
+    cluster.stop_idle_database();
+    cluster.world.create_service(spec("web", &[("placement.affinity", "db")]));
+    cluster.run(10);
+    assert_eq!(cluster.world.store.snapshot().tasks.iter().filter(|task| task.is_serving()).count(), 2);
 }

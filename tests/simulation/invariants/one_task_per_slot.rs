@@ -2,10 +2,11 @@
 //! than requested, and two processes could write to the same data. One further task can wait for its start.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use manager::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::lifecycle::UpdateOrder;
-use model::object::{Service, ServiceId, Task, TaskState};
+use model::object::{Service, ServiceId, ServiceMode, Task, TaskState};
 
 /// Collects the services that can have two tasks per slot. A service remains in the set after its update order has
 /// changed, because an earlier update may still be in progress.
@@ -30,7 +31,9 @@ impl OneTaskPerSlot {
             let wanted: Vec<_> =
                 in_slot.filter(|task| task.should_run() && !task.status.state.is_final()).collect();
             let started = wanted.iter().filter(|task| has_started(task)).count();
-            if started > most || wanted.len() > 2 {
+            let moves_back =
+                after.services.get(task.service).is_some_and(|service| may_move_back(service, &wanted));
+            if started > most && !moves_back || wanted.len() > 2 {
                 return Err(format!(
                     "{} tasks should run in slot {} of {}",
                     wanted.len(),
@@ -57,4 +60,14 @@ pub fn may_start_first(service: &Service) -> bool {
             None => spec.publishes_in_ingress() || spec.task.container.extra.ready.is_some(),
         }
     })
+}
+
+/// Returns `true` if a replica without data may be moving back to a node that has returned.
+pub fn may_move_back(service: &Service, tasks: &[&Arc<Task>]) -> bool {
+    let (spec, [one, other]) = (service.spec(), tasks) else { return false };
+    matches!(spec.mode, ServiceMode::Replicated { .. })
+        && spec.task.container.mounts.is_empty()
+        && one.meta.created_at != other.meta.created_at
+        && service.spec_at(one.spec).map(|spec| &spec.task.container)
+            == service.spec_at(other.spec).map(|spec| &spec.task.container)
 }

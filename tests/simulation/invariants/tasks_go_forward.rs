@@ -13,8 +13,11 @@ pub fn check(before: &Tables, after: &Tables, changes: &[ProposedChange]) -> Res
         if let Err(error) = old.status.state.advance(new.status.state) {
             return Err(format!("task {}: {error}", value.id));
         }
-        // No node knows a task before its assignment.
-        if old.desired > new.desired && old.status.state >= model::object::TaskState::Assigned {
+        // No node knows a task before its assignment, or the desired state of a suspected task.
+        if old.desired > new.desired
+            && !old.is_suspected
+            && old.status.state >= model::object::TaskState::Assigned
+        {
             return Err(format!(
                 "the desired state of task {} changed from {} back to {}",
                 value.id, old.desired, new.desired

@@ -70,14 +70,18 @@ fn failed_task_is_only_repeated_with_a_limit() {
 #[test]
 fn run_fails_or_moves_if_its_node_is_lost() {
     for (attempts_max, expected) in [(None, "failed 1, complete 1"), (Some(1), "complete 2, complete 1")] {
-        let mut spec = spec("job", ONE_TASK, &[EVERY_MINUTE]);
-        spec.task.restart = Some(RestartPolicy { attempts_max, ..RestartPolicy::default() });
-        let mut world = world(spec, seconds(20), 0);
-        world.run(seconds(70));
-        let node = world.store.snapshot().tasks.iter().find_map(|task| task.node).expect("a task runs");
-        world.edit_node(&format!("n{}", node.0), |node| node.status.state = NodeState::Down);
-        world.run(seconds(100));
-        assert_eq!(history(&world), expected);
+        for (down_for, expected) in [(90, expected), (5, "complete 1, complete 1")] {
+            let mut spec = spec("job", ONE_TASK, &[EVERY_MINUTE]);
+            spec.task.restart = Some(RestartPolicy { attempts_max, ..RestartPolicy::default() });
+            let mut world = world(spec, seconds(20), 0);
+            world.run(seconds(62));
+            let node = world.store.snapshot().tasks.iter().find_map(|task| task.node).expect("a task runs");
+            world.edit_node(&format!("n{}", node.0), |node| node.status.state = NodeState::Down);
+            world.run(seconds(down_for));
+            world.edit_node(&format!("n{}", node.0), |node| node.status.state = NodeState::Ready);
+            world.run(seconds(108 - down_for));
+            assert_eq!(history(&world), expected);
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use model::wire::assignment::TaskReport;
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::data_stays::DataNodes;
+use crate::invariants::one_task_per_slot::may_move_back;
 use crate::invariants::{addresses_are_given_once, has_started, may_start_first};
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
 
@@ -269,10 +270,18 @@ impl ServiceWorld {
             );
             let in_slot = tables.tasks_of_slot(service.id, task.slot);
             let wanted: Vec<_> = in_slot.filter(|task| should_still_run(task) && is_rival(task)).collect();
-            let has_pairs = may_start_first(service) || service.spec().labels.contains_key(CANARY_LABEL);
+            let has_pairs = may_start_first(service)
+                || service.spec().labels.contains_key(CANARY_LABEL)
+                || may_move_back(service, &wanted);
+            // The old and the new task of a rollout can each have a successor on another node.
+            let wanted_max = if service.spec().labels.contains_key(CANARY_LABEL) && may_start_first(service) {
+                4
+            } else {
+                2
+            };
             let started = wanted.iter().filter(|task| has_started(task)).count();
             assert!(
-                wanted.len() <= 2 && (started <= 1 || has_pairs),
+                wanted.len() <= wanted_max && (started <= 1 || has_pairs),
                 "{} tasks should run in {} {}",
                 wanted.len(),
                 service.name(),

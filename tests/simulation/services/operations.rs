@@ -98,6 +98,10 @@ impl ServiceWorld {
         self.edit_node(name, |node| node.description.get_or_insert_default().runtimes = runtimes);
     }
 
+    pub fn restart_engine(&mut self, name: &str) {
+        self.workers.entry(self.nodes[name]).or_default().restart_engine();
+    }
+
     pub fn crash_node(&mut self, name: &str) {
         if let Some(worker) = self.workers.get_mut(&self.nodes[name]) {
             worker.crash();

@@ -115,6 +115,9 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
             node.description.get_or_insert_default().problems =
                 Vec::from_iter((verb == "disk-fills").then_some(problem));
         }),
+        // The node counts as down, but its tasks keep running.
+        "silent" => world.edit_node(name()?, |node| node.status.state = NodeState::Down),
+        "engine-restarts" => world.restart_engine(name()?),
         "away" => world.edit_node(name()?, |node| node.status.state = NodeState::Disconnected),
         "up" => world.edit_node(name()?, |node| node.status.state = NodeState::Ready),
         "leave" => world.remove_node(name()?),
@@ -130,7 +133,7 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         "leader" => world.new_leader(),
         "volumes" => return Ok(Some(show::volumes(world))),
         "move" | "clone" => return volumes::start(world, &rest),
-        "standby" => volumes::start_standby(world)?,
+        "standby" | "due-jobs" => volumes::start_due_jobs(world)?,
         "job" => volumes::steps(world, &rest)?,
         "stamp" => volumes::report_stamp(world, &rest)?,
         "release" => world.release_volume(name()?),

@@ -43,8 +43,8 @@ pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Starts all standby copies that are due.
-pub fn start_standby(world: &mut ServiceWorld) -> Result<()> {
+/// Starts all standby copies and moves that are due.
+pub fn start_due_jobs(world: &mut ServiceWorld) -> Result<()> {
     while let Some(changes) =
         volume_jobs::start_next(&world.store.snapshot(), VolumeJobId::generate(&mut world.random), world.now)
     {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use model::object::data_stamp::TaskData;
 use model::object::project::ChangedFiles;
+use model::object::task_error::TaskError;
 use model::object::{Task, TaskId, TaskState, TaskStatus};
 use model::time::Timestamp;
 
@@ -80,7 +81,7 @@ impl SimulatedWorker {
         let mut next_at = None;
         run.status.is_impaired = self.is_engine_dead && !run.status.state.is_final();
         while !self.is_engine_dead
-            && let Some((at, status)) = run.next(task.desired, behaviour, now)
+            && let Some((at, status)) = run.next(task.desired_on_node(), behaviour, now)
         {
             if at > now {
                 next_at = Some(at);
@@ -104,6 +105,16 @@ impl SimulatedWorker {
     pub fn kill(&mut self, task: TaskId, now: Timestamp) {
         if let Some(run) = self.runs.get_mut(&task) {
             run.status = exited(137, now);
+        }
+    }
+
+    pub fn restart_engine(&mut self) {
+        for run in self.runs.values_mut().filter(|run| run.status.state == TaskState::Running) {
+            run.status = TaskStatus {
+                state: TaskState::Failed,
+                error: TaskError::interrupted(0),
+                ..TaskStatus::default()
+            };
         }
     }
 

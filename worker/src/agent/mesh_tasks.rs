@@ -8,12 +8,12 @@ use model::object::ports::PublishMode;
 use model::object::{TaskId, TaskState};
 use model::wire::http::HttpTable;
 use traffic::names::DnsClient;
-use traffic::orders::AddressLookupError;
-use traffic::orders::LocalTask;
+use traffic::orders::{AddressLookupError, LocalTask};
 use traffic::task_port::TaskAddresses;
 
 use super::AgentHandle;
 use crate::runtime::dns_config::dns_client;
+use crate::runtime::docker::EngineHealth;
 use crate::task::table::TaskTable;
 
 impl AgentHandle {
@@ -28,9 +28,9 @@ impl AgentHandle {
         changed.into_iter().map(|task| (task, local_task(&table, task))).collect()
     }
 
-    /// Marks all containers of this node as impaired, or removes the mark.
-    pub fn set_engine_dead(&self, is_dead: bool) {
-        self.shared.is_engine_dead.send_if_modified(|known| std::mem::replace(known, is_dead) != is_dead);
+    /// Marks the containers of this node that cannot work with such an engine as impaired, or removes the mark.
+    pub fn set_engine_health(&self, health: EngineHealth) {
+        self.shared.engine_health.send_if_modified(|known| std::mem::replace(known, health) != health);
     }
 
     pub(crate) fn set_routes(&self, table: HttpTable) {
@@ -70,7 +70,9 @@ fn local_task(table: &TaskTable, task: TaskId) -> Option<LocalTask> {
     let entry = table.entries.get(&task)?;
     let status = table.visible_status(entry);
     let order = entry.desired.borrow();
-    let has_started = matches!(status.state, TaskState::Starting | TaskState::Running);
+    // A task that this node restarts can get other addresses.
+    let has_exited = status.container.as_ref().is_some_and(|container| container.exit_code.is_some());
+    let has_started = matches!(status.state, TaskState::Starting | TaskState::Running) && !has_exited;
     let is_ready = status.state == TaskState::Running && status.ready;
     let is_stopping = order.must_end() || entry.stopping.is_some();
     let client = DnsClient { is_starting: !is_ready && !is_stopping, ..dns_client(&order.spec) };

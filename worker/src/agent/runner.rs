@@ -7,6 +7,8 @@
 //! Long because all steps share the state of the runner. `data` and `writers` contain the steps that protect data.
 
 mod data;
+mod end;
+mod engine;
 mod group;
 mod health;
 mod last_output;
@@ -28,6 +30,7 @@ use model::object::{TaskId, TaskState, TaskStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span, warn};
+use traffic::task_port::TaskAddresses;
 
 use self::health::ProbedHealth;
 use crate::agent::AgentState;
@@ -36,6 +39,7 @@ use crate::payloads::{PayloadProblem, TaskPayloads, has_files, has_refreshing_fi
 use crate::ready::{self, ReadyCheckError};
 use crate::runtime::{ObservedTask, RunError, TaskRuntime, TaskSetup};
 use crate::setup::task_setup;
+use crate::task::local_restart::LocalRestarts;
 use crate::task::next_step::{
     StatusChange, StepFailure, StepInput, TaskStep, TaskStopReason, after_failure, after_success, next_step,
     retry_pause,
@@ -85,6 +89,9 @@ pub struct TaskRunner {
     /// Time at which this runner has observed for the first time that the task is running.
     running_since: Instant,
     health: Option<ProbedHealth>,
+    restarts: LocalRestarts,
+    /// For a member: the local restarts of its main task before its own start.
+    main_restarts: Option<u32>,
 }
 
 /// Steps that can fail. The metrics count the failures of each kind.
@@ -137,6 +144,8 @@ impl TaskRunner {
             next_check: Instant::now(),
             was_ready,
             running_since: Instant::now(),
+            restarts: LocalRestarts::default(),
+            main_restarts: None,
             shared,
         };
         runner.set_up();
@@ -154,11 +163,7 @@ impl TaskRunner {
             if self.status.state.is_final() && !self.are_files_deleted {
                 self.release().await;
             }
-            let is_impaired =
-                self.is_container() && !self.status.state.is_final() && *self.shared.is_engine_dead.borrow();
-            if std::mem::replace(&mut self.status.is_impaired, is_impaired) != is_impaired {
-                self.publish();
-            }
+            self.update_impairment();
             let step = next_step(&self.facts());
             match &step {
                 TaskStep::Forget => {
@@ -171,11 +176,11 @@ impl TaskRunner {
                     }
                     continue;
                 }
+                TaskStep::Report(change) if change.state.is_final() => {
+                    Box::pin(self.end(StatusChange::clone(change))).await;
+                    continue;
+                }
                 TaskStep::Report(change) => {
-                    if change.state.is_final() {
-                        self.compare_files_of_ended_task().await;
-                        self.keep_last_output(change).await;
-                    }
                     self.report(change);
                     continue;
                 }
@@ -361,9 +366,13 @@ impl TaskRunner {
             (TaskStep::Prepare, Ok(setup)) => self.prepare(&*runtime, &self.with_addresses(&setup)?).await,
             (TaskStep::Start, Ok(_)) if self.waited_for_writer().await => Ok(StepOutcome::Dropped),
             (TaskStep::Start, Ok(setup)) => {
-                if self.waited_for_data(&*runtime, &setup).await? || self.waited_for_lease(&*runtime).await? {
+                if self.waited_for_data(&*runtime, &setup).await?
+                    || self.waited_for_foreign_writer(&*runtime, &setup).await?
+                    || self.waited_for_lease(&*runtime).await?
+                {
                     return Ok(StepOutcome::Dropped);
                 }
+
                 self.take_data_into_use(&*runtime, &setup).await?;
                 // Wait until the journal contains the task's state `Starting`. Otherwise, the daemon could start the task
                 // a second time after a restart.
@@ -487,9 +496,13 @@ impl TaskRunner {
         let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
         let mut changed = runtime.wait_until_changed(self.task, &seen);
         let mut compared = self.watch_files(&*runtime);
-        let (mut engine, was_impaired) = (self.shared.is_engine_dead.subscribe(), self.status.is_impaired);
+        let mut impaired = std::pin::pin!(self.wait_for_impairment());
+        let mut main_restarted = std::pin::pin!(self.wait_for_restart_of_main());
+        self.restarts.record_running(self.shared.clock.monotonic());
         let mut listening = std::pin::pin!(self.wait_for_listener());
         let mut checked = self.wait_for_health();
+        let known = self.shared.with_entry(self.task, |entry| entry.addresses.clone());
+        let mut addresses = known.filter(|known| !known.addresses.is_empty());
         loop {
             tokio::select! {
                 biased;
@@ -513,12 +526,16 @@ impl TaskRunner {
                     self.status.changed_files = Some(changes);
                     return self.publish();
                 }
-                () = async { drop(engine.wait_for(|is_dead| *is_dead != was_impaired).await) }, if self.is_container() => return,
+                () = &mut impaired => return,
+                () = &mut main_restarted => {
+                    self.stopping = Some(TaskStopReason::Unhealthy { reason: "its main task was restarted".into() });
+                    return;
+                }
                 open = &mut listening => {
                     (self.status.open_ports, self.status.listens) = (open.count, open.is_complete);
                     return self.publish();
                 }
-                verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, check.as_ref(), self.next_check) => {
+                verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, &mut addresses, check.as_ref(), self.next_check) => {
                     self.was_ready |= verdict.is_ok();
                     let pause = |check| ready::pause(check, self.was_ready, self.running_since.elapsed());
                     self.next_check = Instant::now() + check.as_ref().map(pause).unwrap_or_default();
@@ -691,12 +708,17 @@ async fn next_readiness(
     runtime: &dyn TaskRuntime,
     owners: &PortOwners,
     task: TaskId,
+    addresses: &mut Option<TaskAddresses>,
     check: Option<&ReadyCheck>,
     not_before: Instant,
 ) -> Result<(), ReadyCheckError> {
     let Some(check) = check else { return std::future::pending().await };
     tokio::time::sleep_until(not_before).await;
-    ready::check(runtime, owners, task, check).await
+    // The addresses are kept, so that a task stays ready while its engine does not respond.
+    if addresses.is_none() {
+        *addresses = runtime.addresses(task).await.ok();
+    }
+    ready::check(runtime, owners, task, addresses.as_ref(), check).await
 }
 
 async fn with_timeout<T>(

@@ -10,7 +10,7 @@ use tokio::process::Command;
 use tokio::time::sleep;
 use tracing::debug;
 
-use super::{ADDRESS_LIFETIME, EntryNetwork, InterfaceAddress, NetworkResult, neighbours};
+use super::{ADDRESS_LIFETIME, EntryNetwork, EntryQuery, InterfaceAddress, NetworkResult, neighbours};
 use crate::machine::nft;
 use crate::machine::program::{self, NetworkSetupError};
 
@@ -60,10 +60,22 @@ impl EntryNetwork for KernelNetwork {
         })
     }
 
-    fn is_in_use<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, bool> {
+    fn is_in_use<'a>(
+        &'a self,
+        interface: &'a str,
+        address: IpAddr,
+        query: EntryQuery,
+    ) -> NetworkResult<'a, bool> {
         Box::pin(async move {
-            let responds = neighbours::responds(interface, address).await;
+            let responds = neighbours::responds(interface, address, query).await;
             responds.map_err(|error| format!("cannot send a query on {interface}: {error}").into())
+        })
+    }
+
+    fn wait_for_request<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, ()> {
+        Box::pin(async move {
+            let received = neighbours::wait_for_request(interface, address).await;
+            received.map_err(|error| format!("cannot receive queries on {interface}: {error}").into())
         })
     }
 

@@ -3,7 +3,8 @@
 //! Three rules keep two machines from having an address together (G14):
 //!
 //! 1. A node only takes an address if the leader has assigned it, and no other machine responds at the address.
-//! 2. A node without a leader keeps its address, until another machine responds at it.
+//! 2. A node without a leader keeps its address, until another machine responds at it. If it reaches no node at all, it
+//!    also gives the address to a node that asks for it.
 //! 3. The kernel removes an address that the daemon does not renew.
 //!
 //! `step`: the decision about one address. `kernel`: interfaces and their addresses. `neighbours`: ARP and its IPv6 equivalent.
@@ -22,7 +23,7 @@ use model::object::entry::EntryAddressState::{self, Failed, Held, InUse, Standby
 use model::object::entry::EntryReport;
 use model::object::{LivenessPreset, NodeId};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 pub use self::kernel::KernelNetwork;
@@ -33,7 +34,8 @@ use crate::session::SessionState;
 
 /// Time after which the kernel removes an address. It exceeds the time for which the leader waits for a restarting daemon.
 pub const ADDRESS_LIFETIME: Duration = Duration::from_secs(15);
-const RENEW_PERIOD: Duration = Duration::from_secs(2);
+/// Each renewal also notices another holder, so this period determines the time that G14 states.
+const RENEW_PERIOD: Duration = Duration::from_secs(1);
 /// Interval at which nodes without the addresses check their subnets. A node also reports a failure for this time, so that the
 /// addresses do not move constantly if they fail on all nodes.
 const STANDBY_PERIOD: Duration = Duration::from_secs(10);
@@ -43,12 +45,34 @@ const QUICK_ATTEMPTS_MAX: u32 = 100;
 
 pub type NetworkResult<'a, T> = BoxFuture<'a, Result<T, NetworkSetupError>>;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum EntryQuery {
+    Check,
+    /// The leader has selected this node, so a holder without any contact should release the address.
+    Request,
+}
+
+/// Which nodes this node reaches, according to gossip. A session ends much later, depending on `--liveness`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NodeContact {
+    Leader,
+    OtherNodes,
+    Nobody,
+}
+
 /// The network of this machine. Simulations replace it.
 pub trait EntryNetwork: Send + Sync {
     fn addresses(&self) -> NetworkResult<'_, Vec<InterfaceAddress>>;
 
     /// Returns `true` if another machine responds at the address.
-    fn is_in_use<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, bool>;
+    fn is_in_use<'a>(
+        &'a self,
+        interface: &'a str,
+        address: IpAddr,
+        query: EntryQuery,
+    ) -> NetworkResult<'a, bool>;
+    /// Returns when another node sends `EntryQuery::Request` for the address.
+    fn wait_for_request<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, ()>;
 
     /// Adds or renews the address for `ADDRESS_LIFETIME`, and announces it.
     fn hold<'a>(&'a self, interface: &'a str, address: IpAddr) -> NetworkResult<'a, ()>;
@@ -63,7 +87,7 @@ pub trait EntryNetwork: Send + Sync {
 }
 
 /// The part of the session that concerns the entry addresses.
-#[derive(PartialEq)]
+#[derive(Clone, PartialEq)]
 struct EntryOrder {
     /// `None` until this daemon has reached a leader.
     addresses: Option<Vec<IpAddr>>,
@@ -93,20 +117,29 @@ impl EntryOrder {
 }
 
 /// Follows the orders of the leader until the future is dropped. The addresses then stay, so that the daemon can restart.
+/// `contact` gets the leader of the session.
 pub async fn follow(
     network: Arc<dyn EntryNetwork>,
     me: NodeId,
     mut session: watch::Receiver<SessionState>,
+    contact: impl Fn(Option<NodeId>) -> NodeContact,
     report: impl Fn(EntryReport),
 ) {
     let (mut states, mut attempts, mut failed_at) = (EntryReport::new(), 0, Instant::now());
     // The previous daemon may have left an address.
     let mut is_first = true;
+    let mut interrupted_at = None;
     loop {
         let order = EntryOrder::of(&session.borrow_and_update(), me);
         let is_used = !states.is_empty() || order.addresses.iter().flatten().next().is_some();
+        let mut duty = order.duty;
+        if is_used && duty != EntryDuty::Release {
+            let leader = session.borrow().leader;
+            duty = limit_duty(duty, contact(leader), &mut interrupted_at);
+        }
         if std::mem::take(&mut is_first) || is_used {
-            let before = std::mem::replace(&mut states, apply(&*network, &order).await);
+            let before =
+                std::mem::replace(&mut states, apply(&*network, &EntryOrder { duty, ..order.clone() }).await);
             for (address, state) in &mut states {
                 match (before.get(address), &*state) {
                     (_, Failed(_)) => failed_at = Instant::now(),
@@ -122,9 +155,13 @@ pub async fn follow(
             report(states.clone());
         }
         attempts = if states.values().any(|state| *state == InUse) { attempts + 1 } else { 0 };
-        let pause = match order.duty {
-            EntryDuty::Take if (1..QUICK_ATTEMPTS_MAX).contains(&attempts) => TAKE_PAUSE,
-            EntryDuty::Take | EntryDuty::Keep => RENEW_PERIOD,
+        let pause = match duty {
+            // The step itself has waited for a request.
+            EntryDuty::Offer if states.values().any(|state| *state == Held) => TAKE_PAUSE,
+            EntryDuty::Take | EntryDuty::TakeIfFree if (1..QUICK_ATTEMPTS_MAX).contains(&attempts) => {
+                TAKE_PAUSE
+            }
+            EntryDuty::Take | EntryDuty::TakeIfFree | EntryDuty::Keep | EntryDuty::Offer => RENEW_PERIOD,
             EntryDuty::Release => STANDBY_PERIOD,
         };
         tokio::select! {
@@ -135,6 +172,20 @@ pub async fn follow(
                 }
             }
         }
+    }
+}
+
+/// Returns the duty of a node whose last order was to have the addresses.
+fn limit_duty(duty: EntryDuty, contact: NodeContact, interrupted_at: &mut Option<Instant>) -> EntryDuty {
+    if contact != NodeContact::Leader {
+        *interrupted_at = Some(Instant::now());
+    }
+    let was_interrupted = interrupted_at.is_some_and(|at| at.elapsed() < ADDRESS_LIFETIME);
+    match contact {
+        NodeContact::Nobody => EntryDuty::Offer,
+        NodeContact::OtherNodes => EntryDuty::Keep,
+        NodeContact::Leader if was_interrupted && duty == EntryDuty::Take => EntryDuty::TakeIfFree,
+        NodeContact::Leader => duty,
     }
 }
 
@@ -174,22 +225,36 @@ async fn take_step(
     match step {
         EntryStep::Report(state) => Ok(state),
         EntryStep::Release(interface) => {
+            // Connections get no time to end if another node already has the address.
+            let closing_time =
+                if is_taken(network, interface, address).await { Duration::ZERO } else { closing_time };
             network.release(interface, address, closing_time).await.map(|()| Standby)
         }
-        EntryStep::AddIfFree(interface) => match network.is_in_use(interface, address).await? {
-            true => Ok(InUse),
-            false => network.hold(interface, address).await.map(|()| Held),
-        },
-        // The query can fail while the cable is unplugged.
-        EntryStep::RenewIfFree(interface) => {
-            match network.is_in_use(interface, address).await.unwrap_or(false) {
+        EntryStep::AddIfFree(interface) => {
+            match network.is_in_use(interface, address, EntryQuery::Request).await? {
+                true => Ok(InUse),
+                false => network.hold(interface, address).await.map(|()| Held),
+            }
+        }
+        EntryStep::RenewIfFree(interface) | EntryStep::Offer(interface) => {
+            let is_requested = step == EntryStep::Offer(interface)
+                && matches!(
+                    timeout(RENEW_PERIOD, network.wait_for_request(interface, address)).await,
+                    Ok(Ok(()))
+                );
+            match is_requested || is_taken(network, interface, address).await {
                 true => network.release(interface, address, Duration::ZERO).await.map(|()| InUse),
                 false => network.hold(interface, address).await.map(|()| Held),
             }
         }
         EntryStep::Renew(interface) => {
             network.hold(interface, address).await?;
-            Ok(if network.is_in_use(interface, address).await? { InUse } else { Held })
+            Ok(if network.is_in_use(interface, address, EntryQuery::Check).await? { InUse } else { Held })
         }
     }
+}
+
+/// The query can fail while the cable is unplugged.
+async fn is_taken(network: &dyn EntryNetwork, interface: &str, address: IpAddr) -> bool {
+    network.is_in_use(interface, address, EntryQuery::Check).await.unwrap_or(false)
 }

@@ -13,6 +13,8 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, eth, ipproto, socket_w
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
+use super::EntryQuery;
+
 /// Number of queries, because one can be lost, and the time for the response to each.
 const QUERIES: usize = 3;
 const RESPONSE_WAIT: Duration = Duration::from_millis(40);
@@ -24,6 +26,9 @@ const ADVERTISEMENT: u8 = 136;
 /// Makes the receivers of an advertisement replace the hardware address that they know.
 const OVERRIDE_FLAG: u8 = 0x20;
 const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+
+/// Marks the query of a node that wants to take the address. It is in a field that other receivers ignore.
+const REQUEST_MARK: [u8; 3] = *b"swm";
 
 type HardwareAddress = [u8; 6];
 
@@ -37,17 +42,18 @@ struct NeighbourSocket {
 }
 
 /// Returns `true` if another machine has the address.
-pub async fn responds(interface: &str, address: IpAddr) -> io::Result<bool> {
+pub async fn responds(interface: &str, address: IpAddr, query: EntryQuery) -> io::Result<bool> {
+    let mark = if query == EntryQuery::Request { REQUEST_MARK } else { [0; 3] };
     let link = NeighbourSocket::open(interface, address)?;
     for _ in 0..QUERIES {
         match address {
             IpAddr::V4(address) => {
-                link.socket.send(&arp_request(link.own, Ipv4Addr::UNSPECIFIED, address)).await?
+                link.socket.send(&arp_request(link.own, Ipv4Addr::UNSPECIFIED, address, mark)).await?
             }
             IpAddr::V6(address) => {
                 let group =
                     Ipv6Addr::from((0xff02 << 112) | (0x1ff << 24) | (u128::from(address) & 0xff_ffff));
-                link.send_to_group([SOLICITATION, 0, 1], address, group).await?
+                link.send_to_group([SOLICITATION, 0, 1], mark, address, group).await?
             }
         };
         if let Ok(received) = timeout(RESPONSE_WAIT, link.wait_for_claim(address)).await {
@@ -57,13 +63,25 @@ pub async fn responds(interface: &str, address: IpAddr) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Returns when another node asks for the address.
+pub async fn wait_for_request(interface: &str, address: IpAddr) -> io::Result<()> {
+    let link = NeighbourSocket::open(interface, address)?;
+    let mut buffer = [0; 64];
+    loop {
+        let length = link.socket.recv(&mut buffer).await?;
+        if is_request(&buffer[..length], address) {
+            return Ok(());
+        }
+    }
+}
+
 /// Makes the machines in the subnet send their packets for the address to this machine.
 pub async fn announce(interface: &str, address: IpAddr) -> io::Result<()> {
     let link = NeighbourSocket::open(interface, address)?;
     match address {
-        IpAddr::V4(address) => link.socket.send(&arp_request(link.own, address, address)).await?,
+        IpAddr::V4(address) => link.socket.send(&arp_request(link.own, address, address, [0; 3])).await?,
         IpAddr::V6(address) => {
-            link.send_to_group([ADVERTISEMENT, OVERRIDE_FLAG, 2], address, ALL_NODES).await?
+            link.send_to_group([ADVERTISEMENT, OVERRIDE_FLAG, 2], [0; 3], address, ALL_NODES).await?
         }
     };
     Ok(())
@@ -106,11 +124,12 @@ impl NeighbourSocket {
     async fn send_to_group(
         &self,
         [kind, flags, option]: [u8; 3],
+        mark: [u8; 3],
         target: Ipv6Addr,
         group: Ipv6Addr,
     ) -> io::Result<usize> {
         let message =
-            [&[kind, 0, 0, 0, flags, 0, 0, 0][..], &target.octets(), &[option, 1], &self.own].concat();
+            [&[kind, 0, 0, 0, flags][..], &mark, &target.octets(), &[option, 1], &self.own].concat();
         self.socket.send_to(&message, SocketAddrV6::new(group, 0, 0, self.index)).await
     }
 
@@ -127,8 +146,9 @@ impl NeighbourSocket {
     }
 }
 
-fn arp_request(own: HardwareAddress, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
-    [&[0xff; 6][..], &own, &ARP_HEADER, &[0, 1], &own, &sender.octets(), &[0; 6], &target.octets()].concat()
+fn arp_request(own: HardwareAddress, sender: Ipv4Addr, target: Ipv4Addr, mark: [u8; 3]) -> Vec<u8> {
+    [&[0xff; 6][..], &own, &ARP_HEADER, &[0, 1], &own, &sender.octets(), &[0; 3], &mark, &target.octets()]
+        .concat()
 }
 
 /// Returns the hardware address of the sender if the message shows that the sender has the address. An advertisement can
@@ -146,6 +166,16 @@ fn claimant(message: &[u8], address: IpAddr) -> Option<&[u8]> {
     }
 }
 
+fn is_request(message: &[u8], address: IpAddr) -> bool {
+    let has = |offset: usize, target: &[u8]| {
+        message.get(offset..).is_some_and(|rest| rest.starts_with(&[&REQUEST_MARK, target].concat()))
+    };
+    match address {
+        IpAddr::V4(address) => has(35, &address.octets()),
+        IpAddr::V6(address) => has(5, &address.octets()) && message[0] == SOLICITATION,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,9 +183,13 @@ mod tests {
     #[test]
     fn announcements_are_claims_and_queries_are_not() {
         let (own, address) = ([2; 6], Ipv4Addr::new(10, 0, 0, 100));
-        let announcement = arp_request(own, address, address);
+        let announcement = arp_request(own, address, address, [0; 3]);
         assert_eq!(claimant(&announcement, address.into()), Some(&own[..]));
-        assert_eq!(claimant(&arp_request(own, Ipv4Addr::UNSPECIFIED, address), address.into()), None);
+        for mark in [[0; 3], REQUEST_MARK] {
+            let query = arp_request(own, Ipv4Addr::UNSPECIFIED, address, mark);
+            assert_eq!(claimant(&query, address.into()), None);
+            assert_eq!(is_request(&query, address.into()), mark == REQUEST_MARK);
+        }
         for length in 0..32 {
             assert_eq!(claimant(&announcement[..length], address.into()), None);
             assert_eq!(claimant(&announcement[..length], ALL_NODES.into()), None);

@@ -21,8 +21,12 @@ pub struct InterfaceAddress {
 pub(super) enum EntryDuty {
     /// The current leader has selected this node.
     Take,
+    /// Like `Take`, shortly after an interruption. The news that the leader has selected another node may still be on its way.
+    TakeIfFree,
     /// This node has no leader, so its selection may be outdated.
     Keep,
+    /// Like `Keep`, for a node that reaches no other node. It can only serve its own tasks.
+    Offer,
     Release,
 }
 
@@ -34,6 +38,8 @@ pub(super) enum EntryStep<'a> {
     Renew(&'a str),
     /// Removes the address if it is not free.
     RenewIfFree(&'a str),
+    /// Like `RenewIfFree`, and also removes the address if another node asks for it.
+    Offer(&'a str),
     Release(&'a str),
 }
 
@@ -42,7 +48,8 @@ pub(super) fn next(address: IpAddr, present: &[InterfaceAddress], duty: EntryDut
     if let Some(InterfaceAddress { interface, .. }) = find(true) {
         return match duty {
             EntryDuty::Take => EntryStep::Renew(interface),
-            EntryDuty::Keep => EntryStep::RenewIfFree(interface),
+            EntryDuty::TakeIfFree | EntryDuty::Keep => EntryStep::RenewIfFree(interface),
+            EntryDuty::Offer => EntryStep::Offer(interface),
             EntryDuty::Release => EntryStep::Release(interface),
         };
     }
@@ -53,8 +60,10 @@ pub(super) fn next(address: IpAddr, present: &[InterfaceAddress], duty: EntryDut
         present.iter().filter(|found| is_in_subnet(address, found)).max_by_key(|found| found.prefix_length);
     match (subnet, duty) {
         (None, _) => EntryStep::Report(EntryAddressState::NoSubnet),
-        (Some(found), EntryDuty::Take) => EntryStep::AddIfFree(&found.interface),
-        (Some(_), EntryDuty::Keep | EntryDuty::Release) => EntryStep::Report(EntryAddressState::Standby),
+        (Some(found), EntryDuty::Take | EntryDuty::TakeIfFree) => EntryStep::AddIfFree(&found.interface),
+        (Some(_), EntryDuty::Keep | EntryDuty::Offer | EntryDuty::Release) => {
+            EntryStep::Report(EntryAddressState::Standby)
+        }
     }
 }
 

@@ -32,7 +32,7 @@ use model::object::project::ChangedFiles;
 use model::object::resources::GenericGrant;
 use model::object::sensitive::SensitiveBytes;
 use model::object::service::RuntimeKind;
-use model::object::task::ContainerStatus;
+use model::object::task::{ContainerStatus, ForeignWriter};
 use model::object::task_error::TaskError;
 use model::object::{Cidr, NodeId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec};
 use model::policy::Labels;
@@ -226,6 +226,29 @@ pub trait TaskRuntime: Send + Sync + 'static {
 
     /// Starts a prepared task. Returns when the task is running, whether it is healthy or not.
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>>;
+
+    /// Starts a task again that has ended.
+    fn restart<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
+        Box::pin(async move {
+            self.remove(setup.task).await?;
+            self.prepare(setup, &drop).await?;
+            self.start(setup).await
+        })
+    }
+
+    /// Returns `true` if the engine or a shutdown of the machine has stopped an ended task. Its exit code does not show this.
+    /// In doubt, a service counts as interrupted, and a job does not.
+    fn was_interrupted(&self, _task: TaskId, _is_job: bool) -> BoxFuture<'_, Result<bool, RunError>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Returns the most dangerous container that can write to the data of a prepared task, and that this node does not manage.
+    fn find_foreign_writer<'a>(
+        &'a self,
+        _setup: &'a TaskSetup,
+    ) -> BoxFuture<'a, Result<Option<ForeignWriter>, RunError>> {
+        Box::pin(async { Ok(None) })
+    }
 
     /// Returns the name by which `lease::guard` finds the processes of a prepared task.
     fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {

@@ -10,6 +10,7 @@
 pub mod assigned;
 pub mod disk;
 mod group;
+pub mod local_restart;
 pub mod next_step;
 pub mod order;
 pub mod outbox;

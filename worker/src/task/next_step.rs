@@ -2,7 +2,7 @@
 //!
 //! Pure. `runner` carries out the step and calls [`next_step`] again. After a restart of the daemon, a step may be
 //! repeated, so the observed state takes precedence over any record of earlier steps. The exception is starting: a task
-//! that was started once is never started again.
+//! that was started once is never started again. Only `runner::end` does this, if no leader responds.
 //!
 //! Not here: time limits and the number of parallel steps (`runner`), readiness checks (`ready`).
 
@@ -238,6 +238,7 @@ fn running(
     if let Some(stopping) = facts.stopping {
         return stop(facts, stopping.clone());
     }
+    let health = facts.probed_health.filter(|_| *health == TaskHealth::Unchecked).unwrap_or(health);
     let known = |state| {
         facts.status.state >= state
             && facts.status.container.as_deref() == Some(container)
@@ -246,13 +247,17 @@ fn running(
     let report_state = |state| {
         let already = facts.status.state == TaskState::Running;
         TaskStep::report(StatusChange {
-            ready: if facts.has_ready_check { already && facts.status.ready } else { true },
+            ready: if facts.has_ready_check || *health == TaskHealth::Starting {
+                already && facts.status.ready
+            } else {
+                true
+            },
             container: Some(container.clone()),
             ports: Some(ports.to_vec()),
             ..StatusChange::to_state(state)
         })
     };
-    let health = facts.probed_health.filter(|_| *health == TaskHealth::Unchecked).unwrap_or(health);
+
     match health {
         TaskHealth::Exited if facts.status.ready => {
             TaskStep::report(StatusChange::to_state(facts.status.state))
@@ -267,13 +272,11 @@ fn running(
         // The container was restarted, so its process ID or ports differ from the reported ones, and its health check
         // has started again. Report the new values, but keep the state `Running`, because states never go back.
         TaskHealth::Starting if facts.status.state == TaskState::Running => report_state(TaskState::Running),
-        TaskHealth::Starting => match report_state(TaskState::Starting) {
-            TaskStep::Report(mut change) => {
-                change.ready = false;
-                TaskStep::Report(change)
-            }
-            other => other,
-        },
+        TaskHealth::Starting => report_state(TaskState::Starting),
+        // A task that this node has restarted has passed its health check again.
+        TaskHealth::Healthy if !facts.status.ready && !facts.has_ready_check => {
+            report_state(TaskState::Running)
+        }
         TaskHealth::Unchecked | TaskHealth::Healthy if known(TaskState::Running) => TaskStep::Watch,
         TaskHealth::Unchecked | TaskHealth::Healthy => report_state(TaskState::Running),
     }

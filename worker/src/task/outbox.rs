@@ -47,6 +47,12 @@ impl ReportOutbox {
         self.waiting = all.collect();
     }
 
+    /// Returns `true` if the managers have stored the newest status of the task.
+    pub fn is_acknowledged(&self, task: TaskId) -> bool {
+        !self.waiting.contains_key(&task)
+            && self.sent.values().flat_map(|sent| &sent.reports).all(|report| report.task != task)
+    }
+
     pub fn acknowledge(&mut self, number: u64) {
         self.sent = self.sent.split_off(&number.saturating_add(1));
     }

@@ -45,6 +45,8 @@ pub struct TaskEntry {
     pub has_claimed_data: bool,
     /// `true` if the task is stopping, and its connections no longer need the members of its group.
     pub is_drained: bool,
+    /// How often this daemon has restarted the task without a leader.
+    pub local_restarts: u32,
 }
 
 #[derive(Debug, Default)]
@@ -85,6 +87,7 @@ impl TaskTable {
                 addresses: TaskAddresses::default(),
                 has_claimed_data: false,
                 is_drained: false,
+                local_restarts: 0,
             },
         );
         receiver

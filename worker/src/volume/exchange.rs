@@ -21,7 +21,7 @@ use model::wire::volumes::{
     VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport, VolumeTransferStart,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Semaphore, broadcast, oneshot};
+use tokio::sync::{Notify, Semaphore, broadcast, oneshot};
 use tokio::time::timeout;
 use tracing::{debug, info};
 use transport::{TransportError, TransportStream};
@@ -55,6 +55,8 @@ pub struct VolumeExchange {
     /// The holder of a volume's lock may replace or remove the volume.
     pub(super) locks: KeyedLocks<String>,
     measurements: Semaphore,
+    /// Notified after this node has removed a volume.
+    pub removals: Notify,
     /// Decrypts the keys of the backups that this node restores.
     pub(super) restore_key: ValueDecryptionKey,
 }
@@ -107,6 +109,7 @@ impl VolumeExchange {
             expected: Mutex::default(),
             superseded: broadcast::Sender::new(256),
             locks: KeyedLocks::default(),
+            removals: Notify::new(),
             measurements: Semaphore::new(MEASUREMENTS_MAX),
             restore_key: ValueDecryptionKey::generate(&mut SystemRandom),
         }
@@ -131,7 +134,9 @@ impl VolumeExchange {
         let result = match order {
             VolumeOrder::Send { transfer, is_move } => self.send(&transfer, is_move, &mut stream).await,
             VolumeOrder::Receive(transfer) => self.receive(&transfer, &mut stream).await,
-            VolumeOrder::Remove { name } => self.remove(&name, &mut stream).await,
+            VolumeOrder::Remove { name } => {
+                self.remove(&name, &mut stream).await.inspect(|()| self.removals.notify_one())
+            }
             VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
             VolumeOrder::Verify { name, history } => self.verify(&name, history).await,
             VolumeOrder::Inspect { data, adopts } => self.inspect(&data, adopts, &mut stream).await,

@@ -71,6 +71,7 @@ impl DockerTestNode {
             names: names.clone(),
             api_sockets: Arc::new(NoApi),
             foreign_ports: "/nonexistent/ports".into(),
+            data_runs: "/nonexistent/runs".into(),
             image_records: None,
         };
         let runtime = Arc::new(DockerRuntime::new(settings, &tasks));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -101,9 +102,13 @@ async fn carry_out(
             set_tasks(inner, known.difference(&kept).map(|task| (*task, None)).collect());
         }
         TrafficOrder::Containers(containers) => {
-            containers
-                .into_iter()
-                .for_each(|(task, addresses)| inner.containers.set_addresses(task, addresses));
+            for (task, addresses) in containers {
+                let is_new = |address: &&IpAddr| inner.containers.task_at(**address) != Some(task);
+                for address in addresses.iter().filter(is_new) {
+                    inner.locations.reassign(*address, task);
+                }
+                inner.containers.set_addresses(task, addresses);
+            }
             inner.callers_changed.send_modify(|count| *count += 1);
         }
         TrafficOrder::Locations(locations) => {
@@ -140,6 +145,9 @@ fn set_tasks(inner: &TrafficState, tasks: Vec<(TaskId, Option<LocalTask>)>) {
     let mut known = inner.local_tasks.write().expect("no holder panics");
     for (id, task) in tasks {
         if let Some(task) = task {
+            if !task.has_started {
+                inner.locations.forget(id); // a restart without a leader can change the addresses
+            }
             known.insert(id, Arc::new(task));
         } else {
             known.remove(&id);

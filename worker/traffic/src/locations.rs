@@ -5,6 +5,7 @@
 //! the kernel which socket receives at a port, and asks the daemon about sockets that it does not know.
 
 use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -47,6 +48,13 @@ impl TaskLocations {
 
     pub fn forget(&self, task: TaskId) {
         self.lock().remove(&task);
+    }
+
+    /// Records the new owner of an address. The engine can reuse the address of a container before the daemon has noticed
+    /// its exit, and connections to its task would then reach another service.
+    pub fn reassign(&self, address: IpAddr, owner: TaskId) {
+        self.lock()
+            .retain(|task, known| *task == owner || !known.location.addresses.addresses.contains(&address));
     }
 
     pub fn doubt(&self, task: TaskId) {
@@ -130,5 +138,21 @@ impl PortCheck for TaskLocations {
 
     fn is_confirmed(&self, port: &TaskPort) -> bool {
         self.lock().get(&port.task).is_some_and(|known| known.confirmed.contains_key(port))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn reused_address_no_longer_leads_to_the_previous_task() {
+        let (locations, address) = (TaskLocations::new(DaemonLink::default()), IpAddr::from([172, 18, 0, 2]));
+        let addresses = TaskAddresses { addresses: vec![address], ..TaskAddresses::default() };
+        locations.set(TaskId(1), TaskLocation { addresses, ..TaskLocation::default() });
+        locations.reassign(address, TaskId(1));
+        assert!(locations.addresses(TaskId(1)).await.is_ok());
+        locations.reassign(address, TaskId(2));
+        assert!(locations.addresses(TaskId(1)).await.is_err());
     }
 }

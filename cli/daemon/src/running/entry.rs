@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use model::member_state::MemberState;
+use model::object::NodeId;
 use model::object::entry::EntryReport;
+use worker::entry::NodeContact;
 
 use super::RunningNode;
 
@@ -15,11 +18,26 @@ impl RunningNode {
                 running.describe();
             }
         };
+        let (me, gossip) = (self.node, self.gossip.clone());
+        let contact = move |leader: Option<NodeId>| {
+            let is_alive = |node| {
+                node == me || gossip.member(node).is_some_and(|member| member.state == MemberState::Alive)
+            };
+            if leader.is_some_and(is_alive) {
+                return NodeContact::Leader;
+            }
+            let mut others = gossip.members().into_iter().filter(|member| member.id.node != me);
+            match others.any(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect)) {
+                true => NodeContact::OtherNodes,
+                false => NodeContact::Nobody,
+            }
+        };
         let network = self.setup.entry_network.clone();
         self.supervisor.spawn_until_stopped(worker::entry::follow(
             network,
             self.node,
             self.session.clone(),
+            contact,
             report,
         ));
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::RunningNode;
 
@@ -24,7 +24,8 @@ impl RunningNode {
         let running = Arc::downgrade(self);
         self.tasks.spawn_until_stopped(async move {
             loop {
-                sleep(INVENTORY_PERIOD).await;
+                // The managers would place new tasks next to a removed volume that the list still contains.
+                let _ = timeout(INVENTORY_PERIOD, volumes.removals.notified()).await;
                 let Some(inventory) = volumes.inventory().await else { continue };
                 let Some(running) = running.upgrade() else { return };
                 running.storage.tick.notify_one();

@@ -84,7 +84,7 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     changes::print_changes(&stack, &result)?;
     let outcome = wait::wait(client, &args.wait, &stack, &result, WaitPurpose::Apply).await;
     // Only nodes know the volumes that an image declares, so this warning follows the start of the tasks.
-    if let Ok(warnings) = crate::command::volume::anonymous_volume_warnings(client, &stack).await {
+    if let Ok(warnings) = crate::command::volume::data_warnings(client, &stack).await {
         warnings.iter().for_each(|warning| note(warning));
     }
     outcome

@@ -187,8 +187,9 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
     Ok(print_line(&request.name)?)
 }
 
-/// Returns a warning for each service of a stack whose image declares a volume that its Compose file does not name.
-pub async fn anonymous_volume_warnings(client: &ApiClient, stack: &str) -> anyhow::Result<BTreeSet<String>> {
+/// Returns a warning for each service of a stack whose image declares a volume that its Compose file does not name,
+/// and for each other container that can write to its data.
+pub async fn data_warnings(client: &ApiClient, stack: &str) -> anyhow::Result<BTreeSet<String>> {
     let copies: Vec<VolumeCopySummary> = client.get(PATH).await?;
     let in_use =
         copies.iter().filter(|copy| !copy.unbound.is_empty() && copy.name.starts_with(&format!("{stack}_")));
@@ -198,11 +199,21 @@ pub async fn anonymous_volume_warnings(client: &ApiClient, stack: &str) -> anyho
             printable(&format!(
                 "warning: {service} stores {path} in an anonymous volume, which backups and copies do not contain. \
                  If its node is lost or drained, it starts without this data. Mount a named volume there, or set the label \
-                 swarm.volume.lost to wait or empty"
+                 swarm.volume.lost to wait or empty. This label of the service does not affect named volumes"
             ))
         })
     });
-    Ok(warnings.collect())
+    let of_stack =
+        copies.iter().filter(|copy| copy.used_by.iter().any(|user| user.starts_with(&format!("{stack}_"))));
+    let foreign = of_stack.flat_map(|copy| {
+        let VolumeCopySummary { kind, name, hostname, .. } = copy;
+        copy.foreign_writers.iter().map(move |container| {
+            printable(&format!(
+                "warning: the container {container} on {hostname} can also write to the {kind} {name}"
+            ))
+        })
+    });
+    Ok(warnings.chain(foreign).collect())
 }
 
 /// Moves a volume, or clones it if there is a new name.

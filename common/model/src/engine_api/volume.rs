@@ -34,6 +34,8 @@ document! {
         pub copied_at: String,
         /// Names of the anonymous volumes, by their path in the container.
         pub anonymous_volumes: BTreeMap<String, String>,
+        /// Containers outside of Swarm that could write to the data when its running tasks started.
+        pub foreign_writers: Vec<String>,
         /// Disk usage. Only set with `?size=true`, for volumes whose node responds in time.
         pub size_bytes: Option<u64>,
         /// The current or the last job that reads this copy.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::words::words;
+use crate::backoff::Backoff;
 
 /// Whether and when a task that has ended is replaced by a new task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,7 +34,22 @@ pub enum RestartCondition {
 pub const RESTART_DELAY_DEFAULT: Duration = Duration::from_secs(5);
 pub const RESTART_DELAY_MAX_DEFAULT: Duration = Duration::from_secs(300);
 
+/// Minimum restart delay of a task that repeatedly ends shortly after its start. Applies even if the restart policy
+/// has no delay.
+const RESTART_PAUSE_MIN: Duration = Duration::from_millis(100);
+
 impl RestartPolicy {
+    /// Returns the delay before the next restart: the policy's delay after the first failure, and twice the previous delay
+    /// after each further failure, up to the policy's maximum. `in_a_row` is the number of consecutive failures.
+    /// `ends_at_once` is `true` if the task has completed successfully soon after its start.
+    pub fn pause(&self, in_a_row: u32, ends_at_once: bool) -> Duration {
+        if in_a_row <= 1 {
+            // A task that succeeds within a short time must not restart in a tight loop either.
+            return if ends_at_once { self.delay().max(RESTART_PAUSE_MIN) } else { self.delay() };
+        }
+        Backoff::new(self.delay().max(RESTART_PAUSE_MIN), self.delay_max()).pause_after(in_a_row - 1)
+    }
+
     pub fn condition(&self) -> RestartCondition {
         self.condition.unwrap_or_default()
     }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::container::{ContainerSpec, DriverConfig};
 use super::image::ImageContent;
 use super::job_run::ScheduleStatus;
-use super::lifecycle::{RestartPolicy, UpdateConfig};
+use super::lifecycle::{RestartCondition, RestartPolicy, UpdateConfig};
 use super::placement::Placement;
 use super::ports::{EndpointMode, EndpointSpec, PortConfig, PublishMode};
 use super::resources::Requirements;
@@ -378,6 +378,11 @@ impl TaskSpec {
 }
 
 impl ServiceSpec {
+    /// Returns `true` if the restart condition is `none`.
+    pub fn never_restarts(&self) -> bool {
+        self.task.restart.as_ref().is_some_and(|policy| policy.condition() == RestartCondition::None)
+    }
+
     pub fn policy(&self) -> &Policy {
         self.labels.policy()
     }

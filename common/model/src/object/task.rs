@@ -15,7 +15,7 @@ use super::ports::PortConfig;
 use super::project::ChangedFiles;
 use super::resources::GenericGrant;
 use super::task_error::TaskError;
-use super::{NetworkId, NodeId, ObjectMeta, ServiceId, TaskId, TaskState};
+use super::{LocalData, NetworkId, NodeId, ObjectMeta, ServiceId, TaskId, TaskState};
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
@@ -44,6 +44,10 @@ pub struct Task {
     /// `true` while the task only runs until its successor takes over. The scheduler then spreads tasks as if it had stopped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_being_replaced: bool,
+    /// `true` if the task only has the desired state `Shutdown` because its node is silent, and no replacement works yet. The
+    /// node does not receive this state, and the task continues if the node returns in time.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_suspected: bool,
     /// Earlier restarts in the same slot that led to this task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restarts: Option<Box<RestartHistory>>,
@@ -83,6 +87,7 @@ impl Task {
             start_at: None,
             takes_place_of_predecessor: false,
             is_being_replaced: false,
+            is_suspected: false,
             restarts: None,
             job_iteration: None,
             granted: None,
@@ -96,6 +101,11 @@ impl Task {
     /// Returns `true` if the task should run. Returns `false` if it should stop or be deleted.
     pub fn should_run(&self) -> bool {
         self.desired <= TaskState::Complete
+    }
+
+    /// Returns the desired state that the node of the task receives.
+    pub fn desired_on_node(&self) -> TaskState {
+        if self.is_suspected { TaskState::Running } else { self.desired }
     }
 
     /// Returns `true` if the task can use resources of its node: it has been assigned to the node and has not ended.
@@ -219,6 +229,7 @@ pub struct TaskStatus {
     #[serde(default, skip_serializing_if = "is_default")]
     pub listens: bool,
     /// `true` while the Docker Engine of the node is dead. The container may still run, but cannot resolve names.
+    /// If the engine only hangs, this applies to the tasks that do not run.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_impaired: bool,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -235,6 +246,19 @@ pub struct TaskStatus {
     /// Set if the task has failed, or if it has ended and belongs to a job.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last_output: Option<Box<LastOutput>>,
+    /// Another writer that the node has found before the start of the task.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub foreign_writer: Option<Box<ForeignWriter>>,
+}
+
+/// A container that can write to the data of a task, and that the node does not manage.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForeignWriter {
+    /// Name of the container.
+    pub container: String,
+    pub data: LocalData,
+    /// `true` if the container seems to be another server on the same files. The task then waits.
+    pub is_server: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,6 +33,8 @@ pub enum TaskCause {
     WaitingForData,
     /// The task's node lacks the data, or has other or older data.
     UnusableData,
+    /// A container that the node does not manage writes to the data of the task.
+    ForeignWriter,
     /// No suitable node has enough free memory or CPUs.
     InsufficientResources,
     /// No node meets the constraints of the service.
@@ -51,6 +53,8 @@ pub enum TaskCause {
     /// The program was killed because the task or its node had no free memory.
     OutOfMemory,
     FailingHealthCheck,
+    /// The engine or a shutdown of the machine has stopped the program. It has neither finished nor failed by itself.
+    Interrupted,
     /// The program has exited.
     Exited,
     Other,
@@ -58,7 +62,7 @@ pub enum TaskCause {
 
 impl TaskCause {
     /// Every cause with the name that the API shows.
-    const NAMES: [(TaskCause, &'static str); 18] = [
+    const NAMES: [(TaskCause, &'static str); 20] = [
         (TaskCause::WaitingForRoom, "waiting-for-room"),
         (TaskCause::WaitingForMember, "waiting-for-member"),
         (TaskCause::WaitingForService, "waiting-for-service"),
@@ -75,6 +79,8 @@ impl TaskCause {
         (TaskCause::DiskFull, "disk-full"),
         (TaskCause::OutOfMemory, "out-of-memory"),
         (TaskCause::FailingHealthCheck, "failing-health-check"),
+        (TaskCause::ForeignWriter, "foreign-writer"),
+        (TaskCause::Interrupted, "interrupted"),
         (TaskCause::Exited, "exited"),
         (TaskCause::Other, "other"),
     ];
@@ -111,6 +117,13 @@ impl TaskError {
     pub fn unhealthy(code: i64, output: &str) -> Self {
         let reason = Self::new(TaskCause::FailingHealthCheck, "dockerexec: unhealthy container");
         Self::exited(code, &reason).with_output(output)
+    }
+
+    pub fn interrupted(code: i64) -> Self {
+        Self::new(
+            TaskCause::Interrupted,
+            format!("task: stopped by the Docker Engine or a shutdown (exit code {code})"),
+        )
     }
 
     /// Error of a running task that has not passed its readiness check. `output` is the result of the last check.

@@ -427,11 +427,11 @@ mod tests {
     }
 
     #[test]
-    fn label_of_the_volume_takes_precedence() {
+    fn only_its_own_label_makes_a_named_volume_a_cache() {
         use LostDataPolicy::{Empty, Wait};
         let label = |value: &str| [(LOST_LABEL.to_string(), value.to_string())].into();
         for (volume, service, expected) in
-            [("", "", Wait), ("empty", "", Empty), ("", "empty", Empty), ("wait", "empty", Wait)]
+            [("", "", Wait), ("empty", "", Empty), ("", "empty", Wait), ("wait", "empty", Wait)]
         {
             let mut spec = ServiceSpec::default();
             let mut options = VolumeOptions::default();

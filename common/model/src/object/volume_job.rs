@@ -33,6 +33,16 @@ pub struct VolumeJob {
     /// Last output of a command that has failed. It can contain secrets, so viewers and logs do not get it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub output: String,
+    /// Set if this move returns the volumes of another move.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub undoes: Option<UndoneMove>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoneMove {
+    pub job: VolumeJobId,
+    /// Why a task could not start on the target.
+    pub reason: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use super::mount_groups::host_folder;
 use super::registry::without_tag;
 use super::stack::STACK_LABEL;
 use super::volume::names_in_slot;
-use super::{LocalData, ServiceId, ServiceMode, ServiceSpec};
+use super::{LocalData, ServiceId, ServiceMode, ServiceSpec, TaskSpec};
 use crate::policy::data::{Writers, setting_of_data};
 
 /// Returns the named volumes and the folders to which the task of a slot writes, including shared storage.
@@ -53,6 +53,25 @@ pub fn may_share(one: &ServiceSpec, other: &ServiceSpec, data: &LocalData) -> bo
 
 /// Returns the image without its tag and digest, because two versions of a server are as dangerous as one.
 pub fn repository(spec: &ServiceSpec) -> &str {
-    let image = &spec.task.container.image;
-    without_tag(image.split_once('@').map_or(image.as_str(), |(tagged, _)| tagged))
+    repository_of(&spec.task.container.image)
+}
+
+pub fn repository_of(image: &str) -> &str {
+    without_tag(image.split_once('@').map_or(image, |(tagged, _)| tagged))
+}
+
+/// Returns `true` if both services seem to run the same server. The name of a built image changes with its project and its
+/// service, so such an image is recognized by its content, or by the path at which it uses the data.
+pub fn is_same_server(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [first, second] = [&one.task, &other.task];
+    let is_built = |task: &TaskSpec| task.image_content.is_some() && !task.container.image.contains('@');
+    let is_common = |mount: &Mount| {
+        let mut others = second.container.mounts.iter().filter(|other| !other.read_only);
+        !mount.read_only
+            && LocalData::of_mount(mount).is_some()
+            && others.any(|other| (&other.source, &other.target) == (&mount.source, &mount.target))
+    };
+    repository(one) == repository(other)
+        || first.image_content.is_some() && first.image_content == second.image_content
+        || (is_built(first) || is_built(second)) && first.container.mounts.iter().any(is_common)
 }

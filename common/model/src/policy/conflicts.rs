@@ -19,6 +19,7 @@ const ONE_TASK: &str = "a fixed address belongs to one task. Use one replica, or
 const CONFLICTS: &[(SpecProperty, SpecProperty, &str)] = &[
     (Backup,           NoVolumeForBackup,     "the label swarm.backup needs a named volume with the driver local, in a service that is not global"),
 
+    (Cache,            ProtectedCache,        "the volume {} has a backup or a standby copy, so it cannot be a cache. Remove its label swarm.volume.lost, or set swarm.backup and swarm.copy only on the other volumes"),
     (HttpHealthCheck,  TcpHealthCheck,        "a service has one health check. Remove the label swarm.health.http or swarm.health.tcp"),
 
     (ScheduleOption,   NoSchedule,            "the label {} needs the label swarm.schedule"),
@@ -119,6 +120,11 @@ mod tests {
                     spec.mode = ServiceMode::ReplicatedJob { concurrent_max: 1, completions: 1001 }
                 }
                 "volume" => spec.task.container.mounts.push(volume),
+                "cache" => {
+                    let mut options = VolumeOptions::default();
+                    options.labels.insert("swarm.volume.lost".into(), "empty".into());
+                    spec.task.container.mounts.push(Mount { volume: Some(options), ..volume });
+                }
                 "shared storage" => {
                     let mut options = VolumeOptions::default();
                     options.driver.get_or_insert_default().name = "nfs".into();
@@ -143,6 +149,7 @@ mod tests {
         #[rustfmt::skip]
         let cases: [(&str, &str); CONFLICTS.len()] = [ // settings in the order of the rows, part of the message
             ("backup=@daily",                                          "needs a named volume"),
+            ("cache | copy=1m",                                        "the volume db has a backup or a standby copy"),
             ("health.http=80 | health.tcp=80",                         "one health check"),
             ("schedule.overlap=allow",                                 "label swarm.schedule.overlap needs"),
             ("schedule=@daily",                                        "only jobs"),

@@ -37,7 +37,8 @@ pub(super) const LABELS: &[Label] = &[
         role: AccessRole::Operator,
         level: FeatureLevel::FIRST,
         values: "wait or empty",
-        help: "determines whether tasks wait for a lost node with their data, or start without this data",
+        help: "determines whether tasks wait for a lost node with their data, or start without this data. On a service, \
+               it only applies to volumes without a name",
         read: LabelReader::Whole(|policy, text| set(&mut policy.data.lost, text.parse().ok())),
     },
     Label {
@@ -114,11 +115,18 @@ pub fn may_be_lost(mount: &Mount) -> bool {
     mount.policy().and_then(|policy| policy.data.lost) == Some(LostDataPolicy::Empty)
 }
 
-/// Returns what happens to a task if this data is lost.
+/// Returns what happens to a task if this data is lost. The label of a service only applies to its anonymous volumes, because
+/// an image can declare a volume for a cache next to the one for its database.
 pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy {
-    // Many images declare volumes for caches.
-    let default = if data.is_anonymous() { LostDataPolicy::Empty } else { LostDataPolicy::Wait };
-    setting_of_data(spec, data, |policy| policy.data.lost).unwrap_or(default)
+    if data.is_anonymous() {
+        // Many images declare volumes for caches.
+        return spec.policy().data.lost.unwrap_or(LostDataPolicy::Empty);
+    }
+    let mut mounts = spec.task.container.mounts.iter();
+    match mounts.any(|mount| may_be_lost(mount) && can_expand_to(spec, &mount.source, data.name())) {
+        true => LostDataPolicy::Empty,
+        false => LostDataPolicy::Wait,
+    }
 }
 
 /// Returns `true` if the labels of a service declare that its anonymous volumes contain nothing that must be kept.

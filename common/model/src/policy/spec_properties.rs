@@ -1,14 +1,15 @@
 //! The properties of a spec that the table in `conflicts` combines.
 
 use super::backup::can_be_copied;
+use super::data::{may_be_lost, setting_of_mount};
 use super::group::{SharedNamespace, can_be_in_group};
 use super::http::HTTP_PREFIX;
 use super::job::{JobPolicy, OverlapPolicy, RUN_TASKS_MAX, SCHEDULE_LABEL};
 use super::other_schedulers::foreign_job;
-use super::placement;
 use super::rollout::{CANARY_LABEL, RolloutGate};
 use super::scaling::{ReplicaRange, SCALE_LABEL, ScalePolicy, ScaleSignal};
 use super::slot_order::{ORDER_LABEL, SlotOrder};
+use super::{Policy, placement};
 use crate::object::container::Mount;
 use crate::object::ports::{EndpointMode, PublishMode};
 use crate::object::volume::{has_single_writer, local_data};
@@ -31,6 +32,10 @@ pub enum SpecProperty {
     /// The service or one of its volumes has a schedule for backups.
     Backup,
     NoVolumeForBackup,
+    /// A named volume with the label `swarm.volume.lost=empty`.
+    Cache,
+    /// A backup or a standby copy is requested for such a volume.
+    ProtectedCache,
     Schedule,
     /// Any label `swarm.schedule*`.
     ScheduleOption,
@@ -90,6 +95,19 @@ impl SpecProperty {
                     |mount: &Mount| LocalData::of_mount(mount).is_some_and(|data| can_be_copied(spec, &data));
                 !mounts.clone().any(is_copied)
                     || mounts.any(|mount| requests_backups(mount) && !is_copied(mount))
+            }
+            Self::Cache => mounts.any(may_be_lost),
+            Self::ProtectedCache => {
+                let protects = |policy: &Policy| {
+                    (policy.backup.schedule.is_some() || policy.data.copy_interval.is_some()).then_some(())
+                };
+                let is_protected = |mount: &&Mount| {
+                    !mount.source.is_empty() && setting_of_mount(mount, &spec.labels, protects).is_some()
+                };
+                return mounts
+                    .filter(is_protected)
+                    .find(|mount| may_be_lost(mount))
+                    .map(|mount| mount.source.clone());
             }
             Self::Schedule => policy.job.schedule.is_some(),
             Self::ScheduleOption => return policy.first_label(SCHEDULE_LABEL).map(Into::into),

@@ -2,19 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use common::shutdown::BackgroundTasks;
 use model::error_chain::Report;
-use model::limits::ENGINE_SILENCE_MAX;
+use model::limits::{ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
 use serde::Deserialize;
 
 use crate::engine::proxy::{EngineProxy, EngineSettings};
-
-/// Maximum time that the Docker Engine can take to describe itself. `docker info` is slow while many containers
-/// start or stop.
-const ENGINE_DESCRIBE_TIME_MAX: Duration = Duration::from_secs(30);
 
 model::message_error! {
     /// Why the Docker Engine of this node has not responded to a query.

@@ -80,6 +80,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let spec: ApiServiceSpec = call.json(context).await?;
     let mut spec = service_spec_from_api(spec)?;
     let auth = registry_auth(&call)?;
+    let is_from_swarm = is_from_swarm(&call);
     // Extension to Docker's API, for `swarm run --like`: the name of another service, whose registry credentials the
     // new service also gets. The client cannot send them itself, because managers never send credentials to clients.
     let auth_from = call.query().get("registryAuthFrom").to_owned();
@@ -88,9 +89,8 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     spec.task.image_content = find_content(context, &spec.task).await;
     let id = ServiceId::generate(&mut SystemRandom);
     let mut warnings = rules::warnings(&control.local_tables(), &spec);
-    let agent = call.headers().get(hyper::header::USER_AGENT);
-    let keeps_dockers_meaning = !agent.is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
-        && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
+    let keeps_dockers_meaning =
+        !is_from_swarm && matches!(spec.mode, ServiceMode::Replicated { replicas: 2.. });
     let made = change(&*control, &call.caller, |tables| {
         if nameless {
             spec.name = free_name(tables);
@@ -104,6 +104,9 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         };
         let created = rules::create(tables, id, spec.clone(), control.now());
         let mut changes = vec![created.map_err(ApiError::with_code)?];
+        if is_from_swarm {
+            rules::writers::check_change(tables, &changes[0])?;
+        }
         if let [ProposedChange::Service(ObjectWrite::Create(service))] = &mut changes[..] {
             let service = Arc::make_mut(service);
             service.replicas_may_share_data = keeps_dockers_meaning;
@@ -125,6 +128,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
 pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let read_at = parse_object_version("service", call.query().get("version"))?;
     let auth = registry_auth(&call)?;
+    let is_from_swarm = is_from_swarm(&call);
     let auth_from = RegistryAuthSource::parse(call.query().get("registryAuthFrom"))?;
     let back = call.query().get("rollback").to_owned();
     let spec: ApiServiceSpec = call.json(context).await?;
@@ -168,6 +172,9 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let is_rollback = !matches!(wanted, RequestedSpec::New(_));
         let updated = rules::update(tables, &service, read_at, wanted, control.now());
         let mut changes = vec![updated.map_err(ApiError::with_code)?];
+        if is_from_swarm {
+            rules::writers::check_change(tables, &changes[0])?;
+        }
         if is_rollback {
             changes.extend(rules::abort_members(tables, &service, control.now())?);
         }
@@ -396,4 +403,9 @@ async fn explain_unknown_network(context: &ApiContext, error: ApiError, task: &T
         ),
         _ => error,
     }
+}
+
+/// Returns `true` for requests of the command `swarm`. Those of other clients keep Docker's meaning.
+fn is_from_swarm(call: &ApiCall) -> bool {
+    call.headers().get(hyper::header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
 }

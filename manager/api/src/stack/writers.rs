@@ -3,51 +3,35 @@
 //! A second writer appears if a service or a project's folder is renamed. Only services of the same Compose file have
 //! declared that they share data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use cluster_state::decide::place;
 use cluster_state::decide::volume_jobs::CopyUser;
 use cluster_state::store::Tables;
-use model::object::mount_groups::paths_overlap;
-use model::object::writers::{may_share, repository, written_data};
-use model::object::{LocalData, Service, ServiceSpec, VolumeCopy};
-use model::policy::data::WRITERS_LABEL;
+use model::object::writers::repository;
+use model::object::{Service, ServiceSpec, VolumeCopy};
 
 use super::draft::StackDraft;
 use super::project::check_changes_are_kept;
 use crate::http::error::ApiError;
+use crate::service::rules::writers;
 
 impl StackDraft<'_> {
     /// Returns an error if the service begins to write to the data of a leftover service, or of a service outside of the
-    /// stack that has the same image.
+    /// stack that runs the same server.
     pub fn check_writers(&self, spec: &ServiceSpec) -> Result<(), ApiError> {
-        let written = |service: &Service| written_data(service.spec(), service.id, 1);
-        let [before, after]: [BTreeSet<LocalData>; 2] = [self.before, &self.after].map(|tables| {
-            tables.service_by_name(&spec.name).map(|service| written(service)).unwrap_or_default()
-        });
-        let added = &after - &before;
+        let Some(service) = self.after.service_by_name(&spec.name) else { return Ok(()) };
+        let added = writers::added_data(self.before, service);
         for name in &self.result.leftover_services {
             let Some(leftover) = self.before.service_by_name(name) else { continue };
-            if let Some(data) = overlapping(&added, written(leftover)).next() {
+            if let Some(data) = writers::overlapping(&added, leftover).next() {
                 return Err(ApiError::conflict(format!(
                     "cannot write to the {data}, because {name} also writes to it, and is no longer in the Compose \
                      file. If you have renamed the service, deploy with --prune"
                 )));
             }
         }
-        let others = self.after.services.iter().filter(|other| !other.removed && !added.is_empty());
-        for other in others.filter(|other| is_same_server(spec, other.spec())) {
-            if let Some(data) =
-                overlapping(&added, written(other)).find(|data| !may_share(spec, other.spec(), data))
-            {
-                return Err(ApiError::conflict(format!(
-                    "cannot write to the {data}, because {} has the same image and also writes to it. Remove that \
-                     service first. If both can safely write to the same files, add the label {WRITERS_LABEL}=many",
-                    other.name()
-                )));
-            }
-        }
-        Ok(())
+        writers::check(&self.after, service.spec(), &added)
     }
 
     /// Returns an error if a new service replaces one with the same image whose tasks have changed project files.
@@ -104,19 +88,4 @@ impl StackDraft<'_> {
             self.note("service", &name, Err(ApiError::conflict(text)));
         }
     }
-}
-
-/// Returns `true` if both services run the same image, and their constraints do not select different nodes for them.
-fn is_same_server(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    let [first, second] = [one, other].map(|spec| &spec.task.placement.constraints);
-    repository(one) == repository(other) && (first == second || first.is_empty() || second.is_empty())
-}
-
-/// Returns the data in `own` that is also in `others`, contains one of their folders, or is inside one.
-fn overlapping(own: &BTreeSet<LocalData>, others: BTreeSet<LocalData>) -> impl Iterator<Item = &LocalData> {
-    let overlap = |one: &LocalData, other: &LocalData| match (one, other) {
-        (LocalData::Folder(one), LocalData::Folder(other)) => paths_overlap(one, other),
-        _ => one == other,
-    };
-    own.iter().filter(move |data| others.iter().any(|other| overlap(data, other)))
 }

@@ -69,7 +69,15 @@ pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult
 
 pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(&*context.host, call.query()).await?;
-    let stored = call.name.parse().ok().and_then(|id| StoredJob::find(&view.tables, id));
+    let stored = call.name.parse().ok().and_then(|id| {
+        // A client that waits for a move also waits for the way back.
+        let back = view
+            .tables
+            .volume_jobs
+            .iter()
+            .find(|job| job.undoes.as_ref().is_some_and(|undone| undone.job == id));
+        StoredJob::find(&view.tables, back.map_or(id, |back| back.id))
+    });
     let stored =
         stored.ok_or_else(|| ApiError::not_found("the job is no longer known: see `swarm volume ls`"))?;
     let mut status = status(&view.tables, &stored.job);
@@ -78,6 +86,14 @@ pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResul
     let restarts_tasks = matches!(stored.job.kind, VolumeJobKind::Move | VolumeJobKind::Restore(_));
     if restarts_tasks && stored.job.phase == VolumeJobPhase::Done {
         add_starting_tasks(&view.tables, &stored.job, &stored.copies, &mut status);
+        if let Some(undone) = stored.job.undoes.filter(|_| status.starting.is_empty()) {
+            status.phase = "failed".into();
+            status.error = format!(
+                "A task could not start there, so the tasks run on {} again. {}",
+                status.target, undone.reason
+            );
+            status.target = view.tables.hostname_or_id(stored.source);
+        }
     }
     Ok(view.add_consistency_headers(response::json(&status)?))
 }

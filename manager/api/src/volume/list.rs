@@ -86,6 +86,10 @@ pub(crate) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
     users.retain(|user| {
         tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot)).any(|task| task.should_run())
     });
+    let tasks =
+        users.iter().flat_map(|user| tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot)));
+    let foreign =
+        tasks.filter(|task| task.is_serving()).filter_map(|task| task.status.foreign_writer.as_ref());
     let with_policy = |policy: LostDataPolicy| {
         let users = users.iter().filter(|user| policy_of(user.service, user.spec, &copy.data) == policy);
         users.map(CopyUser::name).collect::<BTreeSet<_>>().into_iter().collect()
@@ -103,6 +107,10 @@ pub(crate) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
         standby: copy.is_standby,
         copied_at: copy.copied_at.map(Timestamp::to_rfc3339).unwrap_or_default(),
         anonymous_volumes: copy.anonymous.clone(),
+        foreign_writers: foreign
+            .filter(|writer| writer.data == copy.data)
+            .map(|writer| writer.container.clone())
+            .collect(),
         size_bytes: None,
         job: tables.job_of(copy).map(|job| jobs::status(tables, job)),
         last_backup_at: copy.backups.last_at.map(Timestamp::to_rfc3339).unwrap_or_default(),

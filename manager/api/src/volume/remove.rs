@@ -23,6 +23,9 @@ use crate::lookup;
 
 /// How long the node can take to check that no container uses the volume.
 const CHECK_WAIT: Duration = Duration::from_secs(15);
+/// How long the request waits until the node no longer lists a deleted volume, and how often it checks this.
+const INVENTORY_WAIT: Duration = Duration::from_secs(3);
+const INVENTORY_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
@@ -51,9 +54,16 @@ pub(crate) async fn remove(context: &ApiContext, mut call: ApiCall) -> ApiResult
             names.map(|name| VolumeOrder::Remove { name: name.clone() }).collect()
         }
     };
+    let is_deleted = !orders.is_empty();
     for order in orders {
         delete(&*control, &data, node, order).await?;
     }
+    let unlisted = async {
+        while is_deleted && control.local_tables().reported_stamps(&data).any(|(other, _)| other == node) {
+            tokio::time::sleep(INVENTORY_POLL).await;
+        }
+    };
+    let _ = tokio::time::timeout(INVENTORY_WAIT, unlisted).await; // otherwise, a deployment waits for the next list
     change(&*control, &call.caller, |tables| {
         let removal =
             |copy: &Arc<VolumeCopy>| ObjectWrite::Remove { id: copy.id, read_at: copy.meta.version };

@@ -45,6 +45,9 @@ pub(super) fn node(
         mark_orphaned(pass, id, node.status.since.plus(NODE_ORPHANED_AFTER), &mut concerned);
         return concerned;
     }
+    concerned
+        .slots
+        .extend(tasks.iter().filter(|task| task.is_suspected).map(|task| (task.service, task.slot)));
     match node.spec.availability {
         NodeAvailability::Active => {
             for (task, refusal) in place::unsuitable_tasks(pass.tables(), &node) {
@@ -58,7 +61,12 @@ pub(super) fn node(
         NodeAvailability::Drain => wanted().for_each(|task| move_away(pass, task, &mut concerned)),
     }
     if returned {
-        let left = tasks.iter().filter(|task| task.desired == TaskState::Shutdown);
+        // The service of a task that continues has not left the node, whatever its history shows.
+        let staying: BTreeSet<_> =
+            tasks.iter().filter(|task| task.is_suspected).map(|task| task.service).collect();
+        let left = tasks
+            .iter()
+            .filter(|task| task.desired == TaskState::Shutdown && !staying.contains(&task.service));
         concerned.services.extend(left.filter(|task| can_move(pass, task)).map(|task| task.service));
     }
     concerned

@@ -9,8 +9,9 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use model::object::lifecycle::{RestartCondition, UpdateOrder};
+use model::object::lifecycle::UpdateOrder;
 use model::object::ports::PortConfig;
+use model::object::writers::mounted_for_writing;
 use model::object::{Service, Task, TaskSlot, TaskState};
 use model::policy::slot_order::SlotOrder;
 
@@ -89,14 +90,32 @@ pub(super) fn leaves_dead_engine(pass: &PlanningPass, task: &Task) -> bool {
     let service = pass.tables().services.get(task.service).filter(|_| task.status.is_impaired);
     service.is_some_and(|service| {
         let spec = service.spec();
-        !place::has_data(pass.tables(), service)
-            && SlotOrder::of(spec).is_none()
-            && spec.task.restart.as_ref().is_none_or(|policy| policy.condition() != RestartCondition::None)
+        !place::has_data(pass.tables(), service) && SlotOrder::of(spec).is_none() && !spec.never_restarts()
     })
 }
 
 pub(super) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> bool {
     OrderReason::of(pass.tables(), &context.service).order() == UpdateOrder::StartFirst
+}
+
+/// Returns `true` if tasks may move without a command: their successors work first, or the user has chosen another order (G16).
+pub(super) fn may_move_back(pass: &PlanningPass, context: &ServiceContext) -> bool {
+    let is_configured =
+        matches!(OrderReason::of(pass.tables(), &context.service), OrderReason::Configured(_));
+    !context.service.spec().never_restarts()
+        && (is_configured || starts_first(pass, context) || can_overlap(pass, context))
+}
+
+/// Returns `true` if nothing but the default order keeps two tasks of a slot from running on different nodes at the same time.
+pub(super) fn can_overlap(pass: &PlanningPass, context: &ServiceContext) -> bool {
+    // Shared storage does not count as data.
+    let writes = |service: &Service| !mounted_for_writing(service.spec(), service.id, 1).is_empty();
+    !writes(&context.service)
+        && !pass.tables().others_in_group(&context.service).any(|member| writes(member))
+        && matches!(
+            OrderReason::of(pass.tables(), &context.service),
+            OrderReason::NoClients | OrderReason::NetworkOfNode
+        )
 }
 
 /// Returns `true` if the new task has opened fewer ports of the service than the old task, and not all of them. Some

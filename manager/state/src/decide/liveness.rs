@@ -26,6 +26,8 @@ pub struct NodeSignals {
     pub gossip: GossipState,
     /// `true` if the node's traffic process responds. The leader only checks this while gossip doubts the node.
     pub has_traffic: bool,
+    /// `true` if the cause of a silence may be the network of the leader (`self_doubt`).
+    pub is_leader_in_doubt: bool,
 }
 
 /// Activity on the session between a node and the leader.
@@ -100,6 +102,11 @@ impl LivenessTimeouts {
             stopped: STOPPED_NODE_WAIT,
         }
     }
+
+    /// Returns the time in which other nodes must answer, to show that the network of the leader works.
+    pub fn witness_timeout(&self) -> Duration {
+        self.probe_timeout / 3
+    }
 }
 
 /// The state that a node should have now, and when to check the node again if no event arrives.
@@ -139,12 +146,22 @@ pub fn assess_node(
         };
         return LivenessVerdict { probe: must_probe, ..LivenessVerdict::new(NodeState::Ready, "", Some(at)) };
     }
-    let daemonless_until = lost_since.unwrap_or(now).max(leading_since).plus(DAEMONLESS_NODE_WAIT);
+    let lost_at = lost_since.unwrap_or(now).max(leading_since);
+    let daemonless_until = lost_at.plus(DAEMONLESS_NODE_WAIT);
     let mut verdict = if is_without_daemon(node, signals) && now < daemonless_until {
         LivenessVerdict::new(NodeState::Disconnected, NO_DAEMON, Some(daemonless_until))
     } else {
         assess_silent_node(node, signals.gossip, leading_since, lost_since, patience, now)
     };
+    let is_guess =
+        signals.is_leader_in_doubt && verdict.message == SILENT && node.status.state != NodeState::Down;
+    if is_guess && now < lost_at.plus(patience.unknown) {
+        verdict = LivenessVerdict::new(
+            NodeState::Unknown,
+            MOST_ARE_SILENT,
+            Some(now.plus(patience.witness_timeout())),
+        );
+    }
     if signals.session.is_some() {
         // The node can still answer late, for example if its process was paused. An answer does not trigger a check of
         // the node, so schedule the next check soon.
@@ -232,7 +249,7 @@ pub fn lost_without_leader(gossip: MemberState, silent_for: Duration) -> Option<
 /// Returns the status message for a node that keeps its state. If possible, returns the stored message, so that no
 /// write is necessary.
 fn unchanged_message(node: &Node) -> &'static str {
-    let ours = [LEFT, STOPPED, STOPPING, NO_DAEMON, SILENT, NO_SESSION, SESSION_LOST]
+    let ours = [LEFT, STOPPED, STOPPING, NO_DAEMON, SILENT, NO_SESSION, SESSION_LOST, MOST_ARE_SILENT]
         .into_iter()
         .find(|ours| *ours == node.status.message);
     match node.status.state {
@@ -249,6 +266,7 @@ const STOPPING: &str = "node was stopped, waiting for it to return";
 /// Message of a node that still forwards connections.
 pub const NO_DAEMON: &str = "daemon does not respond, but its tasks are reachable";
 const SILENT: &str = "heartbeat failure";
+pub const MOST_ARE_SILENT: &str = "most nodes are silent, so the network of the leader may have failed";
 const NO_SESSION: &str = "no session with a manager";
 const SESSION_LOST: &str = "session lost, but other nodes can reach the node";
 
@@ -336,7 +354,7 @@ mod tests {
             (Unknown, None,         GossipState::Unknown, 0,      Some(0),       100_000, Down),    // the node never had a session
         ];
         for (before, session, gossip, leading, lost, now, after) in cases {
-            let signals = NodeSignals { session: session.map(asked), gossip, has_traffic: false };
+            let signals = NodeSignals { session: session.map(asked), gossip, ..NodeSignals::default() };
             let verdict = assess_node(&node(before), signals, at(leading), lost.map(at), &PATIENCE, at(now));
             assert_eq!(verdict.state, after, "{before:?} {session:?} {gossip:?} {leading} {lost:?}");
         }
@@ -360,7 +378,7 @@ mod tests {
             (Down,         Dead,    true,  99_000, Down),
         ];
         for (before, gossip, has_traffic, lost, after) in cases {
-            let signals = NodeSignals { session: None, gossip, has_traffic };
+            let signals = NodeSignals { session: None, gossip, has_traffic, is_leader_in_doubt: false };
             let verdict = assess_node(&node(before), signals, at(0), Some(at(lost)), &PATIENCE, at(100_000));
             assert_eq!(verdict.state, after, "{before:?} {gossip:?} {has_traffic} {lost}");
         }
@@ -378,7 +396,7 @@ mod tests {
             (NodeState::Ready,   None,         GossipState::Stopped, NodeState::Disconnected, Some(104_000)),
         ];
         for (before, session, gossip, after, again) in cases {
-            let signals = NodeSignals { session: session.map(asked), gossip, has_traffic: false };
+            let signals = NodeSignals { session: session.map(asked), gossip, ..NodeSignals::default() };
             let verdict =
                 assess_node(&node(before), signals, at(0), Some(at(99_000)), &PATIENCE, at(100_000));
             assert_eq!(
@@ -406,7 +424,7 @@ mod tests {
                 Some(SessionActivity { last_message: at(heard_at), unanswered_probe: asked_at.map(at) });
             let verdict = assess_node(
                 &node(NodeState::Ready),
-                NodeSignals { session, gossip, has_traffic: false },
+                NodeSignals { session, gossip, ..NodeSignals::default() },
                 at(0),
                 None,
                 &PATIENCE,
@@ -438,7 +456,7 @@ mod tests {
                 GossipState::Stopped,
                 GossipState::Left,
             ] {
-                let signals = NodeSignals { session: None, gossip, has_traffic: false };
+                let signals = NodeSignals { session: None, gossip, ..NodeSignals::default() };
                 let verdict =
                     assess_node(&node, signals, at(10_000), Some(at(10_000)), &PATIENCE, at(10_001));
                 assert_eq!((verdict.state, verdict.message), (state, kept), "{gossip:?}");
@@ -460,7 +478,7 @@ mod tests {
             later in 0u64..40_000,
         ) {
             let session = session.map(|(received, asked)| SessionActivity { last_message: at(received), unanswered_probe: asked.map(at) });
-            let signals = NodeSignals { session, gossip, has_traffic: false };
+            let signals = NodeSignals { session, gossip, ..NodeSignals::default() };
             let lost = Some(at(lost.unwrap_or(now)));
             let verdict = assess_node(&node(state), signals, at(leading), lost, &PATIENCE, at(now));
             let settled = node(verdict.state);

@@ -138,7 +138,8 @@ mod tests {
             let store = ClusterStore::new();
             let create = vec![ProposedChange::Node(ObjectWrite::create(node))];
             store.apply(1, Proposal { id: 1, at: second(newest), changes: create }).unwrap();
-            let signals = |_| NodeSignals { session: None, gossip: GossipState::Dead, has_traffic: false };
+            let signals =
+                |_| NodeSignals { session: None, gossip: GossipState::Dead, ..NodeSignals::default() };
             let view = NodesView {
                 signals: &signals,
                 measured: &|_| NodeMeasurements::default(),
@@ -173,7 +174,7 @@ mod tests {
         for (version, now, message) in [(2, at, expected), (3, at.plus(REJECTED_COPY_SHOWN), "")] {
             let session = Some(SessionActivity::active_at(now));
             let view = NodesView {
-                signals: &|_| NodeSignals { session, gossip: GossipState::Alive, has_traffic: false },
+                signals: &|_| NodeSignals { session, gossip: GossipState::Alive, ..NodeSignals::default() },
                 measured: &|_| NodeMeasurements::default(),
                 lost_since: &BTreeMap::new(),
                 described: &BTreeMap::new(),
@@ -196,7 +197,7 @@ mod tests {
         store.apply(1, Proposal { id: 1, at: Timestamp(1), changes: create }).unwrap();
         let now = Monotonic(Duration::from_secs(60));
         let session = Some(SessionActivity::active_at(now));
-        let signals = |_| NodeSignals { session, gossip: GossipState::Alive, has_traffic: false };
+        let signals = |_| NodeSignals { session, gossip: GossipState::Alive, ..NodeSignals::default() };
         let addr = "[fd00::7]:2377".to_string();
         let described = BTreeMap::from([(
             NodeId(1),

@@ -283,6 +283,7 @@ impl<'a> PlanningPass<'a> {
         let now = self.now;
         self.draft.edit_task(id, |task| {
             task.desired = task.desired.max(desired);
+            task.is_suspected = false;
             task.start_at = None;
             if task.status.state < TaskState::Assigned {
                 mark_ended(task, TaskState::Shutdown, now);

@@ -24,7 +24,7 @@ use super::place::{self, PlacementState};
 use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::{
-    attachment, deployment, enforce, group, newer_copies, reap, rebalance, restart, rollout, slot,
+    attachment, deployment, enforce, group, handover, newer_copies, reap, rebalance, restart, rollout, slot,
     start_order, update, volume_jobs, volumes,
 };
 use crate::store::{ProposedChange, Tables};
@@ -349,7 +349,7 @@ impl Planner {
         if !context.mode().moves_tasks() || context.phase().is_updating() {
             return;
         }
-        let has_returned_node = self.rebalance_soon.remove(&id);
+        let has_returned_node = self.rebalance_soon.remove(&id) && handover::may_move_back(pass, context);
         if is_requested || has_returned_node {
             self.sync_touched(pass);
             // Tasks with data stay on their nodes.

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::object::{NodeId, ServiceId, TaskId, TaskSlot, TaskState, TaskStatus};
+use model::object::{NodeId, ServiceId, Task, TaskId, TaskSlot, TaskState, TaskStatus};
 use model::time::Timestamp;
 use model::wire::assignment::TaskReport;
 use model::wire::codec;
 
-use super::attachment;
 use super::pass::PlanningPass;
+use super::{attachment, suspicion};
 
 /// Length to which managers cut the message, the error, the container ID and the port names in the status of a
 /// task.
@@ -120,7 +120,16 @@ impl PendingReports {
             }
             let impaired = task.as_ref().filter(|task| task.status.is_impaired != next.is_impaired);
             pass.whole_services.extend(impaired.map(|task| task.service));
-            if let Some(task) = task.filter(|task| next.state.is_final() || is_followed(task.service)) {
+            if let Some(task) = impaired.filter(|_| !next.is_impaired && next.ready) {
+                suspicion::engine_returned(pass, task);
+            }
+            let ends_suspicion = |task: &Task| {
+                next.ready
+                    && pass.tables().tasks_of_slot(task.service, task.slot).any(|other| other.is_suspected)
+            };
+            if let Some(task) =
+                task.filter(|task| next.state.is_final() || is_followed(task.service) || ends_suspicion(task))
+            {
                 concerned.insert((task.service, task.slot));
             }
             pass.draft.edit_task(id, |task| {
@@ -168,6 +177,8 @@ fn bounded(mut status: TaskStatus) -> TaskStatus {
     }
     status.changed_files = status.changed_files.map(|changes| Box::new(changes.bounded()));
     status.last_output = status.last_output.map(|output| Box::new(output.bounded()));
+    status.foreign_writer =
+        status.foreign_writer.filter(|writer| codec::encoded_bytes(writer) <= TASK_TEXT_BYTES_MAX);
     status.data = status.data.filter(|data| codec::encoded_bytes(data) <= TASK_DATA_BYTES_MAX);
     status
 }

@@ -10,24 +10,23 @@
 
 use std::time::Duration;
 
-use model::backoff::Backoff;
+use model::object::task_error::TaskCause;
+use model::object::{Task, TaskId, TaskState};
+
 use model::limits::RESTART_DELAY_RESET;
 use model::object::lifecycle::{RestartCondition, RestartPolicy};
 use model::object::task::{FailureSeries, RestartHistory};
-use model::object::{Task, TaskId, TaskState};
 use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::pass::{NewTask, PlanningPass, StartCondition};
 use super::phase::ServicePhase;
-use super::{failure, rollout};
+use super::{failure, rollout, suspicion};
 
 /// If the tasks of a slot fail repeatedly, Swarm reports a problem with the service. A task that has run for at least
 /// this time before it fails does not continue the series of failures, but starts a new one.
 const FAILURE_SERIES_RESET: Duration = Duration::from_secs(600);
-/// Minimum restart delay of a task that repeatedly ends shortly after its start. Applies even if the restart policy
-/// has no delay.
-const RESTART_PAUSE_MIN: Duration = Duration::from_millis(100);
+
 /// Maximum number of restart times that are stored for one task. A restart policy with a window therefore counts at
 /// most this number of attempts.
 const RESTART_TIMES_MAX: usize = 256;
@@ -36,8 +35,14 @@ const RESTART_TIMES_MAX: usize = 256;
 pub(super) enum RestartCause {
     /// The task ended by itself, or its node rejected it.
     Ended,
-    /// The task's node is down, was removed, or must not run the task any longer.
+    /// The task's node is down, was removed, or must not run the task any longer. Or the engine or a shutdown has stopped it.
     Lost,
+}
+
+impl RestartCause {
+    pub fn of_ended(task: &Task) -> Self {
+        if task.status.error.cause() == Some(TaskCause::Interrupted) { Self::Lost } else { Self::Ended }
+    }
 }
 
 /// Start time and restart history of the task that replaces an ended or lost task.
@@ -62,7 +67,7 @@ pub(super) fn restart(
             ServicePhase::Waiting | ServicePhase::Steady | ServicePhase::Paused | ServicePhase::Removed => {}
         }
     }
-    pass.stop(task.id);
+    suspicion::stop_or_suspect(pass, task);
     let node = task.node.and_then(|node| pass.tables().nodes.get(node)).cloned();
     let up_to_date = context.is_up_to_date(task, node.as_deref());
     // During a rollout, the old and the new task of a slot do not replace each other.
@@ -116,8 +121,15 @@ pub(super) fn preempt(pass: &mut PlanningPass, victim: TaskId, reason: String) {
 /// Returns `true` if the restart policy does not allow a replacement for this task, the newest of its slot.
 pub(super) fn is_over(context: &ServiceContext, task: &Task, now: Timestamp) -> bool {
     let policy = context.service.spec().task.restart.clone().unwrap_or_default();
-    successor(&policy, context.mode().runs_to_completion(), task, RestartCause::Ended, Duration::ZERO, now)
-        .is_none()
+    successor(
+        &policy,
+        context.mode().runs_to_completion(),
+        task,
+        RestartCause::of_ended(task),
+        Duration::ZERO,
+        now,
+    )
+    .is_none()
 }
 
 /// Applies the restart policy: returns the start time and history of the replacement, or `None` if the task must not be
@@ -164,7 +176,7 @@ pub(super) fn successor(
         let excess = restarts.times.len().saturating_sub(RESTART_TIMES_MAX);
         restarts.times.drain(..excess);
     }
-    let pause = pause(policy, restarts.consecutive_failures, quick && succeeded);
+    let pause = policy.pause(restarts.consecutive_failures, quick && succeeded);
     // A node can reject a task before the task's start time. The next delay then begins at this start time.
     let from = end.max(task.start_at.unwrap_or_default());
     Some(Successor { start_at: from.plus(pause), restarts: Some(Box::new(restarts)) })
@@ -180,17 +192,6 @@ fn attempts(policy: &RestartPolicy, restarts: &RestartHistory, end: Timestamp) -
 
 fn within(at: Timestamp, window: Duration, end: Timestamp) -> bool {
     end.since(at) < window
-}
-
-/// Returns the delay before the next restart: the policy's delay after the first failure, and twice the previous delay
-/// after each further failure, up to the policy's maximum. `in_a_row` is the number of consecutive failures.
-/// `ends_at_once` is `true` if the task has completed successfully soon after its start.
-fn pause(policy: &RestartPolicy, in_a_row: u32, ends_at_once: bool) -> Duration {
-    if in_a_row <= 1 {
-        // A task that succeeds within a short time must not restart in a tight loop either.
-        return if ends_at_once { policy.delay().max(RESTART_PAUSE_MIN) } else { policy.delay() };
-    }
-    Backoff::new(policy.delay().max(RESTART_PAUSE_MIN), policy.delay_max()).pause_after(in_a_row - 1)
 }
 
 #[cfg(test)]
@@ -345,7 +346,7 @@ mod tests {
                 delay_max: bound.map(Duration::from_nanos),
                 ..RestartPolicy::default()
             };
-            let pause = pause(&policy, in_a_row, false);
+            let pause = policy.pause(in_a_row, false);
             prop_assert!(pause >= policy.delay() && pause <= policy.delay_max());
         }
     }

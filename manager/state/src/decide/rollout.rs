@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::lifecycle::RestartCondition;
 use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
 use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
 use model::object::{Task, TaskId, TaskSlot, TaskState};
 use model::policy::rollout::{RolloutGate, RolloutPolicy};
 
 use super::context::ServiceContext;
+use super::hold::is_blocked;
 use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
 use super::place::FreeResources;
 use super::up_to_date::SpecComparison;
-use super::{failure, restart, roll};
+use super::{failure, handover, restart, roll};
 use crate::rollout::phase;
 use crate::store::Tables;
 
@@ -151,8 +151,8 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
         });
         return;
     };
-    stop_earlier_replacements(pass, context, status.split);
-    move_from_drained_nodes(pass, context);
+    stop_replaced_tasks(pass, context, status.split);
+    move_from_drained_nodes(pass, context, status.split);
     let next = match &status.phase {
         RolloutPhase::Failed(cause) => return fail(pass, context, cause.clone()),
         _ if context.phase().is_held() => None,
@@ -237,26 +237,54 @@ fn add_new_tasks(pass: &mut PlanningPass, context: &ServiceContext, split: Traff
     }
 }
 
-/// Leaves one old task in each slot. A slot has two if the rollout has begun while an earlier update was replacing it.
-fn stop_earlier_replacements(pass: &mut PlanningPass, context: &ServiceContext, split: TrafficSplit) {
-    let tasks = pass.tables().tasks_of_service(context.service.id);
-    let old: Vec<_> = tasks.filter(|task| task.should_run() && !split.is_new(task.spec)).cloned().collect();
-    for tasks in old.chunk_by(|one, other| one.slot == other.slot) {
-        let best = tasks.iter().max_by_key(|task| (task.is_serving(), task.spec)).map(|task| task.id);
-        tasks.iter().filter(|task| Some(task.id) != best).for_each(|task| pass.stop(task.id));
+/// Leaves one old and one new task in each slot. A slot has more if the rollout has begun while an earlier update was replacing
+/// it, and while a task leaves a drained node.
+fn stop_replaced_tasks(pass: &mut PlanningPass, context: &ServiceContext, split: TrafficSplit) {
+    let side = |task: &Arc<Task>| (task.slot, split.is_new(task.spec));
+    let mut wanted: Vec<_> = pass
+        .tables()
+        .tasks_of_service(context.service.id)
+        .filter(|task| task.should_run())
+        .cloned()
+        .collect();
+    wanted.sort_by_key(side);
+    for tasks in wanted.chunk_by(|one, other| side(one) == side(other)) {
+        let stays = |task: &&Arc<Task>| pass.node_state(task) != TaskNodeState::Draining;
+        let Some(best) = tasks.iter().max_by_key(|task| (stays(task), task.is_serving(), task.spec)) else {
+            continue;
+        };
+        for task in tasks.iter().filter(|task| task.id != best.id) {
+            let is_better = task.is_serving()
+                && (!best.is_serving()
+                    || handover::lacks_listener(pass.tables(), &context.service, best, task));
+            if !is_better || is_blocked(best) {
+                pass.stop(task.id);
+            }
+        }
     }
 }
 
 /// Moves one task at a time, with its own spec, because a rollout can wait for a user for days.
-fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext) {
+fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext, split: TrafficSplit) {
     let wanted = || pass.tables().tasks_of_service(context.service.id).filter(|task| task.should_run());
     let is_drained = |task: &Task| pass.node_state(task) == TaskNodeState::Draining;
     let is_starting =
         |task: &Task| !task.is_serving() && task.status.error.is_empty() && !roll::is_restart(task);
     let is_busy = wanted().any(|task| is_starting(task) && !is_drained(task));
-    let Some(task) = wanted().find(|task| !is_busy && is_drained(task)).cloned() else { return };
-    pass.stop(task.id);
-    if context.service.spec().task.restart.clone().unwrap_or_default().condition() != RestartCondition::None {
+    let has_successor = |task: &Task| {
+        let mut others =
+            pass.tables().tasks_of_slot(task.service, task.slot).filter(|other| other.id != task.id);
+        others.any(|other| other.should_run() && split.is_new(other.spec) == split.is_new(task.spec))
+    };
+    let Some(task) = wanted().find(|task| !is_busy && is_drained(task) && !has_successor(task)).cloned()
+    else {
+        return;
+    };
+    let restarts = !context.service.spec().never_restarts();
+    if !restarts || !handover::starts_first(pass, context) {
+        pass.stop(task.id);
+    }
+    if restarts {
         let start = StartCondition::AfterPredecessor;
         pass.create(context, task.slot, NewTask { spec: task.spec, start, restarts: None });
     }

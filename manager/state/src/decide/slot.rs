@@ -7,6 +7,7 @@
 //! Not here: which slots a service should have (`mode`), and replacing tasks that still run (`update`).
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::object::{Task, TaskSlot, TaskState};
 
@@ -14,7 +15,10 @@ use super::context::ServiceContext;
 use super::hold::TaskHold;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
 use super::restart::{self, RestartCause};
-use super::{handover, place, reap};
+use super::{handover, place, reap, suspicion};
+
+/// How long the node of a job can be down before a task that cannot be replaced counts as lost.
+const JOB_NODE_WAIT: Duration = Duration::from_secs(30);
 
 /// Starts, restarts, stops and deletes tasks of one slot as necessary. A second call without new events changes
 /// nothing.
@@ -27,6 +31,7 @@ pub(super) fn reconcile(pass: &mut PlanningPass, context: &mut ServiceContext, s
         reap::slot(pass, context, slot);
         return;
     }
+    suspicion::resolve(pass, context, slot);
     context.mode().reconcile_slot(pass, context, slot);
 }
 
@@ -103,9 +108,12 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
             state if state.is_final() && task.start_at > Some(pass.now) => {
                 pass.wake(task.start_at.unwrap_or_default(), WakeTarget::Slot(task.service, slot));
             }
-            state if state.is_final() => restart::restart(pass, context, &task, RestartCause::Ended),
+            state if state.is_final() => {
+                restart::restart(pass, context, &task, RestartCause::of_ended(&task))
+            }
             // Only the lost node has the task's data. The task may still run there, and continues when the node returns.
             _ if seat == TaskNodeState::Down && place::bound_data(pass.tables(), &task).is_some() => {}
+            _ if is_job && job_awaits_node(pass, context, &task) => {}
             _ if seat.is_lost() => restart::restart(pass, context, &task, RestartCause::Lost),
             // Jobs have no update configuration for gradual moves, so their tasks restart on another node immediately.
             _ if is_job && seat == TaskNodeState::Draining => {
@@ -114,6 +122,24 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
             _ => {}
         }
     }
+}
+
+/// Returns `true` if the task of a job keeps running on a node that is down, because nothing could replace it. The time is
+/// limited, because the task can block later runs.
+pub(super) fn job_awaits_node(pass: &mut PlanningPass, context: &ServiceContext, task: &Task) -> bool {
+    let is_irreplaceable = context.service.spec().never_restarts()
+        || context.service.schedule.is_some()
+        || matches!(task.slot, TaskSlot::Node(_));
+    let node = task.node.and_then(|node| pass.tables().nodes.get(node));
+    let until = node.map(|node| node.status.since.plus(JOB_NODE_WAIT)).unwrap_or_default();
+    let waits = is_irreplaceable
+        && task.is_on_node()
+        && pass.node_state(task) == TaskNodeState::Down
+        && pass.now < until;
+    if waits {
+        pass.wake(until, WakeTarget::Service(task.service));
+    }
+    waits
 }
 
 /// Starts the tasks of a slot that nothing holds back any more.

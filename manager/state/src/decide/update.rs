@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::limits::MOVES_SHARE_PERCENT;
-use model::object::lifecycle::{RestartCondition, UpdateConfig};
+use model::object::lifecycle::UpdateConfig;
 use model::object::service::{UpdateState, UpdateStatus};
 use model::object::{Task, TaskSlot};
 use model::policy::rollout::RolloutPolicy;
@@ -202,10 +202,10 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
         wanted.iter().filter(|task| task.id != good).for_each(|task| pass.stop(task.id));
         return;
     }
-    let policy = context.service.spec().task.restart.clone().unwrap_or_default();
+
     let moves =
         wanted.first().is_some_and(|task| is_current(pass, context, task) || context.phase().is_held());
-    if moves && policy.condition() == RestartCondition::None {
+    if moves && context.service.spec().never_restarts() {
         wanted.iter().for_each(|task| pass.stop(task.id));
         return;
     }
@@ -214,7 +214,12 @@ fn replace(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot
     let kept = running.filter(|_| !(moves && place::has_data(pass.tables(), &context.service)));
     wanted.iter().filter(|task| Some(task.id) != kept).for_each(|task| pass.stop(task.id));
     let alive = tasks.iter().any(|task| pass.is_alive(task));
-    let starts_first = kept.is_some() && handover::starts_first(pass, context);
+    // No command demands the stop of a task that only moves back to a node that has returned (G16).
+    let moves_back = moves
+        && kept.is_some_and(|task| marks.rebalance.contains(&task))
+        && context.service.rebalance_requests == context.service.rebalance_completed;
+    let starts_first = kept.is_some() && handover::starts_first(pass, context)
+        || moves_back && handover::can_overlap(pass, context);
     // If a task has data, its successor waits for it, even if its node cannot stop it.
     let alive =
         alive || kept.is_some() && !wanted.iter().any(|task| handover::leaves_dead_engine(pass, task));

@@ -65,7 +65,7 @@ fn tasks_with_data(tables: &Tables) -> impl Iterator<Item = &Arc<Task>> {
     tasks.filter(|task| task.is_on_node())
 }
 
-fn record_task(pass: &mut PlanningPass, task: &Task) {
+pub(super) fn record_task(pass: &mut PlanningPass, task: &Task) {
     let (Some(node), Some(service)) = (task.node, pass.tables().services.get(task.service).cloned()) else {
         return;
     };
@@ -95,10 +95,14 @@ fn record_copy(pass: &mut PlanningPass, task: &Task, service: &Service, data: Lo
     let mut copy = match &stored {
         Some(copy) => VolumeCopy::clone(copy),
         None if !may_be_lost && place::is_elsewhere(pass.tables(), service, task, &data, node) => return,
-        None => VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node),
+        None => VolumeCopy {
+            // The report of a dropped replacement can arrive late.
+            is_outdated: !task.should_run() && place::is_elsewhere(pass.tables(), service, task, &data, node),
+            ..VolumeCopy::new(VolumeCopyId::generate(pass.random), data.clone(), node)
+        },
     };
     copy.hostname = pass.tables().hostname_or_id(node);
-    if copy.is_outdated {
+    if copy.is_outdated && stored.is_some() {
         // A task that was replaced can still run on a lost node. Only a cache can return to an outdated copy.
         if !may_be_lost || !task.should_run() {
             return;

@@ -18,7 +18,7 @@ use model::object::ports::PortProtocol;
 use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeState};
 use model::time::Timestamp;
 
-use crate::decide::liveness::NO_DAEMON;
+use crate::decide::liveness::{MOST_ARE_SILENT, NO_DAEMON};
 use crate::store::Tables;
 
 /// Time in which the leader finds out whether a node still forwards connections after its daemon has stopped.
@@ -84,6 +84,8 @@ pub fn is_settled(tables: &Tables, now: Timestamp) -> bool {
 fn awaited_until(node: &Node) -> Option<Timestamp> {
     let time = match node.status.state {
         NodeState::Ready | NodeState::Down => return None,
+        // A guess may move traffic.
+        NodeState::Unknown if node.status.message == MOST_ARE_SILENT => return None,
         NodeState::Disconnected if node.status.message != NO_DAEMON => TRAFFIC_CHECK_TIME,
         NodeState::Disconnected | NodeState::Unknown => STOPPED_NODE_WAIT,
     };

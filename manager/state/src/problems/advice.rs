@@ -5,6 +5,7 @@ use model::engine_api::problem::ProblemCommand;
 use model::object::placement::Constraint;
 use model::object::ports::{PortConfig, PortProtocol, PublishMode};
 use model::object::task_error::TaskCause;
+use model::object::volume::is_volume_name;
 use model::object::{Node, NodeAvailability, NodeState, Service, Task};
 
 use super::faults::TaskFault;
@@ -42,6 +43,10 @@ pub(super) fn next_command(
         return command;
     }
     match cause {
+        _ if fault == TaskFault::Stopped => update(service, "--force"),
+        Some(TaskCause::ForeignWriter) => {
+            task.and_then(|task| stop_foreign_writer(tables, task)).unwrap_or_else(|| explain(service))
+        }
         Some(cause) if cause.is_image() && updates::previous_worked(service) => updates::roll_back(service),
         Some(TaskCause::ImageNotFound) => update(service, "--image IMAGE"),
         Some(TaskCause::NoCredentials) => update(service, "--with-registry-auth"),
@@ -64,6 +69,13 @@ pub(super) fn next_command(
         None if fault == TaskFault::NotListening => logs(service),
         _ => explain(service),
     }
+}
+
+fn stop_foreign_writer(tables: &Tables, task: &Task) -> Option<ProblemCommand> {
+    // The node has chosen the name, and users copy the command. Containers and volumes permit the same characters.
+    let writer = task.status.foreign_writer.as_ref().filter(|writer| is_volume_name(&writer.container))?;
+    let node = node_reference(tables, tables.nodes.get(task.node?)?);
+    Some(command(&format!("Fix on {node}"), format!("docker stop {}", writer.container)))
 }
 
 /// Recommends to restore a node that is down, paused or drained, and that could otherwise run a task of the service.

@@ -73,7 +73,10 @@ impl<'a> CauseFinder<'a> {
             let causes = port.into_iter().chain(self.waiting(service, &slots)).collect();
             return ServiceFindings { slots, causes, faulty: BTreeSet::new() };
         }
-        let total = slots.iter().filter(|slot| slot.wanted.is_some() || has_failed(slot.newest)).count();
+        let counts = |slot: &&ServiceSlot<'_>| {
+            slot.wanted.is_some() || has_failed(slot.newest) || fault_of(service, slot, self.now).is_some()
+        };
+        let total = slots.iter().filter(counts).count();
         let update = updates::stopped_update(self.tables, service, &slots, total, self.now);
         let awaits_data = |slot: &&ServiceSlot<'_>| {
             slot.wanted.is_some_and(|task| place::awaited_data(self.tables, task).is_some())
@@ -161,6 +164,12 @@ impl<'a> CauseFinder<'a> {
                 found.effect.push_str(" `swarm node df` shows what uses the space.");
             }
             Some(TaskCause::OutOfMemory) => found.effect.push_str(&words::memory_limit(service)),
+            Some(TaskCause::Exited) if fault == TaskFault::NotRestarted && service.job.is_none() => {
+                found.effect.push_str(&format!(
+                    " Start it again with `swarm service update --force {}`.",
+                    service.name()
+                ));
+            }
             None if fault == TaskFault::CrashLoop && has_completed && may_be_meant_as_job(service) => {
                 found
                     .effect

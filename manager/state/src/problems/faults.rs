@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::limits::{CONVERGE_BLOCKED_MAX, RESTART_DELAY_RESET};
 use model::object::task_error::TaskCause;
-use model::object::{Service, Task, TaskState};
+use model::object::{Service, Task, TaskSlot, TaskState};
 use model::time::Timestamp;
 
 use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
@@ -28,6 +28,7 @@ pub(super) enum TaskFault {
     PortConflict,
     MissingSecret,
     UnusableData,
+    ForeignWriter,
     DiskFull,
     OutOfMemory,
     FailingHealthCheck,
@@ -36,6 +37,8 @@ pub(super) enum TaskFault {
     CrashLoop,
     /// The task has failed, and its restart policy does not allow another task.
     NotRestarted,
+    /// The engine, a shutdown or a drain has stopped the task, and its restart condition is `none`.
+    Stopped,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -56,7 +59,7 @@ pub(super) fn fault_of<'a>(
     slot: &ServiceSlot<'a>,
     now: Timestamp,
 ) -> Option<SlotFault<'a>> {
-    let Some(task) = slot.wanted else { return not_restarted(slot) };
+    let Some(task) = slot.wanted else { return not_restarted(service, slot) };
     if task.status.state == TaskState::Complete {
         return None; // earlier failures no longer matter
     }
@@ -69,12 +72,22 @@ pub(super) fn fault_of<'a>(
     faults.iter().flatten().find(|fault| fault.is_lasting).or(faults.iter().flatten().next()).copied()
 }
 
-fn not_restarted<'a>(slot: &ServiceSlot<'a>) -> Option<SlotFault<'a>> {
+fn not_restarted<'a>(service: &Service, slot: &ServiceSlot<'a>) -> Option<SlotFault<'a>> {
     let last = slot.newest;
-    let is_over = has_failed(last) && last.desired == TaskState::Shutdown;
+    let was_stopped = match last.status.state {
+        TaskState::Complete | TaskState::Rejected => false,
+        TaskState::Failed => last.status.error.cause() == Some(TaskCause::Interrupted),
+        _ => {
+            service.spec().never_restarts()
+                && last.main_task().is_none()
+                && matches!(last.slot, TaskSlot::Number(_))
+        }
+    };
+    let stopped = (was_stopped && service.job.is_none()).then_some(TaskFault::Stopped);
+    let is_over = (has_failed(last) || stopped.is_some()) && last.desired == TaskState::Shutdown;
     let series = last.restarts.as_ref().and_then(|restarts| restarts.failures);
     is_over.then(|| SlotFault {
-        fault: known_fault(last).unwrap_or(TaskFault::NotRestarted),
+        fault: stopped.or(known_fault(last)).unwrap_or(TaskFault::NotRestarted),
         since: series.map_or(last.status.applied_at, |series| series.since),
         task: Some(last),
         is_lasting: true,
@@ -192,6 +205,7 @@ fn known_fault(task: &Task) -> Option<TaskFault> {
         TaskCause::PortInUse => Some(TaskFault::PortConflict),
         TaskCause::MissingSecret => Some(TaskFault::MissingSecret),
         TaskCause::UnusableData => Some(TaskFault::UnusableData),
+        TaskCause::ForeignWriter => Some(TaskFault::ForeignWriter),
         TaskCause::DiskFull => Some(TaskFault::DiskFull),
         TaskCause::OutOfMemory => Some(TaskFault::OutOfMemory),
         TaskCause::FailingHealthCheck => Some(TaskFault::FailingHealthCheck),

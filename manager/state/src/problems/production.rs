@@ -106,7 +106,7 @@ mod tests {
         copy.users.insert("db".into(), [1].into());
         view.tables.set(copy.id, Some(Arc::new(copy)));
         for (label, value, missing) in
-            [("a", "b", 1), ("swarm.backup", "@daily", 0), ("swarm.volume.lost", "empty", 0)]
+            [("a", "b", 1), ("swarm.backup", "@daily", 0), ("swarm.volume.lost", "empty", 1)]
         {
             let labels = [(label.to_owned(), value.to_owned())].into_iter().collect();
             let mut spec = ServiceSpec { name: "db".into(), labels, ..ServiceSpec::default() };

@@ -21,6 +21,7 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     for service in tables.services.iter().filter(|service| !service.removed) {
         let is_unusual = unusual.contains(&service.id)
             || service.waiting.is_some()
+            || service.spec().never_restarts()
             || service.schedule.is_some()
             || jobs::unusable_labels(tables, service).is_some()
             || updates::may_have_stopped(service)

@@ -26,6 +26,8 @@ pub(super) fn kind(fault: TaskFault) -> &'static str {
         TaskFault::NotListening => "task-not-listening",
         TaskFault::CrashLoop => "crash-loop",
         TaskFault::NotRestarted => "task-failed",
+        TaskFault::Stopped => "task-stopped",
+        TaskFault::ForeignWriter => "foreign-writer",
     }
 }
 
@@ -36,7 +38,7 @@ pub(super) fn summary(fault: TaskFault, tasks: usize, total: usize, reason: &str
         TaskFault::ImageUnavailable => ("cannot get its image", "cannot get their image"),
         TaskFault::PortConflict => ("cannot use its port", "cannot use their ports"),
         TaskFault::MissingSecret => ("lacks a secret or config", "lack a secret or config"),
-        TaskFault::UnusableData => ("waits for its data", "wait for their data"),
+        TaskFault::UnusableData | TaskFault::ForeignWriter => ("waits for its data", "wait for their data"),
         TaskFault::DiskFull => ("is on a node with a full disk", "are on nodes with a full disk"),
         TaskFault::OutOfMemory => ("runs out of memory", "run out of memory"),
         TaskFault::FailingHealthCheck => ("fails its health check", "fail their health check"),
@@ -47,6 +49,9 @@ pub(super) fn summary(fault: TaskFault, tasks: usize, total: usize, reason: &str
         ),
         TaskFault::CrashLoop => ("keeps failing", "keep failing"),
         TaskFault::NotRestarted => ("has failed and is not restarted", "have failed and are not restarted"),
+        TaskFault::Stopped => {
+            ("is down, and its restart condition is none", "are down, and their restart condition is none")
+        }
     };
     let verb = if tasks == 1 { one } else { many };
     // The reason of these faults would only repeat the verb.

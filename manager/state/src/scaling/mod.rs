@@ -4,14 +4,17 @@
 //! first measurement, and only removes some after it has measured for the whole cooldown.
 //!
 //! - `rule`: the decision for one service. `signals`: converts measurements to a number of replicas.
+//! - `demand`: what needs an idle service, apart from connections.
 //!
 //! Not here: the labels (`policy::scaling` of `common`), and the tasks of the replicas (`decide`).
 
+mod demand;
 mod rule;
 mod signals;
 #[cfg(test)]
 mod tests;
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -20,6 +23,7 @@ use model::object::{Service, ServiceId, ServiceMode};
 use model::policy::scaling::ScalePolicy;
 use model::time::{Monotonic, Timestamp};
 
+pub use self::demand::can_need_service;
 use self::rule::ServiceScaler;
 pub use self::signals::{ServiceUsage, TaskUsage};
 use crate::decide::ServicePhase;
@@ -53,10 +57,14 @@ impl Autoscaler {
     /// Records the current load of all scaled services. Must be called once in each `LOAD_PERIOD`.
     pub fn observe(&mut self, tables: &Tables, mut usage: BTreeMap<ServiceId, ServiceUsage>, now: Monotonic) {
         let mut known = std::mem::take(&mut self.services);
+        let needed = LazyCell::new(|| demand::needed_services(tables));
         for service in scaled_services(tables) {
             let Some(mut scaler) = scaler_of(service, known.remove(&service.id), now) else { continue };
             let usage = usage.remove(&service.id).unwrap_or_default();
             scaler.observe(usage, replicas(service.spec()).unwrap_or_default(), now);
+            if scaler.policy.range.min() == 0 && needed.contains(&service.id) {
+                scaler.wake(now);
+            }
             self.services.insert(service.id, (service.current.number, scaler));
         }
     }

@@ -31,6 +31,7 @@ struct DatabaseHistory {
     program: RunningProgram,
     /// All rows, as of the last acknowledged one.
     rows: Rows,
+    written_at: Duration,
 }
 
 impl WrittenData {
@@ -46,7 +47,7 @@ impl WrittenData {
         self.acknowledged.insert(row, facts.now);
         let Some(index) = self.writers.iter().position(|writer| writer.program.id == program.id) else {
             self.check_start(program, row, &rows)?;
-            self.writers.push(DatabaseHistory { program: program.clone(), rows });
+            self.writers.push(DatabaseHistory { program: program.clone(), rows, written_at: facts.now });
             return Ok(());
         };
         if !self.writers[index].rows.is_subset(&rows) {
@@ -63,6 +64,7 @@ impl WrittenData {
             }
         }
         self.writers[index].rows = rows;
+        self.writers[index].written_at = facts.now;
         Ok(())
     }
 
@@ -100,7 +102,12 @@ impl WrittenData {
 
     fn check_start(&mut self, program: &RunningProgram, row: u64, rows: &Rows) -> Result<(), Violation> {
         let name = replica(program);
-        let predecessor = self.writers.iter().rfind(|writer| replica(&writer.program) == name);
+        // A task that has continued after an interruption is older than its dropped replacement.
+        let predecessor = self
+            .writers
+            .iter()
+            .filter(|writer| replica(&writer.program) == name)
+            .max_by_key(|writer| writer.written_at);
         let Some(predecessor) = predecessor.filter(|writer| !writer.rows.is_subset(rows)) else {
             return Ok(());
         };

@@ -4,13 +4,14 @@
 //! or to learn that an update has ended, and how many replicas a rollback or automatic scaling has selected.
 //!
 //! `changes`: G1. `data`: G2 to G4. `sharing`: G5. `requests`: G6. `rollbacks`: G7. Here: G8. `jobs`: G11. `doctor`: G12.
-//! `entry`: G14.
+//! `entry`: G14. `harm`: G16 and G17.
 
 mod changes;
 mod data;
 mod doctor;
 mod entry;
 mod facts;
+pub mod harm;
 mod jobs;
 mod requests;
 mod rollbacks;
@@ -44,12 +45,17 @@ pub struct ClusterReport {
     pub configs: BTreeSet<String>,
 }
 
+#[derive(Default)]
 pub struct ReportedService {
     pub name: String,
     /// 0 for a job.
     pub replicas: u64,
     /// The state of the last update, as in Docker's API.
     pub update: String,
+    /// `doctor` mentions the service.
+    pub is_named: bool,
+    /// `doctor` reports an error of the service.
+    pub is_blamed: bool,
 }
 
 #[derive(Default)]
@@ -66,6 +72,7 @@ pub struct GuaranteeChecks {
 impl GuaranteeChecks {
     pub fn program_started(&mut self, program: &RunningProgram) -> Result<(), Violation> {
         match program.variable("ROLE") {
+            "db" => harm::check_start(&self.facts, program),
             "job" => self.jobs.started(&self.facts),
             "thief" | "vault" => check_rights(program),
             _ => Ok(()),
@@ -100,8 +107,9 @@ impl GuaranteeChecks {
         // The programs of a faulty machine can be outdated.
         if self.facts.faults.is_empty() {
             self.data.check_replicas(&self.facts, report)?;
-            sharing::check(&self.facts, report)?;
+            sharing::check(&self.facts)?;
             self.rollbacks.check(&self.facts, report)?;
+            harm::check_services(&self.facts, report)?;
         }
         Ok(())
     }

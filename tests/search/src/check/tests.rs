@@ -68,7 +68,7 @@ fn final_state_is_compared_with_the_requests() {
     assert_eq!(guarantee(checks.compare(&report(), &[])), "");
     checks.facts.programs[1] = program(2, "reader", "1");
     assert_eq!(guarantee(checks.compare(&report(), &[])), "G5");
-    let services = vec![ReportedService { name: "web".into(), replicas: 1, update: String::new() }];
+    let services = vec![ReportedService { name: "web".into(), replicas: 1, ..Default::default() }];
     assert_eq!(guarantee(checks.compare(&ClusterReport { services, ..report() }, &[])), "G12");
     checks.changes.notes.insert("note".into());
     assert_eq!(guarantee(checks.compare(&report(), &[])), "G1");

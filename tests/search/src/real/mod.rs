@@ -91,7 +91,7 @@ impl RealNode {
     }
 
     fn has_engine(&self) -> bool {
-        !matches!(self.fault, Some(MachineFault::Crash | MachineFault::KillEngine))
+        !matches!(self.fault, Some(MachineFault::Crash | MachineFault::KillEngine | MachineFault::StopEngine))
     }
 
     fn list_programs(&mut self, index: usize) -> io::Result<()> {
@@ -114,6 +114,7 @@ impl SearchMachines for RealMachines {
         MachineLayout {
             address: daemon.addr().ip(),
             socket: daemon.socket(),
+            engine: engine.socket(),
             state: daemon.state_folder(),
             volumes: engine.socket().with_file_name("data/volumes"),
         }
@@ -156,6 +157,10 @@ impl SearchMachines for RealMachines {
             MachineFault::KillDaemon => node.daemon.kill_daemon(),
             // Suspends the engine instead of killing it, because killing a `TestEngine` also kills its containers.
             MachineFault::KillEngine => node.engine.signal(Signal::SIGSTOP)?,
+            MachineFault::StopEngine => {
+                self.runtime.block_on(node.engine.stop())?;
+                node.programs.clear();
+            }
             MachineFault::ClockAhead => node.clock.set(CLOCK_JUMP.as_secs() as i64)?,
             MachineFault::ClockBehind => node.clock.set(-(CLOCK_JUMP.as_secs() as i64))?,
             MachineFault::Cut | MachineFault::Slow => {}
@@ -174,6 +179,7 @@ impl SearchMachines for RealMachines {
             }
             MachineFault::KillDaemon => self.runtime.block_on(node.daemon.launch()),
             MachineFault::KillEngine => node.engine.signal(Signal::SIGCONT),
+            MachineFault::StopEngine => self.runtime.block_on(node.engine.launch()),
             MachineFault::ClockAhead | MachineFault::ClockBehind => node.clock.set(0),
             MachineFault::Cut | MachineFault::Slow => Ok(()),
         }

@@ -31,6 +31,8 @@ pub struct ModelEngine {
     pub volumes: BTreeMap<String, Value>,
     pub images: BTreeSet<String>,
     pub events: broadcast::Sender<Value>,
+    /// The events since the start of the engine.
+    pub history: Vec<Value>,
     /// Cancelled while the engine is dead.
     pub api: CancellationToken,
     node: usize,
@@ -86,6 +88,7 @@ impl ModelEngine {
             volumes: BTreeMap::new(),
             images: BTreeSet::new(),
             events: broadcast::Sender::new(1_000),
+            history: Vec::new(),
             api: CancellationToken::new(),
             node,
             created: 0,
@@ -158,7 +161,7 @@ impl ModelEngine {
         let id = self.new_id();
         let description = json!({
             "Id": id, "Name": format!("/{name}"), "Image": image["Id"], "Mounts": mounts,
-            "HostConfig": config["HostConfig"], "Config": { "Env": config["Env"], "Labels": config["Labels"] },
+            "HostConfig": config["HostConfig"], "Config": { "Image": config["Image"], "Env": config["Env"], "Labels": config["Labels"] },
             "NetworkSettings": { "Networks": { "bridge": { "IPAddress": address } } },
         });
         self.containers.push(ModelContainer {
@@ -183,8 +186,11 @@ impl ModelEngine {
         let container = self.containers.iter_mut().find(|container| container.is_called(name));
         let container = container.ok_or_else(|| missing("container", name))?;
         container.description["State"]["Status"] = status.into();
-        let actor = json!({ "Attributes": container.description["Config"]["Labels"] });
-        let _ = self.events.send(json!({ "Type": "container", "Action": action, "Actor": actor })); // nobody may listen
+        let actor =
+            json!({ "ID": container.program.id, "Attributes": container.description["Config"]["Labels"] });
+        let event = json!({ "Type": "container", "Action": action, "Actor": actor });
+        self.history.push(event.clone());
+        let _ = self.events.send(event); // nobody may listen
         Ok(container)
     }
 
@@ -198,12 +204,19 @@ impl ModelEngine {
                 Timestamp::default().plus(wall_time()).to_rfc3339().into();
             container.rows = None;
             container.ended.cancel();
-            self.kernel.hide_process(id);
+            let id = container.program.id.clone();
+            self.kernel.hide_process(&id);
         }
     }
 
     pub fn kill(&mut self, id: &str) {
         self.exit(id, 137);
+    }
+
+    /// Closes the API, and stops the containers. Their programs exit with 0.
+    pub fn shut_down(&mut self) {
+        self.api.cancel();
+        self.programs().iter().for_each(|program| self.exit(&program.id, 0));
     }
 
     pub fn kill_all(&mut self) {
@@ -258,16 +271,19 @@ impl ModelEngine {
 
     fn mount(&mut self, wanted: &Value) -> Result<Value, EngineRefusal> {
         let source = text(&wanted["Source"]);
+        let is_writable = wanted["ReadOnly"] != true;
         if wanted["Type"] == "bind" {
             if !Path::new(source).exists() {
                 return Err(EngineRefusal(400, format!("bind source path does not exist: {source}")));
             }
-            return Ok(json!({ "Type": "bind", "Source": source, "Destination": wanted["Target"] }));
+            return Ok(
+                json!({ "Type": "bind", "Source": source, "Destination": wanted["Target"], "RW": is_writable }),
+            );
         }
         let name = if source.is_empty() { self.new_id() } else { source.into() };
         let volume = self.create_volume(&name, &wanted["VolumeOptions"]["Labels"]);
         Ok(
-            json!({ "Type": "volume", "Name": name, "Source": volume["Mountpoint"], "Destination": wanted["Target"] }),
+            json!({ "Type": "volume", "Name": name, "Source": volume["Mountpoint"], "Destination": wanted["Target"], "RW": is_writable }),
         )
     }
 

@@ -39,6 +39,7 @@ pub fn start(shared: &SharedEngine) -> io::Result<()> {
     let tasks = BackgroundTasks::new();
     let mut engine = shared.lock();
     engine.kill_all();
+    engine.history.clear();
     engine.api = tasks.token();
     let socket = engine.folder.join("engine.sock");
     let _ = std::fs::remove_file(&socket); // missing at the first start
@@ -63,16 +64,6 @@ async fn respond(
     request: Request<Incoming>,
 ) -> hyper::Result<Response<UnsyncBoxBody<Bytes, Infallible>>> {
     let (head, body) = request.into_parts();
-    if head.uri.path().ends_with("/events") {
-        let events = unfold(engine.lock().events.subscribe(), |mut events| async {
-            let line = format!("{}\n", events.recv().await.ok()?);
-            Some((Ok(Frame::data(line.into())), events))
-        });
-        return Ok(Response::new(StreamBody::new(events).boxed_unsync()));
-    }
-    if head.uri.path().ends_with("/logs") {
-        return Ok(Response::default()); // the programs write no output
-    }
     let request = ModelRequest {
         method: head.method.to_string(),
         path: head.uri.path().replace("%3A", ":"),
@@ -81,6 +72,27 @@ async fn respond(
             .collect(),
         body: serde_json::from_slice(&body.collect().await?.to_bytes()).unwrap_or_default(),
     };
+    if request.path.ends_with("/events") && !request.parameter("until").is_empty() {
+        let engine = engine.lock();
+        let past = engine.history.iter().filter(|event| {
+            request.permits("container", text(&event["Actor"]["ID"]))
+                && request.permits("event", text(&event["Action"]))
+        });
+        return Ok(Response::new(
+            Full::from(String::from_iter(past.map(|event| format!("{event}\n")))).boxed_unsync(),
+        ));
+    }
+    if request.path.ends_with("/events") {
+        let events = unfold(engine.lock().events.subscribe(), |mut events| async {
+            let line = format!("{}\n", events.recv().await.ok()?);
+            Some((Ok(Frame::data(line.into())), events))
+        });
+        return Ok(Response::new(StreamBody::new(events).boxed_unsync()));
+    }
+    if request.path.ends_with("/logs") {
+        return Ok(Response::default()); // the programs write no output
+    }
+
     let (status, body) = match handle(&engine, &request).await {
         Ok(body) => (200, body),
         Err(EngineRefusal(status, message)) => (status, json!({ "message": message })),
@@ -160,7 +172,11 @@ async fn control(engine: &SharedEngine, id: &str, action: &str) -> Result<(), En
     }
     let status = engine.lock().find(id)?.status().to_owned();
     match (action, status.as_str()) {
-        ("start", "created") => programs::start(engine, id),
+        ("start", "created" | "exited") => programs::start(engine, id),
+        ("kill", _) => {
+            engine.lock().kill(id);
+            Ok(())
+        }
         ("stop", "running" | "paused") => {
             engine.lock().find(id)?.stop_signal.cancel();
             let ended = engine.lock().find(id)?.ended.clone();
@@ -196,7 +212,12 @@ impl ModelRequest {
     fn selects(&self, container: &ModelContainer) -> bool {
         self.selects_labels(&container.description["Config"]["Labels"])
             && self.filter("volume").iter().all(|volume| container.mounts(volume))
-            && self.filter("status").iter().all(|status| container.status() == status)
+            && self.permits("status", container.status())
+    }
+
+    fn permits(&self, filter: &str, value: &str) -> bool {
+        let values = self.filter(filter);
+        values.is_empty() || values.iter().any(|permitted| permitted == value)
     }
 
     fn selects_labels(&self, labels: &Value) -> bool {

@@ -148,6 +148,7 @@ impl SearchMachines for SimulatedMachines {
                 self.change_network(node, "cut")?;
             }
             MachineFault::KillEngine => self.nodes[node].engine.lock().api.cancel(),
+            MachineFault::StopEngine => self.nodes[node].engine.lock().shut_down(),
             MachineFault::Slow => self.nodes[node].is_slow = true,
             MachineFault::ClockAhead => self.set_clock(node, 1),
             MachineFault::ClockBehind => self.set_clock(node, -1),
@@ -166,7 +167,7 @@ impl SearchMachines for SimulatedMachines {
                 self.change_network(node, "heal")?;
                 self.nodes[node].interface.subnet().cut.remove(&node);
             }
-            MachineFault::KillEngine => self.start_engine(node)?,
+            MachineFault::KillEngine | MachineFault::StopEngine => self.start_engine(node)?,
             MachineFault::Slow => self.nodes[node].is_slow = false,
             MachineFault::ClockAhead | MachineFault::ClockBehind => self.set_clock(node, 0),
         }

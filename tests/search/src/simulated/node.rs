@@ -68,6 +68,7 @@ impl VirtualNode {
         MachineLayout {
             address: Ipv4Addr::new(127, 0, 1, self.index as u8 + 1).into(),
             socket: self.folder.join("swarm.sock"),
+            engine: self.folder.join("engine.sock"),
             state: self.folder.join("state"),
             volumes: self.folder.join("volumes"),
         }

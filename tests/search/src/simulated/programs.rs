@@ -12,10 +12,12 @@ use hyper::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use model::time::Timestamp;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
 use super::engine::{EngineRefusal, ModelContainer, SharedEngine};
+use super::process::wall_time;
 use crate::client::PAGE;
 use crate::program::{ROWS_FILE, Rows, RunningProgram, parse_rows, text};
 
@@ -34,8 +36,10 @@ pub fn start(shared: &SharedEngine, id: &str) -> Result<(), EngineRefusal> {
     {
         return Err(EngineRefusal(409, "cannot join network of a non running container".into()));
     }
-    engine.kernel.show_process(id, false);
+    engine.kernel.show_process(&engine.find(id)?.program.id, false);
     let container = engine.change(id, "start", "running")?;
+    container.description["State"]["StartedAt"] = Timestamp::default().plus(wall_time()).to_rfc3339().into();
+    container.stop_signal = Default::default();
     let program = container.program.clone();
     if let Some(path) = program.resolve(ROWS_FILE).filter(|_| program.has_role("db")) {
         container.rows = File::options().create(true).read(true).append(true).open(path).ok();

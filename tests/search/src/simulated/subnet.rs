@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use tokio::time::sleep;
-use worker::entry::{ADDRESS_LIFETIME, EntryNetwork, InterfaceAddress, NetworkResult};
+use worker::entry::{ADDRESS_LIFETIME, EntryNetwork, EntryQuery, InterfaceAddress, NetworkResult};
 
 use super::process::uptime;
 use crate::machines::ENTRY_ADDRESS;
@@ -54,7 +54,7 @@ impl EntryNetwork for ModelInterface {
         )
     }
 
-    fn is_in_use<'a>(&'a self, _: &'a str, _: IpAddr) -> NetworkResult<'a, bool> {
+    fn is_in_use<'a>(&'a self, _: &'a str, _: IpAddr, _: EntryQuery) -> NetworkResult<'a, bool> {
         let subnet = self.subnet();
         let mut others = subnet.holders.keys().filter(|node| **node != self.node);
         let responds = !subnet.cut.contains(&self.node) && others.any(|node| !subnet.cut.contains(node));
@@ -62,6 +62,11 @@ impl EntryNetwork for ModelInterface {
             sleep(QUERY_TIME).await;
             Ok(responds)
         })
+    }
+
+    /// A machine of the model that reaches no other node receives nothing from the subnet either.
+    fn wait_for_request<'a>(&'a self, _: &'a str, _: IpAddr) -> NetworkResult<'a, ()> {
+        Box::pin(std::future::pending())
     }
 
     fn hold<'a>(&'a self, _: &'a str, _: IpAddr) -> NetworkResult<'a, ()> {

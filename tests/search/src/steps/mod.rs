@@ -1,7 +1,7 @@
 //! Carries out the steps of a scenario, and tells the checks what users have requested.
 //!
 //! - Here: steps about the stack, and `check`. `data`: volumes. `nodes`: the cluster and its faults. `attacks`: operators.
-//! - `budgets`: the cost of an action.
+//! - `budgets`: the cost of an action. `ordinary`: events that must do no harm.
 //! - A node is `n1` to `n4`, or `@db` for the node of the newest task of a service. `@entry` has the entry address.
 //!   `n4` stands in for absent nodes.
 //! - After the word `operator`, an operator runs the command instead of an admin.
@@ -11,6 +11,7 @@ mod attacks;
 mod budgets;
 mod data;
 mod nodes;
+mod ordinary;
 
 use std::fs;
 use std::time::Duration;
@@ -79,6 +80,12 @@ impl ScenarioRun {
                 self.node(node)?,
                 MachineFault::from_str(fault, false).map_err(anyhow::Error::msg)?,
             ),
+            ["kill", role] => {
+                self.kill(role);
+                self.wait(Duration::from_secs(1))
+            }
+            ["interrupt", node, time] => self.interrupt(self.node(node)?, humantime::parse_duration(time)?),
+            ["foreign-writer"] => self.run_foreign_writer(),
             ["heal"] => (0..NODES).try_for_each(|node| self.end_fault(node)),
             ["reinstall", node] => self.reinstall(self.node(node)?),
             ["replace-oldest"] => self.replace_oldest(user),
@@ -150,7 +157,7 @@ impl ScenarioRun {
         Ok(())
     }
 
-    /// Waits for a working task. The guarantees permit a task to wait, so only written scenarios can demand this.
+    /// Waits for a working task, also where `check` permits a wait.
     fn expect(&mut self, role: &str) -> anyhow::Result<()> {
         let deadline = self.machines.now() + QUIET_TIME;
         while self.checks.facts.working(role).next().is_none() {
@@ -179,6 +186,8 @@ impl ScenarioRun {
         let services = items(&services).map(|service| ReportedService {
             name: text(&service["Spec"]["Name"]).into(),
             replicas: service["Spec"]["Mode"]["Replicated"]["Replicas"].as_u64().unwrap_or_default(),
+            is_blamed: problems.text.contains(&format!("ERROR: service {},", text(&service["Spec"]["Name"]))),
+            is_named: problems.text.contains(text(&service["Spec"]["Name"])),
             update: text(&service["UpdateStatus"]["State"]).into(),
         });
         let configs = self.get(manager, "/configs")?;

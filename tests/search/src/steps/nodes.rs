@@ -2,6 +2,7 @@
 
 use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -9,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
 use super::OPERATOR_NODE;
 use crate::check::DataPermit;
-use crate::machines::{ENTRY_ADDRESS, MOMENT, MachineFault, hostname, read_response, send_request};
+use crate::machines::{ENTRY_ADDRESS, MOMENT, MachineFault, hostname, read_response, send_json};
 use crate::run::ScenarioRun;
 
 /// How long an admin repeats a command that must succeed, and the pause between the attempts.
@@ -139,13 +140,22 @@ impl ScenarioRun {
 
     /// Sends a request to the API of a node, like a Docker client.
     pub(super) fn get(&mut self, node: usize, path: &str) -> anyhow::Result<serde_json::Value> {
-        let stream = send_request(&self.machines.layout(node).socket, &format!("GET {path}"))?;
+        Ok(serde_json::from_str(&self.request(
+            &self.machines.layout(node).socket,
+            &format!("GET {path}"),
+            "",
+        )?)?)
+    }
+
+    /// Lets time pass until the response has arrived.
+    pub(super) fn request(&mut self, socket: &Path, request: &str, body: &str) -> anyhow::Result<String> {
+        let stream = send_json(socket, request, body)?;
         let deadline = self.machines.now() + PATIENCE;
         while poll(&mut [PollFd::new(stream.as_fd(), PollFlags::POLLHUP)], PollTimeout::ZERO)? == 0 {
-            ensure!(self.machines.now() < deadline, "no response to GET {path}");
+            ensure!(self.machines.now() < deadline, "no response to {request}");
             self.wait(MOMENT)?;
         }
-        Ok(serde_json::from_str(&read_response(stream)?)?)
+        Ok(read_response(stream)?)
     }
 
     fn join(&mut self, node: usize, manager: usize) -> anyhow::Result<()> {

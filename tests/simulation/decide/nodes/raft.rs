@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use manager::decide::liveness::MOST_ARE_SILENT;
 use model::limits::STOPPED_NODE_WAIT;
 use model::random::Random;
 
@@ -81,12 +82,14 @@ impl NodeSimulation {
             // A new leader may only know through gossip that a node has stopped. Gossip does not contain the reason, so
             // the leader waits longer.
             let grace = if self.parted[index] { STOPPED_NODE_WAIT } else { Duration::ZERO };
+            let doubt =
+                if object.status.message == MOST_ARE_SILENT { self.self_doubt_bound } else { Duration::ZERO };
             silent_is_down_soon::check(
                 object,
                 self.world.nodes[index].ended_at,
                 led_since,
                 self.world.now,
-                self.silence_bound + grace,
+                self.silence_bound + grace + doubt,
             );
         }
     }

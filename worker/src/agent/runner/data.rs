@@ -22,12 +22,31 @@ impl TaskRunner {
         runtime: &dyn TaskRuntime,
         setup: &TaskSetup,
     ) -> Result<bool, RunError> {
-        match with_timeout(LOOK_TIME_MAX, "check data", runtime.check_data(setup)).await {
+        let checked = with_timeout(LOOK_TIME_MAX, "check data", runtime.check_data(setup)).await;
+        self.waited_for(TaskCause::UnusableData, checked).await
+    }
+
+    /// Like `waited_for_data`, for a container that this node does not manage.
+    pub(super) async fn waited_for_foreign_writer(
+        &mut self,
+        runtime: &dyn TaskRuntime,
+        setup: &TaskSetup,
+    ) -> Result<bool, RunError> {
+        let checked = self.check_foreign_writers(runtime, setup).await;
+        self.waited_for(TaskCause::ForeignWriter, checked).await
+    }
+
+    async fn waited_for(
+        &mut self,
+        cause: TaskCause,
+        checked: Result<(), RunError>,
+    ) -> Result<bool, RunError> {
+        match checked {
             Ok(()) => {
-                self.clear_error(TaskCause::UnusableData);
+                self.clear_error(cause);
                 Ok(false)
             }
-            Err(RunError::Temporary(error)) if error.cause() == Some(TaskCause::UnusableData) => {
+            Err(RunError::Temporary(error)) if error.cause() == Some(cause) => {
                 self.wait_with_error(error, CHECK_PAUSE).await;
                 Ok(true)
             }

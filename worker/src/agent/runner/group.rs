@@ -30,13 +30,33 @@ impl TaskRunner {
         true
     }
 
+    pub(super) fn was_main_restarted(&self) -> bool {
+        let main = self.desired.assigned.group.as_ref().and_then(|group| group.main_task());
+        let restarts = main.and_then(|main| self.shared.with_entry(main, |entry| entry.local_restarts));
+        self.main_restarts.is_some() && restarts > self.main_restarts
+    }
+
+    /// Returns when this node has restarted the main task of a running member, which then has namespaces that the member lacks.
+    pub(super) fn wait_for_restart_of_main(&mut self) -> impl Future<Output = ()> + use<> {
+        let main = self.desired.assigned.group.as_ref().and_then(|group| group.main_task());
+        let restarts = move |table: &TaskTable| Some(table.entries.get(&main?)?.local_restarts);
+        self.main_restarts = self.main_restarts.or(restarts(&self.shared.table()));
+        let (shared, known) = (self.shared.clone(), self.main_restarts);
+        async move {
+            match known {
+                Some(_) => wait_until(&shared, |table| restarts(table) > known).await,
+                None => std::future::pending().await,
+            }
+        }
+    }
+
     /// Waits until it is this task's turn to get its stop signal. A task that is only unhealthy does not wait.
     pub(super) async fn wait_for_turn_to_stop(&self) {
         let Some(group) = self.desired.assigned.group.as_ref().filter(|_| self.desired.must_end()) else {
             return;
         };
         self.shared.with_entry(self.task, |entry| entry.is_drained = true);
-        self.shared.group_tasks.notify_waiters();
+        self.shared.table_changes.notify_waiters();
         let grace = self.shared.table().longest_grace_period_in_group(group.main_task().unwrap_or(self.task));
         let limit = grace.saturating_mul(GRACE_PERIODS_PER_STOP).saturating_add(STOP_ORDER_WAIT);
         // After the limit, the task stops out of order.
@@ -44,9 +64,9 @@ impl TaskRunner {
     }
 }
 
-async fn wait_until(agent: &AgentState, condition: impl Fn(&TaskTable) -> bool) {
+pub(super) async fn wait_until(agent: &AgentState, condition: impl Fn(&TaskTable) -> bool) {
     loop {
-        let changed = agent.group_tasks.notified();
+        let changed = agent.table_changes.notified();
         if condition(&agent.table()) {
             return;
         }

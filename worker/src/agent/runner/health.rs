@@ -69,7 +69,7 @@ impl TaskRunner {
                 sleep_until(progress.next_at).await;
                 let age = started_at.elapsed();
                 let result =
-                    ready::check_at(&*runtime, shared.port_owners(), task, Some(&addresses), &check).await;
+                    ready::check(&*runtime, shared.port_owners(), task, Some(&addresses), &check).await;
                 progress.checks.record(age, result.map_err(|error| error.to_string().into()));
                 progress.next_at = Instant::now() + progress.checks.pause(started_at.elapsed());
             }

@@ -6,9 +6,11 @@ use std::time::Duration;
 use model::limits::LOOK_TIME_MAX;
 use model::object::TaskState;
 use model::object::lease::leased_data;
+use model::object::task::ForeignWriter;
 use model::object::task_error::{TaskCause, TaskError};
+use model::policy::data::WRITERS_LABEL;
 use model::wire::lease::LEASE_TIME;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{TaskRunner, with_timeout};
 use crate::lease::{Leases, RENEWAL_PAUSE};
@@ -36,6 +38,28 @@ impl TaskRunner {
             () = intent_changed(&mut self.desired_updates, intent) => {}
         }
         true
+    }
+
+    /// Returns an error while a container that this node does not manage seems to be a server on the data of the task.
+    pub(super) async fn check_foreign_writers(
+        &mut self,
+        runtime: &dyn TaskRuntime,
+        setup: &TaskSetup,
+    ) -> Result<(), RunError> {
+        let found = with_timeout(LOOK_TIME_MAX, "look", runtime.find_foreign_writer(setup)).await?;
+        self.status.foreign_writer = found.clone().map(Box::new);
+        let Some(ForeignWriter { container, data, is_server }) = found else { return Ok(()) };
+        if !is_server {
+            warn!(task.id = %self.task, container, %data, "another container can write to the data of a task");
+            return Ok(());
+        }
+        let text = format!(
+            "the container {container} on {} already writes to the {data}. Stop it there with `docker stop {container}`. To take \
+         over a Compose project, remove this stack and use `swarm stack import`. If both can safely write to the same files, \
+         add the label {WRITERS_LABEL}=many",
+            setup.node_hostname
+        );
+        Err(RunError::Temporary(TaskError::new(TaskCause::ForeignWriter, text)))
     }
 
     /// Requests the lease of the task's data. If the task does not get it, reports the reason, waits before the next

@@ -10,6 +10,7 @@ use bollard::models::{
 use model::object::ports::{PortConfig, PublishMode};
 use model::object::task::ContainerStatus;
 use model::object::task_error::{TaskCause, TaskError};
+use model::time::Timestamp;
 use traffic::task_port::TaskAddresses;
 
 use crate::runtime::{ObservedTask, RunError, TaskExit, TaskHealth};
@@ -59,6 +60,20 @@ pub fn observed_task(found: &ContainerInspectResponse) -> Result<ObservedTask, R
             ObservedTask::Ended(TaskExit { container, code, reason: reason(&state) })
         }
     })
+}
+
+/// Returns the time of the last start, or `None` if the container has never run.
+pub fn started_at(found: &ContainerInspectResponse) -> Option<Timestamp> {
+    parse_time(found.state.as_ref()?.started_at.as_ref()?)
+}
+
+/// Returns the time of the last exit. For a running container, this is the end of its previous run.
+pub fn finished_at(found: &ContainerInspectResponse) -> Option<Timestamp> {
+    parse_time(found.state.as_ref()?.finished_at.as_ref()?)
+}
+
+fn parse_time(text: &str) -> Option<Timestamp> {
+    Timestamp::from_rfc3339(text).filter(|time| *time > Timestamp::default())
 }
 
 /// Returns the container's IP address in `network`, a network of the Docker Engine. Returns `None` if the container is

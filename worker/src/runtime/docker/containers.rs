@@ -157,20 +157,21 @@ impl TaskContainers {
         }
     }
 
-    /// Starts the container of a task. `gateway` is the node's address on its bridge, if the task is on cluster networks.
+    /// Starts the container of a task if it is in the stage `from`.
+    /// `gateway` is the node's address on its bridge, if the task is on cluster networks.
     /// `register` then gets the address of the container before its first command.
     pub async fn start(
         &self,
         task: TaskId,
+        from: ContainerStage,
         gateway: Option<IpAddr>,
         register: impl FnOnce(IpAddr),
     ) -> Result<(), RunError> {
         let Some(found) = self.find(task).await? else {
             return Err(RunError::Fatal("the container was removed before it was started".into()));
         };
-        if stage(&found)? != ContainerStage::Created {
-            // An earlier attempt has started the container. A container that has ended is never started again, because
-            // a new task replaces it.
+        if stage(&found)? != from {
+            // An earlier attempt has started the container.
             return Ok(());
         }
         volumes::check_unused(self, &found).await?;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bollard::models::ContainerInspectResponse;
+use model::object::task::ContainerStatus;
 
 use super::container_processes;
 use crate::runtime::{ObservedTask, TaskHealth};
@@ -29,6 +30,12 @@ pub fn check(found: &ContainerInspectResponse, mut observed: ObservedTask) -> Ob
         }
     }
     observed
+}
+
+/// Returns `true` if the daemon can see the processes of containers, and this container has none.
+pub fn has_lost_processes(container: &ContainerStatus) -> bool {
+    SEES_PROCESSES.load(Ordering::Relaxed)
+        && container_processes(&container.id, Some(container.pid)).is_empty()
 }
 
 /// Returns if the processes of a running task disappear within `CHECKS_MAX` checks. Otherwise, never returns.

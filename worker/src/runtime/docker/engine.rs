@@ -5,7 +5,7 @@
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bollard::errors::Error as ClientError;
@@ -16,6 +16,7 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::timeout;
 
 use super::images::DISK_FULL;
+use super::progress::EngineProgress;
 use crate::runtime::RunError;
 
 /// Maximum number of containers that are created at the same time. More would not speed up the Docker Engine, only
@@ -42,6 +43,7 @@ pub struct EngineClient {
     client: Mutex<Option<bollard::Docker>>,
     /// Folder in which the engine stores its data, once it was queried.
     pub folder: OnceCell<PathBuf>,
+    pub progress: Arc<EngineProgress>,
     queries: Semaphore,
     creates: Semaphore,
     changes: Semaphore,
@@ -88,6 +90,7 @@ impl EngineClient {
             socket: socket.to_string_lossy().into_owned(),
             client: Mutex::default(),
             folder: OnceCell::new(),
+            progress: Arc::default(),
             queries: Semaphore::new(ENGINE_CALLS_MAX),
             creates: Semaphore::new(ENGINE_CREATES_MAX),
             changes: Semaphore::new(ENGINE_STEPS_MAX),
@@ -119,7 +122,15 @@ impl EngineClient {
             let client = self.client().await?;
             Ok(request(client).await?)
         };
-        let answer = timeout(limit, response).await.unwrap_or_else(|_| Err(silent(limit)));
+        let answer = timeout(limit, response).await;
+        match (work, &answer) {
+            (EngineCallKind::Create | EngineCallKind::Change | EngineCallKind::Stop, Ok(Ok(_))) => {
+                self.progress.record_completion()
+            }
+            (EngineCallKind::Create, Err(_)) => self.progress.record_creation_timeout(),
+            _ => {}
+        }
+        let answer = answer.unwrap_or_else(|_| Err(silent(limit)));
         if let Err(EngineCallError::Unavailable(_)) = &answer {
             self.reset_client();
         }

@@ -9,6 +9,8 @@
 //! - `images`: provides images, from other nodes or from a registry. `command`: executes commands in containers.
 //!   `logs`, `frames`: read logs. `log_rotation`: limits their size.
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
+//! - `foreign_writers`, `data_runs`: other containers on the data of a task. `interruption`: whether the engine has stopped a
+//!   container. `progress`: whether the engine hangs.
 //! - `group`: containers that use the namespaces of another one.
 //! - `leftovers`: removes the containers of a node whose daemon will not start again.
 //! - `bridge`: the network for containers on cluster networks. `isolation`: isolates these containers from each other.
@@ -34,6 +36,7 @@ use model::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN};
 use model::object::data_stamp::TaskData;
 use model::object::project::ChangedFiles;
 use model::object::service::RuntimeKind;
+use model::object::task::ForeignWriter;
 use model::object::{NodeId, TaskId};
 use model::wire::logs::LogLine;
 use tokio::sync::watch::Receiver;
@@ -45,7 +48,10 @@ pub(crate) use self::address::container_processes;
 pub use self::api_sockets::TaskApiSockets;
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
+use self::container_state::ContainerStage;
 use self::containers::TaskContainers;
+use self::data_runs::DataRuns;
+pub(crate) use self::early_exit::has_lost_processes;
 pub use self::engine::EngineCallError;
 use self::engine::EngineClient;
 pub use self::images::{
@@ -56,6 +62,7 @@ use self::images::{ImagePuller, LocalImage};
 pub use self::leftovers::{LeftoverScope, LeftoverVolume, list_volumes, remove_leftovers, remove_volumes};
 use self::log_rotation::LogRotation;
 pub use self::named_volumes::{EngineVolume, NamedVolumes};
+pub use self::progress::{EngineHealth, EngineProgress};
 use self::watch::KnownContainers;
 use super::files::{FileConsumer, FileMount, TaskFiles};
 use super::steps::DetachedSteps;
@@ -78,14 +85,17 @@ mod container_state;
 mod container_test;
 mod containers;
 mod data_check;
+mod data_runs;
 mod early_exit;
 mod engine;
+mod foreign_writers;
 mod frames;
 mod group;
 mod host;
 mod host_ports;
 mod images;
 pub(crate) mod inspected_data;
+mod interruption;
 mod isolation;
 mod leftovers;
 mod log_rotation;
@@ -93,6 +103,7 @@ mod logs;
 mod mounts;
 mod named_volumes;
 mod names;
+mod progress;
 mod project;
 mod sandbox;
 mod volumes;
@@ -123,6 +134,8 @@ pub struct DockerSettings {
     pub api_sockets: Arc<dyn TaskApiSockets>,
     /// File that records the ports in host mode that other programs had.
     pub foreign_ports: PathBuf,
+    /// File that records when tasks have last used their data.
+    pub data_runs: PathBuf,
     /// File that records which images Swarm has fetched or built. Without it, they are only known until a restart.
     pub image_records: Option<PathBuf>,
 }
@@ -145,6 +158,7 @@ pub struct DockerRuntime {
     tasks: BackgroundTasks,
     steps: DetachedSteps,
     foreign_ports: Arc<ForeignPorts>,
+    data_runs: Arc<DataRuns>,
     api_sockets: Arc<dyn TaskApiSockets>,
 }
 
@@ -170,6 +184,7 @@ impl DockerRuntime {
             names: settings.names,
             api_sockets: settings.api_sockets,
             foreign_ports: Arc::new(ForeignPorts::load(settings.foreign_ports)),
+            data_runs: Arc::new(DataRuns::load(settings.data_runs)),
             tasks: tasks.clone(),
             steps: DetachedSteps::new(tasks.clone()),
         }
@@ -205,6 +220,10 @@ impl DockerRuntime {
     /// Returns the part that exchanges images with other nodes.
     pub fn image_exchange(&self) -> Arc<ImageExchange> {
         self.exchange.clone()
+    }
+
+    pub fn engine_progress(&self) -> Arc<EngineProgress> {
+        self.containers.engine.progress.clone()
     }
 
     pub fn named_volumes(&self) -> NamedVolumes {
@@ -254,6 +273,44 @@ impl DockerRuntime {
                 made
             })
             .await
+    }
+
+    async fn start_container(&self, setup: &TaskSetup, from: ContainerStage) -> Result<(), RunError> {
+        host_ports::check(&self.foreign_ports, setup)?;
+        // After a restart of the machine, the container still exists, but its sockets do not.
+        api_sockets::open(&*self.api_sockets, setup)?;
+        let (original, setup) = (setup, project::with_local_paths(&self.projects, setup)?);
+        let (containers, files) = (self.containers.clone(), self.files.clone());
+        let (network, names) = (self.network.clone(), self.names.clone());
+        let started = self.steps.run(setup.task, async move {
+            let mut gateway = None;
+            if sandbox::joins_node_network(&setup) {
+                let address = network.hold().await?.address;
+                gateway = Some(address);
+                // After a restart of the machine, the container still exists, but not the packet filter rules that
+                // isolate it. The mesh creates them before it serves the containers.
+                names.resolver(address).await?;
+            }
+            // Create the secrets and configs again, because they are stored in memory. After a restart of the
+            // machine, the container still exists, but these files do not.
+            if from == ContainerStage::Created {
+                files.write_files(&setup, FileConsumer::Engine).await?;
+            }
+            containers
+                .start(setup.task, from, gateway, |address| names.set_addresses(setup.task, [address]))
+                .await
+        });
+        match started.await {
+            Err(RunError::Fatal(error)) => {
+                host_ports::record(&self.containers.engine, &self.foreign_ports, original).await?;
+                host_ports::check(&self.foreign_ports, original)?;
+                Err(RunError::Fatal(match port_conflict::find(&original.ports).await {
+                    Some(conflict) => conflict.describe(|text| format!("{text} The engine reports: {error}")),
+                    None => error,
+                }))
+            }
+            started => started,
+        }
     }
 }
 
@@ -308,43 +365,26 @@ impl TaskRuntime for DockerRuntime {
     }
 
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
+        Box::pin(self.start_container(setup, ContainerStage::Created))
+    }
+
+    /// The container keeps its log, its anonymous volumes and its secrets, and needs no image.
+    fn restart<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
+        Box::pin(self.start_container(setup, ContainerStage::Ended))
+    }
+
+    fn was_interrupted(&self, task: TaskId, is_job: bool) -> BoxFuture<'_, Result<bool, RunError>> {
         Box::pin(async move {
-            host_ports::check(&self.foreign_ports, setup)?;
-            // After a restart of the machine, the container still exists, but its sockets do not.
-            api_sockets::open(&*self.api_sockets, setup)?;
-            let (original, setup) = (setup, project::with_local_paths(&self.projects, setup)?);
-            let (containers, files) = (self.containers.clone(), self.files.clone());
-            let (network, names) = (self.network.clone(), self.names.clone());
-            let started = self.steps.run(setup.task, async move {
-                let mut gateway = None;
-                if sandbox::joins_node_network(&setup) {
-                    let address = network.hold().await?.address;
-                    gateway = Some(address);
-                    // After a restart of the machine, the container still exists, but not the packet filter rules that
-                    // isolate it. The mesh creates them before it serves the containers.
-                    names.resolver(address).await?;
-                }
-                // Create the secrets and configs again, because they are stored in memory. After a restart of the
-                // machine, the container still exists, but these files do not.
-                files.write_files(&setup, FileConsumer::Engine).await?;
-                containers
-                    .start(setup.task, gateway, |address| names.set_addresses(setup.task, [address]))
-                    .await
-            });
-            match started.await {
-                Err(RunError::Fatal(error)) => {
-                    host_ports::record(&self.containers.engine, &self.foreign_ports, original).await?;
-                    host_ports::check(&self.foreign_ports, original)?;
-                    Err(RunError::Fatal(match port_conflict::find(&original.ports).await {
-                        Some(conflict) => {
-                            conflict.describe(|text| format!("{text} The engine reports: {error}"))
-                        }
-                        None => error,
-                    }))
-                }
-                started => started,
-            }
+            let Some(found) = self.containers.find(task).await? else { return Ok(false) };
+            Ok(interruption::was_interrupted(&self.containers, &found, is_job).await?)
         })
+    }
+
+    fn find_foreign_writer<'a>(
+        &'a self,
+        setup: &'a TaskSetup,
+    ) -> BoxFuture<'a, Result<Option<ForeignWriter>, RunError>> {
+        Box::pin(foreign_writers::find(&self.containers, &self.data_runs, setup))
     }
 
     fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
@@ -362,6 +402,7 @@ impl TaskRuntime for DockerRuntime {
             // Otherwise, the container would be overlooked and never removed.
             self.steps.wait_until_finished(task).await;
             let found = self.containers.find(task).await?;
+            self.data_runs.record(task, found.as_ref());
             // Register only the address in the node's network for containers on cluster networks. In other networks,
             // another container can have the same address, and the routing mesh does not serve containers there.
             let network = names::network_name(self.containers.known.node);
@@ -416,6 +457,7 @@ impl TaskRuntime for DockerRuntime {
         Box::pin(async move {
             self.steps.wait_until_finished(task).await;
             self.containers.remove(task).await?;
+            self.data_runs.record(task, None);
             let network = self.network.clone();
             self.steps
                 .run(task, async move {

@@ -17,7 +17,7 @@ use model::limits::ENGINE_CALL_TIME_MAX;
 use model::policy::data::discards_anonymous_volumes;
 use model::time::Timestamp;
 
-use super::container_state::{ContainerStage, stage};
+use super::container_state::{ContainerStage, finished_at, stage};
 use super::containers::TaskContainers;
 use super::engine::{CONFLICT, EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::{names, watch};
@@ -67,8 +67,7 @@ pub async fn inherit(
     for found in containers_of_slot(containers, body.labels.as_ref()).await? {
         let volumes = anonymous_volumes(found.mounts.as_deref());
         if !volumes.is_empty() {
-            let ended_at = found.state.as_ref().and_then(|state| state.finished_at.as_deref());
-            let ended_at = ended_at.and_then(Timestamp::from_rfc3339).unwrap_or_default();
+            let ended_at = finished_at(&found).unwrap_or_default();
             let is_running = stage(&found)? == ContainerStage::Running;
             earlier.push(EarlierContainer { is_running, ended_at, volumes });
         }

@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use model::backoff::Backoff;
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
 use model::object::{NodeId, TaskId};
-use model::time::{Clock, Monotonic};
+use model::time::{Clock, Monotonic, Timestamp};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -39,6 +39,8 @@ pub struct KnownContainers {
     containers: Mutex<HashMap<TaskId, String>>,
     waiters: Mutex<HashMap<TaskId, watch::Sender<()>>>,
     reconnected: watch::Sender<()>,
+    /// Time at which the current event stream was opened.
+    connected_at: Mutex<Option<Timestamp>>,
 }
 
 impl KnownContainers {
@@ -48,6 +50,7 @@ impl KnownContainers {
             containers: Mutex::default(),
             waiters: Mutex::default(),
             reconnected: watch::Sender::default(),
+            connected_at: Mutex::default(),
         }
     }
 
@@ -75,6 +78,15 @@ impl KnownContainers {
     /// engine was unavailable.
     pub fn reconnected(&self) -> watch::Receiver<()> {
         self.reconnected.subscribe()
+    }
+
+    /// Returns `true` if the engine has certainly run without a restart since this time.
+    pub fn is_connected_since(&self, time: Timestamp) -> bool {
+        self.connected_at.lock().expect("no holder panics").is_some_and(|connected_at| connected_at <= time)
+    }
+
+    fn set_connected_at(&self, time: Option<Timestamp>) {
+        *self.connected_at.lock().expect("no holder panics") = time;
     }
 
     pub fn wake(&self, task: TaskId) {
@@ -134,6 +146,7 @@ pub async fn follow(engine: Arc<EngineClient>, known: Arc<KnownContainers>) {
             Ok(client) => follow_events(&engine, client, &known, &mut last).await,
             Err(error) => error,
         };
+        known.set_connected_at(None);
         engine.reset_client();
         let lasted = SystemClock.monotonic().since(begun);
         if lasted > ENGINE_RETRY_MAX {
@@ -172,6 +185,7 @@ async fn follow_events(
     let options = EventsOptionsBuilder::default().since(&since).filters(&filters).build();
     let mut events = client.events(Some(options));
     info!(socket = engine.socket(), api = %client.client_version(), "connected to docker engine");
+    known.set_connected_at(Some(SystemClock.now()));
     known.wake_all();
     loop {
         tokio::select! {

@@ -541,6 +541,11 @@ impl TaskRuntime for ProcessRuntime {
         .boxed()
     }
 
+    fn was_interrupted(&self, task: TaskId, _is_job: bool) -> BoxFuture<'_, Result<bool, RunError>> {
+        let folder = self.inner.folder(task);
+        blocking(move || Ok(task_state::ran_before_reboot(&folder))).boxed()
+    }
+
     fn look(&self, task: TaskId) -> BoxFuture<'_, Result<ObservedTask, RunError>> {
         self.inner.observe(task).boxed()
     }

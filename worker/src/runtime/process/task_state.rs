@@ -150,3 +150,7 @@ pub fn run_error(error: DiskError) -> RunError {
 pub fn age(running: &RunningRecord, now: Timestamp) -> Duration {
     now.since(running.at)
 }
+
+pub fn ran_before_reboot(folder: &TaskFolder) -> bool {
+    folder.running().ok().flatten().is_some_and(|running| running.boot != procfs::boot())
+}

@@ -25,6 +25,7 @@ mod spec;
 mod start_order;
 #[cfg(test)]
 mod table_test;
+pub(crate) mod writers;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -78,7 +78,7 @@ fn same_server_outside_of_the_stack_requires_a_label() {
         )))]);
         let error = fixture.deploy(with_services("pg", false)).err().map(|error| error.message);
         assert_eq!(error.is_none(), is_accepted, "{image}: {error:?}");
-        assert!(error.is_none_or(|message| message.contains("other has the same image")));
+        assert!(error.is_none_or(|message| message.contains("other seems to run the same program")));
     }
 }
 

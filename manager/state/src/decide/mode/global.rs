@@ -7,7 +7,7 @@ use model::object::{Node, NodeAvailability, NodeId, NodeState, ServiceSpec, Task
 use super::ModeRules;
 use crate::decide::context::ServiceContext;
 use crate::decide::pass::{NewTask, PlanningPass, TaskNodeState};
-use crate::decide::{place, restart, slot};
+use crate::decide::{place, restart, slot, suspicion};
 
 pub(super) struct Global;
 
@@ -76,7 +76,10 @@ fn reconcile_node(pass: &mut PlanningPass, context: &mut ServiceContext, node: N
     match node_eligibility(pass, context, node) {
         NodeEligibility::Removed => tasks.iter().for_each(|task| pass.stop_and_delete(task.id)),
         NodeEligibility::Ineligible => {
-            tasks.iter().filter(|task| task.should_run()).for_each(|task| pass.stop(task.id));
+            tasks
+                .iter()
+                .filter(|task| task.should_run())
+                .for_each(|task| suspicion::stop_or_suspect(pass, task));
         }
         NodeEligibility::Paused => {
             let ended = tasks.iter().filter(|task| task.should_run() && task.status.state.is_final());

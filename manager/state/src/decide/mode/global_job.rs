@@ -41,8 +41,11 @@ fn reconcile_node(pass: &mut PlanningPass, context: &mut ServiceContext, node: N
     match node_eligibility(pass, context, node) {
         NodeEligibility::Removed => tasks.iter().for_each(|task| pass.stop_and_delete(task.id)),
         NodeEligibility::Ineligible => {
-            let running = tasks.iter().filter(|task| task.should_run() && !task.status.state.is_final());
-            running.for_each(|task| pass.stop(task.id));
+            for task in tasks.iter().filter(|task| task.should_run() && !task.status.state.is_final()) {
+                if !slot::job_awaits_node(pass, context, task) {
+                    pass.stop(task.id);
+                }
+            }
         }
         NodeEligibility::Paused => {}
         NodeEligibility::Eligible => {

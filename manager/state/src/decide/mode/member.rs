@@ -50,6 +50,7 @@ impl ModeRules for Member {
         for task in pass.tasks_of_slot(context.service.id, slot) {
             match task.main_task().and_then(|main| pass.draft.before().tasks.get(main)).cloned() {
                 Some(main) if is_active(&main) => follow(pass, context, &task, &main),
+                Some(main) if main.is_suspected => {} // the group can still continue
                 Some(main) if main.desired != TaskState::Remove => pass.stop(task.id),
                 Some(_) | None => pass.stop_and_delete(task.id),
             }
@@ -114,14 +115,17 @@ fn restart(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task, m
         return; // the whole group has just ended
     }
     let policy = context.service.spec().task.restart.clone().unwrap_or_default();
-    let next = successor(&policy, false, task, RestartCause::Ended, pass.run_time(task), pass.now);
+    let cause = RestartCause::of_ended(task);
+    let next = successor(&policy, false, task, cause, pass.run_time(task), pass.now);
     if next.is_none() && task.status.state == TaskState::Complete {
         return; // the task keeps its desired state, with which it counts as ready
     }
-    if context.phase().is_updating() {
-        failure::note_failure(pass, context, task);
+    if cause == RestartCause::Ended {
+        if context.phase().is_updating() {
+            failure::note_failure(pass, context, task);
+        }
+        note_end_in_rollout(pass, task, main);
     }
-    note_end_in_rollout(pass, task, main);
     pass.stop(task.id);
     if let Some(next) = next {
         let start = StartCondition::NotBefore(next.start_at);

@@ -181,7 +181,8 @@ fn advance_slot(
         return Some(RunSlot::Complete(task));
     }
     // Only the lost node has the data. The task may still run there, and continues when the node returns.
-    let awaits_node = node == TaskNodeState::Down && place::bound_data(pass.tables(), &task).is_some();
+    let awaits_node = node == TaskNodeState::Down && place::bound_data(pass.tables(), &task).is_some()
+        || slot::job_awaits_node(pass, context, &task);
     let must_leave = node == TaskNodeState::Draining
         || node.is_lost() && !awaits_node
         || matches!(task.slot, TaskSlot::Node(id) if state < TaskState::Assigned
@@ -218,7 +219,7 @@ fn advance_slot(
 fn retry(pass: &PlanningPass, context: &ServiceContext, task: &Task) -> Option<NewTask> {
     let policy = context.service.spec().task.restart.as_ref().filter(|policy| policy.attempts_max() > 0)?;
     let cause = match (task.status.state, task.slot) {
-        (TaskState::Failed | TaskState::Rejected, _) => RestartCause::Ended,
+        (TaskState::Failed | TaskState::Rejected, _) => RestartCause::of_ended(task),
         (_, TaskSlot::Number(_)) => RestartCause::Lost,
         (_, TaskSlot::Node(_)) => return None,
     };

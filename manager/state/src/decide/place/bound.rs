@@ -30,10 +30,9 @@ impl PlacementState {
             DataLocation::OnNodes { nodes, .. } => {
                 let indexes = nodes.iter().filter_map(|node| self.nodes.number(*node));
                 let position = |node: NodeIndex| self.nodes.entry(node).position;
-                let ranked = indexes.clone().filter_map(|node| Some((ranking.rank(position(node))?, node)));
-                let nearly_full =
-                    || indexes.clone().find(|node| ranking.only_lacks_disk_space(position(*node)));
-                ranked.min().map(|(_, node)| node).or_else(nearly_full)
+                let ranked = indexes.filter_map(|node| Some((ranking.rank(position(node))?, node)));
+
+                ranked.min().map(|(_, node)| node)
             }
             DataLocation::Anywhere { excluded } => {
                 let excluded: Vec<_> = excluded.keys().filter_map(|node| self.nodes.number(*node)).collect();
@@ -41,7 +40,7 @@ impl PlacementState {
                 let view = turn.view(&self.nodes, &self.services);
                 let best = match turn.needs.spread_over.is_empty() {
                     true => ranking.best(),
-                    false => SpreadTree::new(&view, ranking).choose(),
+                    false => SpreadTree::new(&view, ranking).choose().or_else(|| ranking.best()),
                 };
                 excluded.into_iter().for_each(|node| ranking.update(&view, node));
                 best.map(|position| self.nodes.order()[position])

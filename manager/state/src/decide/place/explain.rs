@@ -3,11 +3,11 @@
 use model::object::task_error::{TaskCause, TaskError};
 use model::object::{NodeId, Service};
 
+use super::PlacementState;
 use super::affinity::NodeAffinity;
 use super::filter::{self, FilterFailure, NodeFilter};
 use super::index::NodeRanking;
 use super::needs::Needs;
-use super::{PlacementState, has_data};
 use crate::store::Tables;
 
 /// Whether a node could run one more task of a service.
@@ -43,19 +43,14 @@ pub fn explain(
     let needs = Needs::with_members(tables, spec, &tables.current_members(service));
     let affinity = NodeAffinity::of(tables, placement, service);
     let number = placement.service_number(service.id);
-    let may_be_bound = spec.mode.is_global() || has_data(tables, service);
+
     let nodes = tables.nodes.iter().filter_map(|node| {
-        let of_disk = (!may_be_bound && filter::is_nearly_full(node)).then(|| FilterFailure {
-            filter: NodeFilter::Disk,
-            detail: filter::failure_detail(NodeFilter::Disk, &needs, node),
-        });
         let (index, entry) = placement.nodes.find(node.id)?;
         let tasks = number.map_or(0, |number| placement.tasks_of_service(number, index));
         Some(NodeSuitability {
             node: node.id,
             failure: filter::explain_failure(&needs, entry, node, tasks)
-                .or_else(|| affinity.explain_failure(index))
-                .or(of_disk),
+                .or_else(|| affinity.explain_failure(index)),
             free_nano_cpus: entry.free_nano_cpus(),
             free_memory_bytes: entry.free_memory_bytes(),
         })
@@ -101,7 +96,7 @@ pub fn describe_rejection(filter: NodeFilter, nodes: u32) -> String {
         NodeFilter::HostPorts => format!("host-mode port already in use on {nodes}"),
         NodeFilter::ReplicasPerNode => "max replicas per node limit exceed".into(),
         NodeFilter::Affinity => format!("affinity rules not satisfied on {nodes}"),
-        NodeFilter::Disk => format!("disk nearly full on {nodes}"),
+
         NodeFilter::Volumes => format!("cannot fulfill requested CSI volume mounts on {nodes}"),
     }
 }

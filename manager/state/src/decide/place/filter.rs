@@ -29,12 +29,10 @@ pub enum NodeFilter {
     Volumes,
     /// Checked by `affinity`.
     Affinity,
-    /// Does not apply to tasks that cannot run on another node: global tasks, and tasks whose data is on the node.
-    Disk,
 }
 
 impl NodeFilter {
-    pub const ALL: [NodeFilter; 13] = [
+    pub const ALL: [NodeFilter; 12] = [
         NodeFilter::Ready,
         NodeFilter::Runtime,
         NodeFilter::Level,
@@ -47,7 +45,6 @@ impl NodeFilter {
         NodeFilter::ReplicasPerNode,
         NodeFilter::Volumes,
         NodeFilter::Affinity,
-        NodeFilter::Disk,
     ];
 
     /// Returns the name of the filter in the API.
@@ -65,7 +62,6 @@ impl NodeFilter {
             NodeFilter::ReplicasPerNode => "replicas-per-node",
             NodeFilter::Volumes => "cluster-volumes",
             NodeFilter::Affinity => "affinity",
-            NodeFilter::Disk => "disk",
         }
     }
 }
@@ -92,7 +88,6 @@ impl fmt::Display for FilterFailure {
             NodeFilter::ReplicasPerNode => "max replicas per node limit exceed",
             NodeFilter::Volumes => "cannot fulfill requested CSI volume mounts",
             NodeFilter::Affinity => "affinity rule not satisfied",
-            NodeFilter::Disk => "insufficient disk space",
         };
         write!(f, "{what}: {}", self.detail)
     }
@@ -210,7 +205,6 @@ pub fn explain_failure(
         | NodeFilter::Constraints
         | NodeFilter::Platform
         | NodeFilter::Affinity
-        | NodeFilter::Disk
         | NodeFilter::Volumes => failure_detail(filter, needs, node),
     };
     Some(FilterFailure { filter, detail })
@@ -245,7 +239,7 @@ pub fn failure_detail(filter: NodeFilter, needs: &Needs, node: &Node) -> String 
             let platform = node.description.as_ref().map(|described| &described.platform);
             platform.map_or("unknown".into(), |found| format!("{}/{}", found.os, found.architecture))
         }
-        NodeFilter::Disk => "nearly full, see `swarm node df`".into(),
+
         NodeFilter::Volumes => "cluster volumes are not supported".into(),
         NodeFilter::Resources
         | NodeFilter::HostPorts

@@ -139,11 +139,6 @@ impl NodeRanking {
         self.ranks.rank(position)
     }
 
-    /// Returns `true` if the node passes all filters except for the last one, `Disk`.
-    pub fn only_lacks_disk_space(&self, position: usize) -> bool {
-        self.verdicts[position] == Some(NodeFilter::Disk)
-    }
-
     /// Excludes a node from the ranking until the next call of `update` for this node, so that `best` returns another
     /// one.
     pub fn hide(&mut self, position: usize) {
@@ -179,11 +174,11 @@ fn evaluate(
             }
         }
     });
+    let rank =
+        rank.map(|rank| rank.with_full_disk(entry.node.as_deref().is_some_and(filter::is_nearly_full)));
     match view.affinity.zip(rank) {
         Some((affinity, _)) if !affinity.permits(node) => (Some(NodeFilter::Affinity), None),
-        _ if verdict.is_none() && entry.node.as_deref().is_some_and(filter::is_nearly_full) => {
-            (Some(NodeFilter::Disk), None)
-        }
+
         None => (verdict, rank),
         Some((affinity, rank)) => {
             let [preferred, implied] =

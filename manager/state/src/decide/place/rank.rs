@@ -1,10 +1,10 @@
 //! Ranks nodes for a task, and finds the best of many nodes.
 
-/// Rank of a node for a task. Lower is better, and the first field that differs decides: recent failures, unmet
+/// Rank of a node for a task. Lower is better, and the first field that differs decides: a nearly full disk, recent failures, unmet
 /// preferences, tasks of the service, unmet implied preferences, and the load. The load is the number of all tasks, or
 /// the free share for bin packing. If several nodes have the best rank, `Tournament` selects the one with the lowest ID.
 ///
-/// The fields are packed into one number of 8, 6, 22, 6 and 22 bits, because the placement spends most of its time
+/// The fields are packed into one number of 1, 7, 6, 22, 6 and 22 bits, because the placement spends most of its time
 /// comparing ranks. Larger values are capped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NodeRank(u64);
@@ -18,8 +18,8 @@ const BITS: u32 = 28;
 const FIELD_BITS: u32 = 22;
 const FIELD_MAX: u32 = (1 << FIELD_BITS) - 1;
 const PREFERENCES_MAX: usize = (1 << (BITS - FIELD_BITS)) - 1;
-/// Maximum number of failures in a rank. It is below the limit of 8 bits, so that no rank equals `NONE`.
-const FAILURES_MAX: usize = 254;
+/// Maximum number of failures in a rank. It is below the limit of 7 bits, so that no rank equals `NONE`.
+const FAILURES_MAX: usize = 126;
 
 impl NodeRank {
     /// Rank of a node that cannot run the task, worse than all others.
@@ -30,6 +30,14 @@ impl NodeRank {
             if recent_failures < FAILURES_THAT_COUNT { 0 } else { recent_failures.min(FAILURES_MAX) };
         let field = |tasks: u32| u64::from(tasks.min(FIELD_MAX));
         Self((failures as u64) << (2 * BITS) | field(tasks_of_service) << BITS | field(load))
+    }
+
+    pub fn with_full_disk(self, is_nearly_full: bool) -> Self {
+        Self(self.0 | u64::from(is_nearly_full) << 63)
+    }
+
+    pub fn has_full_disk(self) -> bool {
+        self.0 >> 63 == 1
     }
 
     pub fn with_unmet_preferences(self, preferred: usize, implied: usize) -> Self {

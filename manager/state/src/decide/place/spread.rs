@@ -11,7 +11,7 @@ use model::object::placement::LabelKey;
 
 use super::index::{NodeRanking, RankingInput};
 use super::nodes::NodeIndex;
-use super::rank::Tournament;
+use super::rank::{NodeRank, Tournament};
 
 /// Tree of nodes for one service. It only exists while a pass places the tasks of this service.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ impl SpreadTree {
             let count = |node: NodeIndex| view.counts.and_then(|counts| counts.get(&node)).copied();
             let tasks =
                 positions.iter().filter_map(|position| count(node_at(*position))).map(u64::from).sum();
-            let ranks = Tournament::new(positions.iter().map(|position| ranking.rank(*position)));
+            let ranks = Tournament::new(positions.iter().map(|position| rank_with_space(ranking, *position)));
             self.branches.push(SpreadBranch::Leaf(positions, ranks));
             return (branch, tasks);
         };
@@ -105,7 +105,12 @@ impl SpreadTree {
     pub fn update(&mut self, ranking: &NodeRanking, position: usize) {
         let (branch, place) = self.homes[position];
         if let SpreadBranch::Leaf(_, ranks) = &mut self.branches[branch] {
-            ranks.set(place, ranking.rank(position));
+            ranks.set(place, rank_with_space(ranking, position));
         }
     }
+}
+
+/// The tree omits nearly full nodes, because they are only used if no branch has another node.
+fn rank_with_space(ranking: &NodeRanking, position: usize) -> Option<NodeRank> {
+    ranking.rank(position).filter(|rank| !rank.has_full_disk())
 }

@@ -13,7 +13,7 @@ use super::explain::{cause_of, describe_rejection, no_suitable_node};
 use super::groups::{GroupKey, QueuedTask, ServiceEntry, SharedNeeds, TaskQueue};
 use super::index::{NodeRanking, RankingInput};
 use super::nodes::{NodeIndex, NodeTable};
-use super::rank::FAILURES_THAT_COUNT;
+use super::rank::{FAILURES_THAT_COUNT, NodeRank};
 use super::spread::SpreadTree;
 use super::{PlacementResult, PlacementState, TaskPlacement, filter, has_anonymous_volumes};
 use crate::store::Tables;
@@ -246,6 +246,9 @@ impl PlacementState {
         let mut hidden = Vec::new();
         while turn.queue.len() > 0 && 2 * hidden.len() <= ranking.passing() {
             let Some(position) = ranking.best() else { break };
+            if ranking.rank(position).is_some_and(NodeRank::has_full_disk) {
+                break; // a node that already has a task is better
+            }
             let node = self.nodes.order()[position];
             ranking.hide(position);
             hidden.push(node);
@@ -272,7 +275,7 @@ impl PlacementState {
     fn place_spread(&mut self, turn: &mut GroupPlacement<'_>, ranking: &mut NodeRanking) {
         let mut tree = SpreadTree::new(&turn.view(&self.nodes, &self.services), ranking);
         while turn.queue.len() > 0
-            && let Some(position) = tree.choose()
+            && let Some(position) = tree.choose().or_else(|| ranking.best())
         {
             let node = self.nodes.order()[position];
             self.claim_next(turn, node);

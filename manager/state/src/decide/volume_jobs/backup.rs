@@ -7,17 +7,16 @@ use model::object::backup_name::BackupName;
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::volume::local_data_of_slot;
 use model::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use model::object::{LocalData, NodeId, Service, TaskState, VolumeCopy, VolumeJobId};
+use model::object::{LocalData, NodeId, Service, Task, TaskState, VolumeCopy, VolumeJobId};
 use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
 use model::time::Timestamp;
 use model::wire::backups::TaskCommand;
 
-use super::JobRefusal;
 use super::group::{group, tasks_using};
 use super::rules::reachable;
 use super::steps::{JobRequest, create_job, new_job, start};
 use super::stop::can_stop_tasks;
-use super::{StoredJob, active_jobs};
+use super::{JobRefusal, StoredJob, active_jobs};
 use crate::store::{ProposedChange, Tables};
 
 /// Limits of the pause after a failed backup, which doubles with each failure. The schedule can start a backup earlier.
@@ -29,6 +28,11 @@ const RESULT_PAUSE: Duration = Duration::from_secs(30);
 /// because all data passes through the leader, and on one node, so that a slow node does not delay the others.
 const BACKUP_JOBS_MAX: usize = 16;
 const BACKUP_JOBS_PER_NODE_MAX: usize = 2;
+
+/// How long a command waits for the task of an idle service.
+const WAKE_WAIT: Duration = Duration::from_secs(120);
+/// How long this task must have run before. Without a check, a task is ready before its program is.
+const WARM_UP_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the service whose labels apply to a copy, and its policy.
 ///
@@ -166,6 +170,21 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
         ).into());
     }
     Ok(Some(TaskCommand { task: task.id, line: line.clone() }))
+}
+
+/// Returns the service that runs the command of a job, if it stops while it is idle. The job then starts it.
+pub fn idle_service<'a>(tables: &'a Tables, stored: &StoredJob) -> Option<&'a Arc<Service>> {
+    let (service, _) = policy(tables, stored.copies.first().filter(|_| uses_command(&stored.job.kind))?)?;
+    service.spec().policy().scaling.range.is_some_and(|range| range.min() == 0).then_some(service)
+}
+
+/// Returns `true` if a job cannot begin yet, because its idle service is starting.
+pub fn awaits_task(tables: &Tables, stored: &StoredJob, now: Timestamp) -> bool {
+    let works = |task: &Arc<Task>| {
+        task.should_run() && task.is_serving() && now.since(task.state_since()) >= WARM_UP_TIME
+    };
+    now.since(stored.job.since) < WAKE_WAIT
+        && idle_service(tables, stored).is_some_and(|service| !tables.tasks_of_service(service.id).any(works))
 }
 
 pub(super) fn uses_command(kind: &VolumeJobKind) -> bool {

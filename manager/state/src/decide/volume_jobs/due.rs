@@ -1,14 +1,16 @@
-//! When the leader starts a scheduled backup or a standby copy, so that it never has to poll.
+//! When the leader starts a scheduled backup, a standby copy or a move back, so that it never has to poll.
 
 use model::object::{Node, Service, VolumeJobId};
 use model::time::Timestamp;
 
-use super::{backup, standby};
+use super::{backup, move_back, standby};
 use crate::store::{AppliedChange, ProposedChange, Tables};
 
 /// Returns the changes that start the next job that is due, with the ID `id`, or that record why it cannot start.
 pub fn start_next(tables: &Tables, id: VolumeJobId, now: Timestamp) -> Option<Vec<ProposedChange>> {
-    backup::start_due(tables, id, now).or_else(|| standby::start_due_standby(tables, id, now))
+    move_back::start_due(tables, id, now)
+        .or_else(|| backup::start_due(tables, id, now))
+        .or_else(|| standby::start_due_standby(tables, id, now))
 }
 
 /// Returns the next time at which the result of `start_next` can change without a write.
@@ -18,6 +20,7 @@ pub fn next_start(tables: &Tables, now: Timestamp) -> Option<Timestamp> {
             backup::due_at(tables, copy),
             tables.job_of(copy).and_then(|job| backup::result_kept_until(job)),
             standby::due_at(tables, copy),
+            tables.job_of(copy).and_then(|job| move_back::due_at(job)),
         ]
     });
     times.flatten().filter(|at| *at > now).min()
@@ -38,8 +41,8 @@ pub fn can_make_due(change: &AppliedChange) -> bool {
             let state = |node: &Node| node.status.state;
             before.as_deref().map(state) != after.as_deref().map(state)
         }
+        AppliedChange::Task { after, .. } => after.as_deref().is_some_and(move_back::cannot_start),
         AppliedChange::Cluster { .. }
-        | AppliedChange::Task { .. }
         | AppliedChange::Payload { .. }
         | AppliedChange::Network { .. }
         | AppliedChange::StackRevision { .. }

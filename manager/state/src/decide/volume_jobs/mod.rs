@@ -4,6 +4,7 @@
 //! - `steps`: the changes for each step of a job. `stop`: stops the tasks of a move. `standby`: when a standby copy is due.
 //! - `stamps`: the generations that a job gives to the data. `due`: when the leader starts a job by itself.
 //! - `backup`: the labels that apply to a volume, and when its backup is due. `restore`: which backup replaces which volumes.
+//! - `move_back`: undoes a move whose tasks cannot start.
 //!
 //! The source stays the current copy until the last step, which is a single proposal. A job can therefore fail at any
 //! time, and the tasks then continue on the source.
@@ -15,6 +16,7 @@ pub mod backup;
 mod backup_test;
 mod due;
 mod group;
+mod move_back;
 pub mod restore;
 mod rules;
 mod stamps;

@@ -10,12 +10,11 @@ use model::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
 use model::random::Random;
 use model::time::Timestamp;
 
-use super::JobRefusal;
-use super::StoredJob;
 use super::backup::{self, uses_command};
 use super::group::{group, users};
 use super::rules::check;
 use super::steps::{JobRequest, check_idle, create_job, new_job};
+use super::{JobRefusal, StoredJob};
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
@@ -96,7 +95,9 @@ pub fn start(
     }
     check_idle(tables, &stored)?;
     check(tables, &stored)?;
-    backup::command(tables, &stored)?;
+    if backup::idle_service(tables, &stored).is_none() {
+        backup::command(tables, &stored)?;
+    }
     Ok((create_job(tables, stored), request.id))
 }
 

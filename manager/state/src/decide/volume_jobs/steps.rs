@@ -9,10 +9,9 @@ use model::object::{NodeId, ObjectMeta, VolumeCopy, VolumeCopyId, VolumeJobId};
 use model::random::Random;
 use model::time::Timestamp;
 
-use super::JobRefusal;
 use super::group::{group, tasks_using, users};
 use super::rules::check;
-use super::{StoredJob, backup, removal, restore, stamps, standby};
+use super::{JobRefusal, StoredJob, backup, removal, restore, stamps, standby};
 use crate::decide::place;
 use crate::store::{ObjectWrite, ProposedChange, Tables};
 
@@ -198,6 +197,7 @@ pub(super) fn new_job(tables: &Tables, request: &JobRequest, now: Timestamp) -> 
         total_bytes: 0,
         generation: 0,
         output: String::new(),
+        undoes: None,
     };
     StoredJob { job, source: request.copy.node, copies }
 }

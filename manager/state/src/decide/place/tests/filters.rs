@@ -101,14 +101,13 @@ fn an_unfit_node_is_passed_over_and_a_fit_one_taken() {
 }
 
 #[test]
-fn nearly_full_node_only_gets_tasks_that_cannot_run_elsewhere() {
+fn nearly_full_node_gets_tasks_that_cannot_run_elsewhere() {
     let problem = NodeProblem { kind: NodeProblemKind::Disk, text: String::new() };
     let mut world = with_unfit_node(|_| {}, |node| described(node).problems = vec![problem]);
     world.remove_node(2);
     let (replica, pinned) = (world.task(1, 1), world.task_in(1, TaskSlot::Node(NodeId(1))));
     let placed = world.place();
-    assert_eq!(world.error(replica), "no suitable node (disk nearly full on 1 node)");
-    assert_eq!((placed.assigned.len(), world.error(pinned)), (1, ""));
+    assert_eq!((placed.assigned.len(), world.error(replica), world.error(pinned)), (2, "", ""));
 }
 
 #[test]
