@@ -373,6 +373,7 @@ proptest! {
                     TaskStep::Report(change) => {
                         prop_assert!(status.state.advance(change.state).is_ok());
                         status.state = change.state;
+                        status.ready = change.ready;
                         status.container = change.container.map(Box::new).or(status.container);
                     }
                     TaskStep::Prepare => {
@@ -380,6 +381,7 @@ proptest! {
                         seen = Some(ObservedTask::Prepared);
                         if let Some(change) = after_success(&TaskStep::Prepare, status.state) {
                             status.state = change.state;
+                            status.ready = change.ready;
                         }
                     }
                     TaskStep::Start => {
