@@ -1,9 +1,9 @@
-//! Services with the same image that write to one volume on one node. They are usually two servers on the same data.
+//! Services that seem to run the same server, and that write to one volume on one node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::engine_api::problem::{Problem, ProblemSeverity};
-use model::object::writers::{may_share, mounted_for_writing, repository, written_data};
+use model::object::writers::{is_same_server, may_share, mounted_for_writing, written_data};
 use model::object::{LocalData, NodeId, Service, TaskState};
 use model::policy::data::WRITERS_LABEL;
 use model::time::Timestamp;
@@ -20,7 +20,7 @@ struct DataWriter<'a> {
 
 /// Returns a problem for each service that has begun to write to the data of another service.
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
-    let mut by_data: BTreeMap<(NodeId, LocalData, &str), Vec<DataWriter<'_>>> = BTreeMap::new();
+    let mut by_data: BTreeMap<(NodeId, LocalData), Vec<DataWriter<'_>>> = BTreeMap::new();
     let services = view.tables.services.iter().filter(|service| !service.removed);
     for service in services.filter(|service| !service.spec().task.container.mounts.is_empty()) {
         let tasks = view.tables.tasks_of_service(service.id);
@@ -28,17 +28,21 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
             let (Some(node), spec) = (task.node, service.spec()) else { continue };
             for data in mounted_for_writing(spec, service.id, task.slot.number()) {
                 let writer = DataWriter { service, since: task.meta.created_at };
-                by_data.entry((node, data, repository(spec))).or_default().push(writer);
+                by_data.entry((node, data)).or_default().push(writer);
             }
         }
     }
     let mut problems = BTreeMap::new();
-    for ((node, data, _), writers) in by_data {
-        let Some(first) = writers.iter().min_by_key(|writer| writer.since) else { continue };
-        for second in writers.iter().filter(|second| is_second_server(first.service, second.service, &data)) {
+    for ((node, data), mut writers) in by_data {
+        writers.sort_by_key(|writer| writer.since);
+        let mut services = BTreeSet::new();
+        writers.retain(|writer| services.insert(writer.service.id));
+        for (index, second) in writers.iter().enumerate() {
+            let is_rival = |first: &&DataWriter<'_>| is_second_server(first.service, second.service, &data);
+            let Some(first) = writers[..index].iter().find(is_rival) else { continue };
             let (other, hostname) = (first.service.name(), view.tables.hostname_or_id(node));
             problems.entry(second.service.id).or_insert_with(|| Problem {
-                summary: format!("{other} has the same image, and also writes to the {data} on {hostname}"),
+                summary: format!("{other} seems to run the same program, and also writes to the {data} on {hostname}"),
                 effect: format!(
                     "Two servers can destroy their common data. Stop one of them. If they are meant to share the \
                      data, set the label {WRITERS_LABEL}=many."
@@ -51,13 +55,16 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     problems.into_values().collect()
 }
 
-/// Returns `true` unless the services have declared that they share the data, or one is a job with another command.
+/// Returns `false` if the services run different programs, have declared that they share the data, or if one is
+/// a job with another command.
 fn is_second_server(first: &Service, second: &Service, data: &LocalData) -> bool {
     let runs_once =
         [first, second].iter().any(|service| written_data(service.spec(), service.id, 1).is_empty());
     let [one, other] = [first, second].map(|service| &service.spec().task.container);
     let has_same_command = one.command == other.command && one.args == other.args;
-    !may_share(first.spec(), second.spec(), data) && (!runs_once || has_same_command)
+    is_same_server(first.spec(), second.spec())
+        && !may_share(first.spec(), second.spec(), data)
+        && (!runs_once || has_same_command)
 }
 
 #[cfg(test)]
@@ -104,7 +111,7 @@ mod tests {
             let mut view = TestView::new(1, 1);
             run(&mut view, 1, 1, |_| {});
             run(&mut view, 2, node, change);
-            let summary = "db1 has the same image, and also writes to the volume data on n1";
+            let summary = "db1 seems to run the same program, and also writes to the volume data on n1";
             let expected = Vec::from_iter(is_reported.then(|| ("db2".into(), summary.into(), 98)));
             assert_eq!(view.summaries(problems), expected, "case {index}");
         }
