@@ -53,7 +53,7 @@ async fn service_scales_to_zero_and_back_and_follows_its_requests() {
     );
     stopped().await;
     let events = swarm(&cluster, "events --since 1h --until 0s --filter type=service", 0).await;
-    assert!(events.contains("scaling=scaled from 0 to 1: a connection waits"), "{events}");
+    assert!(events.contains("scaling=scaled from 0 to 1: a client"), "{events}");
 }
 
 #[tokio::test]

@@ -97,7 +97,7 @@ impl ServiceScaler {
             // Without old tasks, a rollout would promote its new version.
             _ if is_updating && range.limit(replicas) == 0 && replicas > 0 => return None,
             _ if !range.contains(replicas) => (replicas, format!("the range is now {range}")),
-            _ if replicas == 0 && is_woken => (1, "a connection waits for the service".into()),
+            _ if replicas == 0 && is_woken => (1, "a client, a task or a backup needs the service".into()),
             _ if replicas == 0 && !has_work => return None,
             _ if range.min() == 0 && !is_updating && now.since(self.active_at) >= self.policy.idle => {
                 (0, format!("no traffic for {} s", self.policy.idle.as_secs()))
