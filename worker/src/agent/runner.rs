@@ -14,6 +14,7 @@ mod health;
 mod last_output;
 mod listener;
 mod project_files;
+mod running;
 mod writers;
 
 use std::sync::Arc;
@@ -22,7 +23,6 @@ use std::time::Duration;
 use common::traces::TRACED;
 use model::limits::{LOOK_TIME_MAX, REMOVE_TIME_MAX, STOP_GRACE_DEFAULT};
 use model::metrics::Counter;
-use model::object::container::ReadyCheck;
 use model::object::ports::PublishMode;
 use model::object::service::RuntimeKind;
 use model::object::task_error::TaskError;
@@ -30,13 +30,10 @@ use model::object::{TaskId, TaskState, TaskStatus};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{Instrument, debug, info, info_span, warn};
-use traffic::task_port::TaskAddresses;
 
 use self::health::ProbedHealth;
 use crate::agent::AgentState;
-use crate::machine::port_owner::PortOwners;
 use crate::payloads::{PayloadProblem, TaskPayloads, has_files, has_refreshing_files};
-use crate::ready::{self, ReadyCheckError};
 use crate::runtime::{ObservedTask, RunError, TaskRuntime, TaskSetup};
 use crate::setup::task_setup;
 use crate::task::local_restart::LocalRestarts;
@@ -44,7 +41,7 @@ use crate::task::next_step::{
     StatusChange, StepFailure, StepInput, TaskStep, TaskStopReason, after_failure, after_success, next_step,
     retry_pause,
 };
-use crate::task::order::{DesiredTask, end_ordered, intent_changed, intent_or_payloads_changed};
+use crate::task::order::{DesiredTask, end_ordered, intent_changed};
 use crate::task::slots::{StepPermits, with_permit, with_temporary_permit};
 use crate::task::table::TaskTable;
 
@@ -379,7 +376,10 @@ impl TaskRunner {
                 self.shared.wait_until_written(self.written_at).await.map_err(RunError::Temporary)?;
                 let slots = self.slots.clone();
                 let start = with_timeout(START_TIME_MAX, "start", self.start_with_lease(&*runtime, &setup));
-                with_permit(&slots.start, start).await.map(|()| self.observed = None)?;
+                if let Err(error) = with_permit(&slots.start, start).await {
+                    return Err(self.excuse_start_without_main(&*runtime, error).await);
+                }
+                self.observed = None;
                 Ok(StepOutcome::Success)
             }
             (TaskStep::Refresh, Ok(setup)) => {
@@ -484,75 +484,6 @@ impl TaskRunner {
                     self.publish();
                 }
             }
-        }
-    }
-
-    /// Runs the readiness checks of a running task, until its observed state, its desired state, or its secrets and
-    /// configs change.
-    async fn watch(&mut self) {
-        let (Some(runtime), Some(seen)) = (self.runtime.clone(), self.observed.clone()) else { return };
-        let check = self.desired.spec.task.container.extra.ready.clone();
-        let check = check.filter(|_| self.status.state == TaskState::Running);
-        let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
-        let mut changed = runtime.wait_until_changed(self.task, &seen);
-        let mut compared = self.watch_files(&*runtime);
-        let mut impaired = std::pin::pin!(self.wait_for_impairment());
-        let mut main_restarted = std::pin::pin!(self.wait_for_restart_of_main());
-        self.restarts.record_running(self.shared.clock.monotonic());
-        let mut listening = std::pin::pin!(self.wait_for_listener());
-        let mut checked = self.wait_for_health();
-        let known = self.shared.with_entry(self.task, |entry| entry.addresses.clone());
-        let mut addresses = known.filter(|known| !known.addresses.is_empty());
-        loop {
-            tokio::select! {
-                biased;
-                () = intent_or_payloads_changed(&mut self.desired_updates, intent, &payloads) => return,
-                found = &mut changed => {
-                    match found {
-                        Ok(found) => self.observed = Some(found),
-                        // The runtime may be unavailable. Counts as a failed `Look` step, so that the next query
-                        // follows after a pause.
-                        Err(error) => self.failed(&TaskStep::Look, Some(FallibleStep::Look), error).await,
-                    }
-                    return;
-                }
-                current = &mut checked => {
-                    if let Some(health) = &mut self.health {
-                        health.current = current;
-                    }
-                    return;
-                }
-                changes = &mut compared => {
-                    self.status.changed_files = Some(changes);
-                    return self.publish();
-                }
-                () = &mut impaired => return,
-                () = &mut main_restarted => {
-                    self.stopping = Some(TaskStopReason::Unhealthy { reason: "its main task was restarted".into() });
-                    return;
-                }
-                open = &mut listening => {
-                    (self.status.open_ports, self.status.listens) = (open.count, open.is_complete);
-                    return self.publish();
-                }
-                verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, &mut addresses, check.as_ref(), self.next_check) => {
-                    self.was_ready |= verdict.is_ok();
-                    let pause = |check| ready::pause(check, self.was_ready, self.running_since.elapsed());
-                    self.next_check = Instant::now() + check.as_ref().map(pause).unwrap_or_default();
-                    self.set_ready(verdict);
-                }
-            }
-        }
-    }
-
-    fn set_ready(&mut self, verdict: Result<(), ReadyCheckError>) {
-        let ready = verdict.is_ok();
-        let error = verdict.err().map(|error| TaskError::not_ready(&error.to_string())).unwrap_or_default();
-        let error = truncated_error(error);
-        if ready != self.status.ready || error != self.status.error {
-            self.status.ready = ready;
-            self.status.error = error;
-            self.publish();
         }
     }
 
@@ -701,24 +632,6 @@ impl FallibleStep {
             FallibleStep::Remove => "removing",
         }
     }
-}
-
-/// Runs the task's readiness check, not earlier than `not_before`. Never returns if the task has no such check.
-async fn next_readiness(
-    runtime: &dyn TaskRuntime,
-    owners: &PortOwners,
-    task: TaskId,
-    addresses: &mut Option<TaskAddresses>,
-    check: Option<&ReadyCheck>,
-    not_before: Instant,
-) -> Result<(), ReadyCheckError> {
-    let Some(check) = check else { return std::future::pending().await };
-    tokio::time::sleep_until(not_before).await;
-    // The addresses are kept, so that a task stays ready while its engine does not respond.
-    if addresses.is_none() {
-        *addresses = runtime.addresses(task).await.ok();
-    }
-    ready::check(runtime, owners, task, addresses.as_ref(), check).await
 }
 
 async fn with_timeout<T>(

@@ -26,7 +26,8 @@ impl TaskEntry {
     /// Returns `true` if the container runs, even if its health check has not passed. This check may need a member.
     fn has_process(&self) -> bool {
         let status = self.status.borrow();
-        status.container.is_some() && matches!(status.state, TaskState::Starting | TaskState::Running)
+        status.container.as_ref().is_some_and(|container| container.exit_code.is_none())
+            && matches!(status.state, TaskState::Starting | TaskState::Running)
     }
 }
 

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use model::limits::LOOK_TIME_MAX;
 use model::object::TaskId;
 use tokio::time::timeout;
 
 use super::TaskRunner;
 use crate::agent::AgentState;
+use crate::runtime::{ObservedTask, RunError, TaskRuntime};
 use crate::task::order::end_ordered;
 use crate::task::table::TaskTable;
 
@@ -16,10 +18,14 @@ const STOP_ORDER_WAIT: Duration = Duration::from_secs(10);
 const GRACE_PERIODS_PER_STOP: u32 = 3;
 
 impl TaskRunner {
+    fn main_task(&self) -> Option<TaskId> {
+        self.desired.assigned.group.as_ref()?.main_task()
+    }
+
     /// Waits until the main task of a member meets a condition, or until the member must end. Returns `false` without
     /// waiting if there is nothing to wait for.
     pub(super) async fn waited_for_main(&mut self, condition: fn(&TaskTable, TaskId) -> bool) -> bool {
-        let main = self.desired.assigned.group.as_ref().and_then(|group| group.main_task());
+        let main = self.main_task();
         let Some(main) = main.filter(|main| !condition(&self.shared.table(), *main)) else { return false };
         self.status.message = "waiting for the main task of its group".into();
         self.publish();
@@ -30,15 +36,28 @@ impl TaskRunner {
         true
     }
 
+    /// Makes a failed start temporary if the main task has just crashed. Without a leader, nothing would replace the member.
+    pub(super) async fn excuse_start_without_main(
+        &self,
+        runtime: &dyn TaskRuntime,
+        error: RunError,
+    ) -> RunError {
+        let (Some(main), RunError::Fatal(reason)) = (self.main_task(), &error) else { return error };
+        match timeout(LOOK_TIME_MAX, runtime.look(main)).await {
+            Ok(Ok(ObservedTask::Ended(_))) => RunError::Temporary(reason.clone()),
+            _ => error,
+        }
+    }
+
     pub(super) fn was_main_restarted(&self) -> bool {
-        let main = self.desired.assigned.group.as_ref().and_then(|group| group.main_task());
+        let main = self.main_task();
         let restarts = main.and_then(|main| self.shared.with_entry(main, |entry| entry.local_restarts));
         self.main_restarts.is_some() && restarts > self.main_restarts
     }
 
     /// Returns when this node has restarted the main task of a running member, which then has namespaces that the member lacks.
     pub(super) fn wait_for_restart_of_main(&mut self) -> impl Future<Output = ()> + use<> {
-        let main = self.desired.assigned.group.as_ref().and_then(|group| group.main_task());
+        let main = self.main_task();
         let restarts = move |table: &TaskTable| Some(table.entries.get(&main?)?.local_restarts);
         self.main_restarts = self.main_restarts.or(restarts(&self.shared.table()));
         let (shared, known) = (self.shared.clone(), self.main_restarts);
