@@ -45,14 +45,12 @@ put_files() { on "$node" docker volume create shop_data && touch "$(folder_of "$
 # The commands are alternatives.
 block 'volume accept' '1s/.*/delete_data; eventually &; has_rows/; 2s/.*/delete_data put_files; &; has_rows/; 3s/.*/delete_data; &; is_empty/'
 
-# A node reports a deleted volume for up to ten seconds. The new task waits meanwhile, so `deploy` alone would fail.
-deploy_and_wait() { swarm stack deploy --detach && is_empty; }
 start_again_on_node2() {
   swarm stack rm
   for node in 1 2 3; do
     if prints "^shop_data +node$node" swarm volume ls; then eventually swarm volume rm shop_data --node "node$node"; fi
   done
-  only_on 2 deploy_and_wait
+  only_on 2 swarm stack deploy -q
   swarm exec shop_db touch /data/rows
 }
 turn_off() {
