@@ -13,7 +13,8 @@ use super::kinds::{KINDS, KindTrait, ServiceKind};
 
 const REQUEST_PAUSE: Duration = Duration::from_secs(1);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(3);
-const RESPONSE_TIME_MAX: Duration = Duration::from_secs(15);
+/// Exceeds the time for which Swarm holds a connection to an idle service.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(35);
 
 /// The clients end when this value is dropped.
 pub struct TableClients(BTreeMap<&'static str, Arc<Mutex<ClientHistory>>>);

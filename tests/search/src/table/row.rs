@@ -21,7 +21,7 @@ const LOOK_PAUSE: Duration = Duration::from_secs(1);
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(90);
 /// How long the services must keep working after an event. Swarm can react late.
 const STABLE_TIME: Duration = Duration::from_secs(7);
-/// A wait can need one command for the data, and another one for the container that still uses it.
+/// How often the advice of `doctor` is followed. Fixing one obstacle can reveal the next obstacle.
 const ADVICE_ROUNDS_MAX: usize = 3;
 
 /// The first violation of each kind.
