@@ -1,9 +1,8 @@
 //! The agent: applies the assignments from the managers, starts a runner for each task, and reports the task states.
 //!
-//! Without a leader, all tasks continue according to the last assignments, and are restarted in place.
-//! A restart of the daemon does not affect
-//! tasks: the journal contains the last known assignments, and the runtimes report which tasks still exist. A task that
-//! is in no assignment is removed only after a complete set of assignments has arrived.
+//! Without a leader, all tasks continue according to the last assignments, and are restarted in place. A restart of the
+//! daemon does not affect tasks: the journal contains the last known assignments, and the runtimes report which tasks
+//! still exist. A task that is in no assignment is removed only after a complete set of assignments has arrived.
 //!
 //! - `runner`: carries out the steps of one task. `logs`: serves the logs of tasks.
 //! - `journal`: writes changes to disk. `strays`: removes tasks that exist in a runtime but are not assigned.

@@ -1,10 +1,9 @@
 //! State of this node's Docker Engine: whether it responds, and its last description.
 //!
 //! A busy engine can take many seconds to describe itself (`docker info`). Therefore, this happens in the background,
-//! and a node can run containers for as long as its engine responds to a ping, and does not hang.
-//! The last description stays valid even if
-//! the engine does not respond: without the engine's labels, the managers would stop tasks whose constraints refer to
-//! them.
+//! and a node can run containers for as long as its engine responds to a ping, and does not hang. The last description
+//! stays valid even if the engine does not respond: without the engine's labels, the managers would stop tasks whose
+//! constraints refer to them.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -85,7 +84,7 @@ impl EngineWatch {
         Self { socket, state: watch::Sender::default(), progress: Mutex::default() }
     }
 
-    /// Considers the operations of this runtime from now on.
+    /// Uses the operations of a new runtime to detect that the engine hangs.
     pub fn observe(&self, progress: Arc<EngineProgress>) {
         *self.progress.lock().expect("no holder panics") = progress;
     }

@@ -21,7 +21,7 @@ pub struct InterfaceAddress {
 pub(super) enum EntryDuty {
     /// The current leader has selected this node.
     Take,
-    /// Like `Take`, shortly after an interruption. The news that the leader has selected another node may still be on its way.
+    /// Like `Take`, shortly after an interruption. The leader may have selected another node in the meantime.
     TakeIfFree,
     /// This node has no leader, so its selection may be outdated.
     Keep,

@@ -4,7 +4,6 @@
 //!
 //! Not here: finding out that there is no leader, and checking the data of the task (`runner::end`).
 
-use std::path::Path;
 use std::time::Duration;
 
 use model::limits::RESTART_DELAY_RESET;
@@ -78,10 +77,7 @@ pub fn needs_leader(task: &DesiredTask, network_folders: impl Fn() -> Vec<String
 fn writes_to_shared_storage(mount: &Mount, network_folders: impl Fn() -> Vec<String>) -> bool {
     match LocalData::of_mount(mount) {
         _ if mount.read_only => false,
-        Some(LocalData::Folder(path)) => {
-            network_folders().iter().any(|folder| Path::new(&path).starts_with(folder))
-        }
-        Some(_) => false,
+        Some(data) => data.is_inside(&network_folders()),
         None => mount.kind == MountKind::Volume && !mount.source.is_empty(),
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! - `assigned`: the assignments from the managers. `order`: the desired state of one task.
 //! - `next_step`: decides the next step of a task. `slots`: limits the number of steps that run in parallel.
+//! - `local_restart`: whether a task restarts without a leader. `group`, `writers`: when it waits for other tasks.
 //! - `table`: the current state of all tasks. `outbox`: reports that the managers have not acknowledged.
 //! - `disk`: the journal that preserves assignments and task states when the daemon restarts.
 //!

@@ -2,7 +2,7 @@
 //!
 //! Pure. `runner` carries out the step and calls [`next_step`] again. After a restart of the daemon, a step may be
 //! repeated, so the observed state takes precedence over any record of earlier steps. The exception is starting: a task
-//! that was started once is never started again. Only `runner::end` does this, if no leader responds.
+//! that was started once is only started again by `runner::end`, if no leader responds.
 //!
 //! Not here: time limits and the number of parallel steps (`runner`), readiness checks (`ready`).
 

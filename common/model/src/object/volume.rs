@@ -196,11 +196,14 @@ impl LocalData {
 
     /// Returns `true` if the data is on a network file system of this node, so that other nodes can reach it, too.
     pub fn is_on_network(&self, node: &NodeDescription) -> bool {
+        self.is_inside(&node.network_folders)
+    }
+
+    /// Returns `true` if this is a folder of the machine, within one of `folders`.
+    pub fn is_inside(&self, folders: &[String]) -> bool {
         match self {
             LocalData::Volume(_) | LocalData::Project(_) | LocalData::Anonymous(_) => false,
-            LocalData::Folder(path) => {
-                node.network_folders.iter().any(|mounted| Path::new(path).starts_with(mounted))
-            }
+            LocalData::Folder(path) => folders.iter().any(|folder| Path::new(path).starts_with(folder)),
         }
     }
 }

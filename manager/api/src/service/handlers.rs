@@ -405,7 +405,7 @@ async fn explain_unknown_network(context: &ApiContext, error: ApiError, task: &T
     }
 }
 
-/// Returns `true` for requests of the command `swarm`. Those of other clients keep Docker's meaning.
+/// Returns `true` for requests of the command `swarm`. Requests of other clients keep Docker's meaning.
 fn is_from_swarm(call: &ApiCall) -> bool {
     call.headers().get(hyper::header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"swarm/"))
 }

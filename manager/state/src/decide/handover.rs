@@ -98,7 +98,8 @@ pub(super) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> boo
     OrderReason::of(pass.tables(), &context.service).order() == UpdateOrder::StartFirst
 }
 
-/// Returns `true` if tasks may move without a command: their successors work first, or the user has chosen another order (G16).
+/// Returns `true` if tasks may move back to a node that has returned. No command has requested this move, so the new task
+/// must start first, unless the user has configured the order (G16).
 pub(super) fn may_move_back(pass: &PlanningPass, context: &ServiceContext) -> bool {
     let is_configured =
         matches!(OrderReason::of(pass.tables(), &context.service), OrderReason::Configured(_));

@@ -1,7 +1,7 @@
 //! Decides what should change, given the stored state and the leader's observations. This folder is pure.
 //!
 //! Nodes:
-//! - `liveness`: which nodes are ready, unknown, disconnected or down.
+//! - `liveness`: which nodes are ready, unknown, disconnected or down. `self_doubt`: when the leader suspects itself.
 //! - `nodes`: which updates to write to node objects.
 //! - `health`: since when a node has problems, and whether its clock or its manager is one of them.
 //! - `roles`: which nodes should be in the Raft group, and the next step to get there.
@@ -18,7 +18,7 @@
 //! - `group`: which members a task has, and when a change of them replaces it.
 //! - `schedule`: when a scheduled job runs.
 //! - `slot_order`: which slots wait for others, in services whose tasks start and are replaced one after the other.
-//! - `restart`: whether a task that has ended is replaced, and when.
+//! - `restart`: whether a task that has ended is replaced, and when. `suspicion`: when a task on a silent node stops.
 //! - `update`: which slots to replace next, and when an update is complete. `roll`: the progress of each slot.
 //! - `failure`: when an update is paused or rolled back. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
 //! - `retired_secrets`: which values of secrets a rollback must not restore. `rollback_obstacle`: when it must not start.

@@ -16,9 +16,9 @@ use super::pass::{PlanningPass, TaskNodeState, WakeTarget};
 use super::{place, volumes};
 use crate::store::Tables;
 
-/// A node that has returned needs this time to report that its tasks have ended, for example by a reboot.
+/// Time in which a returning node reports the tasks that have ended during its absence, for example in a reboot.
 const REPORT_WAIT: Duration = Duration::from_secs(3);
-/// A replacement that has been starting for this time is not dropped before these reports.
+/// Age from which a replacement is expensive to repeat. It is then only dropped after `REPORT_WAIT`.
 const COSTLY_START: Duration = Duration::from_secs(10);
 
 /// Stops a task. If the task has started and its node is down, the stop is provisional.

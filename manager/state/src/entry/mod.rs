@@ -84,7 +84,7 @@ pub fn is_settled(tables: &Tables, now: Timestamp) -> bool {
 fn awaited_until(node: &Node) -> Option<Timestamp> {
     let time = match node.status.state {
         NodeState::Ready | NodeState::Down => return None,
-        // A guess may move traffic.
+        // Moving the address stops no task, so it does not wait while the leader suspects itself.
         NodeState::Unknown if node.status.message == MOST_ARE_SILENT => return None,
         NodeState::Disconnected if node.status.message != NO_DAEMON => TRAFFIC_CHECK_TIME,
         NodeState::Disconnected | NodeState::Unknown => STOPPED_NODE_WAIT,

@@ -84,7 +84,7 @@ impl DataRuns {
             .is_some_and(|run| run.overlaps(started_at(other).unwrap_or_default(), finished_at(other)))
     }
 
-    /// Stores the ended runs. The next daemon finds the other ones in the engine.
+    /// Stores the ended runs. The next daemon finds the running containers in the engine.
     fn save(&self) {
         let file = self.file.lock().expect("no holder panics");
         let mut runs = self.runs();
@@ -106,7 +106,7 @@ impl DataRuns {
 }
 
 impl DataRun {
-    /// The run that has ended last counts, or one that has not ended.
+    /// Returns `true` if this run is more recent than the recorded run. A run in progress is the most recent.
     fn replaces(&self, known: &Self) -> bool {
         self.task == known.task
             || self.ended_at.is_none_or(|end| known.ended_at.is_some_and(|known| known <= end))

@@ -1,4 +1,4 @@
-//! Tells an engine that hangs from one that is busy. An engine in a deadlock still answers pings (moby/moby#42545).
+//! Distinguishes a hung engine from a busy engine. An engine in a deadlock still answers pings (moby/moby#42545).
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 /// An engine that has completed an operation within this time is only busy.
 const STALL_TIME: Duration = Duration::from_secs(30);
-/// How long a container that was not created in time counts. Only a new task can show that the engine works again.
-const TIMEOUT_COUNTS: Duration = Duration::from_secs(120);
+/// How long the engine counts as hung after creating a container has timed out. The time is limited, because only a new
+/// task can show that the engine works again.
+const HUNG_AFTER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum EngineHealth {
@@ -42,7 +43,7 @@ impl EngineProgress {
         let is_within = |time: &Mutex<Option<Instant>>, limit| {
             time.lock().expect("no holder panics").is_some_and(|at| at.elapsed() < limit)
         };
-        (info_timed_out || is_within(&self.creation_timed_out_at, TIMEOUT_COUNTS))
+        (info_timed_out || is_within(&self.creation_timed_out_at, HUNG_AFTER_TIMEOUT))
             && !is_within(&self.completed_at, STALL_TIME)
     }
 }
@@ -61,7 +62,7 @@ mod tests {
 
         progress.record_creation_timeout();
         assert!(progress.hangs(false));
-        tokio::time::sleep(TIMEOUT_COUNTS).await;
+        tokio::time::sleep(HUNG_AFTER_TIMEOUT).await;
         assert!(!progress.hangs(false));
     }
 }

@@ -31,7 +31,7 @@ const BACKUP_JOBS_PER_NODE_MAX: usize = 2;
 
 /// How long a command waits for the task of an idle service.
 const WAKE_WAIT: Duration = Duration::from_secs(120);
-/// How long this task must have run before. Without a check, a task is ready before its program is.
+/// Minimum age of the task in which a command runs. Without a check, a task counts as ready while its program still starts.
 const WARM_UP_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the service whose labels apply to a copy, and its policy.
