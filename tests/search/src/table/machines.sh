@@ -45,8 +45,8 @@ start_engine() {
 start_daemon() {
   launch "$1" daemon nice -n -15 swarm daemon --state-dir "$ROOT/$1/disk/swarm"
   wait_for on "$1" swarm info
-  # Many kernels first divide the time between sessions.
-  on "$1" sh -c 'echo -15 >/proc/$(pgrep --oldest --full "^swarm daemon")/autogroup' 2>/dev/null || true
+  # Many kernels first divide the time between sessions. With a higher priority, the daemons would starve the engines.
+  on "$1" sh -c 'echo -5 >/proc/$(pgrep --oldest --full "^swarm daemon")/autogroup' 2>/dev/null || true
 }
 
 # end_process NODE SIGNAL COMMAND_LINE

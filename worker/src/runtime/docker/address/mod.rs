@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 pub use self::process::container_processes;
-use self::process::{ContainerProcess, Suspension};
+use self::process::{ContainerProcess, Suspension, starting_processes};
 use self::scripts::BridgeLink;
 use super::engine::{EngineCallKind, EngineClient};
 use super::names;
@@ -78,8 +78,11 @@ impl ContainerAddresses {
         };
         let suspension = Suspension::prepare();
         let add = async {
+            let mut attempt = 0;
             while timeout(START_POLL_PERIOD, &mut has_ended).await.is_err() {
-                if let Some(process) = ContainerProcess::find(&self.container, None, self.gateway) {
+                attempt += 1;
+                let processes = starting_processes(&self.container, attempt);
+                if let Some(process) = ContainerProcess::find(processes, self.gateway) {
                     let _suspension = suspension.and_then(|suspension| suspension.begin(&process));
                     return self.add(&process, &hosts, register).await;
                 }
@@ -131,7 +134,8 @@ pub async fn add_missing(found: &ContainerInspectResponse, network: &str) {
     let missing = || {
         let link = found.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
         let wanted = ContainerAddresses::of(found, link.gateway.as_ref()?.parse().ok()?)?;
-        let process = ContainerProcess::find(&wanted.container, found.state.as_ref()?.pid, wanted.gateway)?;
+        let processes = container_processes(&wanted.container, found.state.as_ref()?.pid);
+        let process = ContainerProcess::find(processes, wanted.gateway)?;
         (!process.has_cluster_routes).then_some((wanted, process))
     };
     if let Some((wanted, process)) = missing() {

@@ -3,11 +3,13 @@
 //! The process is found through the container's control group. The engine only reports a process ID after the start,
 //! and this ID is wrong if the engine runs in another PID namespace.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Mutex;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -17,6 +19,11 @@ use crate::machine::program::{self, NetworkSetupError};
 
 /// Mount points of the control groups of version 2, and of one controller of version 1.
 const HIERARCHIES: [&str; 2] = ["/sys/fs/cgroup", "/sys/fs/cgroup/pids"];
+/// A control group exists long before the first command of its container, so a new parent is still found in time.
+const ATTEMPTS_PER_SEARCH: usize = 16;
+
+/// Parents of the control groups of earlier containers. An engine normally has only one.
+static KNOWN_PARENTS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// A process in the network namespace of a container.
 pub struct ContainerProcess {
@@ -60,12 +67,34 @@ pub fn container_processes(container: &str, reported: Option<i64>) -> Vec<i32> {
     if let Some(pid) = reported.and_then(|pid| i32::try_from(pid).ok()) {
         return vec![pid];
     }
-    // The engine can have any parent for its control groups.
-    let parents = HIERARCHIES.iter().filter_map(|root| fs::read_dir(root).ok()).flatten().flatten();
-    let parents = parents.filter(|parent| parent.file_type().is_ok_and(|kind| kind.is_dir()));
-    let groups = parents.flat_map(|parent| {
-        [container.to_owned(), format!("docker-{container}.scope")].map(|name| parent.path().join(name))
-    });
+    members(container, all_parents())
+}
+
+/// Looks for the processes of a starting container, hundreds of times per second. A search in all control groups would
+/// take so much processor time that parallel starts slow each other down.
+pub fn starting_processes(container: &str, attempt: usize) -> Vec<i32> {
+    let mut parents = KNOWN_PARENTS.lock().expect("no holder panics");
+    if parents.is_empty() || attempt.is_multiple_of(ATTEMPTS_PER_SEARCH) {
+        parents.retain(|parent| parent.exists());
+        parents.extend(
+            all_parents().filter(|parent| groups(container, parent).iter().any(|group| group.exists())),
+        );
+    }
+    members(container, parents.iter().cloned())
+}
+
+/// The engine can have any parent for its control groups.
+fn all_parents() -> impl Iterator<Item = PathBuf> {
+    let entries = HIERARCHIES.iter().filter_map(|root| fs::read_dir(root).ok()).flatten().flatten();
+    entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
+}
+
+fn groups(container: &str, parent: &Path) -> [PathBuf; 2] {
+    [parent.join(container), parent.join(format!("docker-{container}.scope"))]
+}
+
+fn members(container: &str, parents: impl Iterator<Item = PathBuf>) -> Vec<i32> {
+    let groups = parents.flat_map(|parent| groups(container, &parent));
     let members: String = groups.map(|group| read(group.join("cgroup.procs"))).collect();
     members.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0).collect()
 }
@@ -75,11 +104,10 @@ fn read(path: impl AsRef<Path>) -> String {
 }
 
 impl ContainerProcess {
-    /// Returns `None` until the engine has connected the container to the bridge with the address `gateway`. `reported`
-    /// is the process ID according to the engine, which is needed if the control group has an unusual parent.
-    pub fn find(container: &str, reported: Option<i64>, gateway: Ipv4Addr) -> Option<Self> {
+    /// Returns `None` until the engine has connected the container to the bridge with the address `gateway`.
+    pub fn find(processes: Vec<i32>, gateway: Ipv4Addr) -> Option<Self> {
         // The first processes in the control group still use the network of the node.
-        container_processes(container, reported).into_iter().find_map(|pid| {
+        processes.into_iter().find_map(|pid| {
             let routes = read(format!("/proc/{pid}/net/route"));
             let destinations = destinations_behind(&routes, gateway);
             if !destinations.contains(&Ipv4Addr::UNSPECIFIED) {
