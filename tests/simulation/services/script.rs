@@ -117,6 +117,9 @@ fn command(world: &mut ServiceWorld, line: &str) -> Result<Option<Vec<String>>> 
         }),
         // The node counts as down, but its tasks keep running.
         "silent" => world.edit_node(name()?, |node| node.status.state = NodeState::Down),
+        "compose-fills-data" => world.edit_node(name()?, |node| {
+            node.description.get_or_insert_default().inventory.unstamped.insert("data".into());
+        }),
         "engine-restarts" => world.restart_engine(name()?),
         "away" => world.edit_node(name()?, |node| node.status.state = NodeState::Disconnected),
         "up" => world.edit_node(name()?, |node| node.status.state = NodeState::Ready),

@@ -21,19 +21,24 @@ impl VolumeExchange {
         volumes.sort_by(|one, other| one.name.cmp(&other.name));
         let read = blocking(move || {
             let mut inventory = DataInventory { is_complete: true, ..DataInventory::default() };
-            let mut bytes = 0;
+            let (mut bytes, mut unstamped) = (0, Vec::new());
             for volume in volumes.into_iter().filter(|volume| volume.is_plain) {
                 match stamp::find(&volume.folder) {
                     Ok(FoundData::Stamped(stamp)) if bytes < INVENTORY_BYTES_MAX => {
                         bytes += volume.name.len() + INVENTORY_ENTRY_BYTES;
                         inventory.volumes.insert(volume.name, stamp);
                     }
+                    Ok(FoundData::Unstamped) if !volume.is_anonymous() => unstamped.push(volume.name),
                     Ok(FoundData::Missing | FoundData::Unstamped) => {}
                     Ok(FoundData::Stamped(_) | FoundData::Unverifiable) | Err(_) => {
                         inventory.is_complete = false
                     }
                 }
             }
+            inventory.unstamped.extend(unstamped.into_iter().take_while(|name| {
+                bytes += name.len() + INVENTORY_ENTRY_BYTES;
+                bytes < INVENTORY_BYTES_MAX
+            }));
             Ok(inventory)
         });
         read.await.ok()

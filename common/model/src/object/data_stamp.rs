@@ -5,7 +5,7 @@
 //!
 //! Not here: how a node stores the stamp (`worker/src/folder/stamp.rs`).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -116,6 +116,9 @@ pub struct TaskData {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataInventory {
     pub volumes: BTreeMap<String, DataStamp>,
+    /// Named volumes with files that no task has used, such as those of Docker Compose.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unstamped: BTreeSet<String>,
     /// `false` if the node has not listed its volumes yet, or has too many.
     pub is_complete: bool,
 }

@@ -47,15 +47,25 @@ pub(super) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
 }
 
 /// Returns the volumes in use for which another node has different data that no record mentions. This happens after the
-/// restore of a cluster backup that is older than the first use of this data.
+/// restore of a cluster backup that is older than the first use of this data, and if Docker Compose has used the volume.
 pub(super) fn unknown_copies(view: &ProblemView<'_>) -> Vec<Problem> {
     let tables = view.tables;
-    let unknown = |node: &Node, name: &str, stamp: &DataStamp| {
+    let unknown = |node: &Node, name: &str, stamp: Option<&DataStamp>| {
         let data = LocalData::Volume(name.into());
         let may_be_same = |copy: &VolumeCopy| {
-            copy.node == node.id || copy.expected.identity.is_none_or(|known| known == stamp.identity)
+            let is_same = |known| match stamp {
+                Some(stamp) => known == stamp.identity,
+                // A report can be older than the first task, and the target of a job gets its stamp last.
+                None => {
+                    view.now < copy.meta.created_at.plus(REPORT_DELAY_MAX)
+                        || tables.job_of(copy).is_some_and(|job| job.target == node.id)
+                }
+            };
+            copy.node == node.id || copy.expected.identity.is_none_or(is_same)
         };
-        if stamp.is_retired || tables.copies_of(&data).any(|copy| may_be_same(copy)) {
+        if stamp.is_some_and(|stamp| stamp.is_retired)
+            || tables.copies_of(&data).any(|copy| may_be_same(copy))
+        {
             return None;
         }
         let is_used =
@@ -75,8 +85,12 @@ pub(super) fn unknown_copies(view: &ProblemView<'_>) -> Vec<Problem> {
     };
     let mut problems = Vec::new();
     for node in tables.nodes.iter().filter(|node| node.status.state == NodeState::Ready) {
-        let volumes = node.description.iter().flat_map(|description| &description.inventory.volumes);
-        problems.extend(volumes.filter_map(|(name, stamp)| unknown(node, name, stamp)));
+        let Some(inventory) = node.description.as_ref().map(|description| &description.inventory) else {
+            continue;
+        };
+        problems
+            .extend(inventory.volumes.iter().filter_map(|(name, stamp)| unknown(node, name, Some(stamp))));
+        problems.extend(inventory.unstamped.iter().filter_map(|name| unknown(node, name, None)));
     }
     problems
 }
@@ -186,7 +200,7 @@ mod tests {
         view.tables.set(copy.id, Some(Arc::new(copy)));
         for id in 1..=3 {
             let volumes = (id == node).then(|| ("data".into(), STAMP)).into_iter().collect();
-            let inventory = DataInventory { is_complete: true, volumes };
+            let inventory = DataInventory { is_complete: true, volumes, ..DataInventory::default() };
             view.node(id, |node| node.description.as_mut().unwrap().inventory = inventory);
         }
         view

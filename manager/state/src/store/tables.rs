@@ -167,6 +167,14 @@ impl Tables {
             .filter_map(|node| Some((node.id, node.description.as_ref()?.inventory.stamp_of(data)?)))
     }
 
+    /// Returns the nodes on which a volume has files that no task has used.
+    pub fn nodes_with_unstamped<'a>(&'a self, data: &'a LocalData) -> impl Iterator<Item = &'a Arc<Node>> {
+        self.nodes.iter().filter(move |node| match (data, &node.description) {
+            (LocalData::Volume(name), Some(description)) => description.inventory.unstamped.contains(name),
+            _ => false,
+        })
+    }
+
     pub fn is_ready(&self, node: NodeId) -> bool {
         self.nodes.get(node).is_some_and(|node| node.status.state == NodeState::Ready)
     }

@@ -40,6 +40,10 @@ pub struct EngineVolume {
 }
 
 impl EngineVolume {
+    pub fn is_anonymous(&self) -> bool {
+        is_anonymous(&self.name)
+    }
+
     /// Returns the label that each copy of a reserved volume needs, so that it is also reserved under another name.
     pub fn reservation(&self) -> Option<(String, String)> {
         self.is_reserved_for_admins.then(|| OperatorAccess::Deny.to_label())

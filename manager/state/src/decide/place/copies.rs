@@ -11,6 +11,7 @@ use model::object::{
 use model::policy::data::LostDataPolicy;
 
 use super::data::DataUser;
+use super::fits;
 use super::task_data::{awaits_return, policy_of};
 use crate::store::Tables;
 
@@ -89,6 +90,9 @@ impl<'a> CopySearch<'a> {
         if sorted.nodes.is_empty() && copies.is_empty() && (self.joins_others || self.slot == 1) {
             let slots = unrecorded.values().filter(|stamp| !stamp.is_retired).map(|stamp| stamp.slot);
             sorted.nodes = newest_nodes(self.tables, data, &unrecorded, slots.min().unwrap_or_default());
+            if sorted.nodes.is_empty() && !may_be_lost {
+                sorted.nodes = self.nodes_with_foreign_data(data);
+            }
         }
         for (node, stamp) in &unrecorded {
             if has_own_copy && self.excludes(stamp.slot, may_be_lost) {
@@ -118,6 +122,16 @@ impl<'a> CopySearch<'a> {
                 .retain(|node| is_in_use(self.tables, *node) || awaits_return(self.tables, data, *node));
         }
         sorted
+    }
+
+    /// Returns the suitable nodes on which another program, such as Docker Compose, has filled the volume. If the task
+    /// cannot run on such a node, it starts empty, and `doctor` reports the other data.
+    fn nodes_with_foreign_data(&self, data: &LocalData) -> BTreeSet<NodeId> {
+        let nodes = self.tables.nodes_with_unstamped(data);
+        nodes
+            .filter(|node| is_in_use(self.tables, node.id) && fits(node, self.spec).is_ok())
+            .map(|node| node.id)
+            .collect()
     }
 
     /// Returns `true` if the slot must not use the copy of this slot of its service. A cache of a removed slot is free,
