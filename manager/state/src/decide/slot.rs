@@ -113,6 +113,7 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
             }
             // Only the lost node has the task's data. The task may still run there, and continues when the node returns.
             _ if seat == TaskNodeState::Down && place::bound_data(pass.tables(), &task).is_some() => {}
+            _ if awaits_anonymous_data(pass, &task) => {}
             _ if is_job && job_awaits_node(pass, context, &task) => {}
             _ if seat.is_lost() => restart::restart(pass, context, &task, RestartCause::Lost),
             // Jobs have no update configuration for gradual moves, so their tasks restart on another node immediately.
@@ -122,6 +123,15 @@ fn restart_ended(pass: &mut PlanningPass, context: &mut ServiceContext, slot: Ta
             _ => {}
         }
     }
+}
+
+fn awaits_anonymous_data(pass: &mut PlanningPass, task: &Task) -> bool {
+    let Some(until) = place::anonymous_data_deadline(pass.tables(), task).filter(|until| pass.now < *until)
+    else {
+        return false;
+    };
+    pass.wake(until, WakeTarget::Slot(task.service, task.slot));
+    true
 }
 
 /// Returns `true` if the task of a job keeps running on a node that is down, because nothing could replace it. The time is

@@ -19,7 +19,7 @@ pub fn check_survivors(facts: &RunFacts, before: &[RunningProgram], cut: usize) 
     let can_move = |program: &RunningProgram| {
         let is_affected =
             before.iter().any(|other| other.node == cut && other.service() == program.service());
-        is_affected && !is_only_manager && matches!(program.variable("DATA"), "" | "anonymous")
+        is_affected && !is_only_manager && program.variable("DATA").is_empty()
     };
     let must_stay =
         before.iter().filter(|program| !facts.had_obstacle && !program.has_role("job") && !can_move(program));

@@ -17,8 +17,8 @@ use super::kinds::{KINDS, STACK, ServiceKind};
 use crate::program::{items, text};
 
 const LOOK_PAUSE: Duration = Duration::from_secs(1);
-/// Time in which all services must work, and `doctor` must agree.
-const RECOVERY_TIME_MAX: Duration = Duration::from_secs(90);
+/// Time in which all services must work, and `doctor` must agree. It includes the wait for an anonymous volume.
+const RECOVERY_TIME_MAX: Duration = Duration::from_secs(120);
 /// How long the services must keep working after an event. Swarm can react late.
 const STABLE_TIME: Duration = Duration::from_secs(7);
 /// How often the advice of `doctor` is followed. Fixing one obstacle can reveal the next obstacle.

@@ -69,8 +69,8 @@ pub use shortage::{FreeResources, ReservedResource, ResourceShortage};
 pub use spare::{StrandedTasks, worst_failure};
 pub use state::PlacementState;
 pub use task_data::{
-    assigned_data, awaited_data, bound_data, data_of_slot, data_of_task, has_anonymous_volumes, has_data,
-    is_elsewhere, policy_of,
+    anonymous_data_deadline, assigned_data, awaited_data, bound_data, data_of_slot, data_of_task,
+    has_anonymous_volumes, has_data, is_elsewhere, policy_of,
 };
 pub use without_node::stranded_by_drain;
 

@@ -3,6 +3,7 @@
 //! Pure. Not here: the node for a new task (`data`).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use model::object::data_stamp::{AssignedData, DataRequirement, ExpectedData};
 use model::object::replica_data::exclusive_data;
@@ -11,10 +12,15 @@ use model::object::{
     LocalData, NodeAvailability, NodeId, NodeState, Service, ServiceSpec, Task, TaskSlot, VolumeCopy,
 };
 use model::policy::data::{LostDataPolicy, discards_anonymous_volumes, lost_data_policy};
+use model::time::Timestamp;
 
 use super::data::{DataLocation, DataUsers};
 use crate::maintenance::data::is_cache;
 use crate::store::Tables;
+
+/// How long a node can be down before its tasks start elsewhere without their anonymous volumes. The time covers an
+/// interruption or a reboot. It is limited, because many images only declare volumes for caches.
+const ANONYMOUS_DATA_WAIT: Duration = Duration::from_secs(90);
 
 /// Returns `true` if nodes have reported anonymous volumes of the service that must be kept.
 pub fn has_anonymous_volumes(tables: &Tables, service: &Service) -> bool {
@@ -88,6 +94,19 @@ fn own_bound_data(tables: &Tables, task: &Task) -> Option<LocalData> {
             && (policy_of(service, spec, data) == LostDataPolicy::Wait || awaits_return(tables, data, node))
             && !is_elsewhere(tables, service, task, data, node)
     })
+}
+
+/// Returns until when a task waits for its node, which is down and has anonymous volumes of its group.
+pub fn anonymous_data_deadline(tables: &Tables, task: &Task) -> Option<Timestamp> {
+    let node = tables.nodes.get(task.node?)?;
+    if node.status.state != NodeState::Down || node.spec.availability == NodeAvailability::Drain {
+        return None;
+    }
+    let main = tables.main_task_or_self(task);
+    let group = tables.member_tasks(main).map(|member| &**member).chain([main]);
+    let mut anonymous = group.flat_map(|task| data_of_task(tables, task)).filter(LocalData::is_anonymous);
+    let is_current = |data| tables.copy_on(&data, node.id).is_some_and(|copy| !copy.is_outdated);
+    anonymous.any(is_current).then(|| node.status.since.plus(ANONYMOUS_DATA_WAIT))
 }
 
 /// Returns `true` for anonymous volumes on a node that has not reconnected since the cluster was restored. The restore has
