@@ -250,6 +250,11 @@ pub trait TaskRuntime: Send + Sync + 'static {
         Box::pin(async { Ok(None) })
     }
 
+    /// Returns when the IDs of the containers that this node does not manage differ from `seen`, and updates `seen`.
+    fn wait_for_other_containers<'a>(&'a self, _seen: &'a mut Option<Vec<String>>) -> BoxFuture<'a, ()> {
+        Box::pin(std::future::pending())
+    }
+
     /// Returns the name by which `lease::guard` finds the processes of a prepared task.
     fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
         Box::pin(std::future::ready(Ok(task.to_string())))

@@ -34,7 +34,7 @@ document! {
         pub copied_at: String,
         /// Names of the anonymous volumes, by their path in the container.
         pub anonymous_volumes: BTreeMap<String, String>,
-        /// Containers outside of Swarm that could write to the data when its running tasks started.
+        /// Containers outside of Swarm that can write to the data of running tasks.
         pub foreign_writers: Vec<String>,
         /// Disk usage. Only set with `?size=true`, for volumes whose node responds in time.
         pub size_bytes: Option<u64>,

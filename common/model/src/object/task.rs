@@ -246,7 +246,7 @@ pub struct TaskStatus {
     /// Set if the task has failed, or if it has ended and belongs to a job.
     #[serde(default, skip_serializing_if = "is_default")]
     pub last_output: Option<Box<LastOutput>>,
-    /// Another writer that the node has found before the start of the task.
+    /// Another container that can write to the data of the task.
     #[serde(default, skip_serializing_if = "is_default")]
     pub foreign_writer: Option<Box<ForeignWriter>>,
 }
@@ -259,6 +259,13 @@ pub struct ForeignWriter {
     pub data: LocalData,
     /// `true` if the container seems to be another server on the same files. The task then waits.
     pub is_server: bool,
+}
+
+impl ForeignWriter {
+    /// Returns the command that stops the container for good. With `restart: always`, it would return with its engine.
+    pub fn stop_command(&self) -> String {
+        format!("docker stop {0} && docker update --restart no {0}", self.container)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

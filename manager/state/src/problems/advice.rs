@@ -71,11 +71,11 @@ pub(super) fn next_command(
     }
 }
 
-fn stop_foreign_writer(tables: &Tables, task: &Task) -> Option<ProblemCommand> {
+pub(super) fn stop_foreign_writer(tables: &Tables, task: &Task) -> Option<ProblemCommand> {
     // The node has chosen the name, and users copy the command. Containers and volumes permit the same characters.
     let writer = task.status.foreign_writer.as_ref().filter(|writer| is_volume_name(&writer.container))?;
     let node = node_reference(tables, tables.nodes.get(task.node?)?);
-    Some(command(&format!("Fix on {node}"), format!("docker stop {}", writer.container)))
+    Some(command(&format!("Fix on {node}"), writer.stop_command()))
 }
 
 /// Recommends to restore a node that is down, paused or drained, and that could otherwise run a task of the service.

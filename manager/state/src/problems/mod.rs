@@ -9,6 +9,7 @@
 //! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
 //! - `backups`: late and failed backups of volumes, and failed restores. `labels`: labels for data that have no effect.
 //! - `writers`: services that write to the data of another service. `copies`: data that was deleted, or that a new node has.
+//!   `anonymous_data`: volumes without a name that stay behind.
 //! - `jobs`: failed and late runs of scheduled jobs. `listeners`: services whose tasks open no port.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling. `affinity`: rules that tasks do not meet.
 //! - `domains`: certificates that expire. `notifications`: targets that fail. `production`: the checklist for production.
@@ -18,6 +19,7 @@
 
 mod advice;
 mod affinity;
+mod anonymous_data;
 pub(crate) mod backups;
 mod capacity;
 mod causes;
@@ -92,6 +94,8 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         labels::problems,
         affinity::problems,
         writers::problems,
+        writers::foreign_servers,
+        anonymous_data::problems,
         capacity::spare_capacity,
         capacity::failed_queries,
         domains::problems,

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::engine_api::problem::{Problem, ProblemSeverity};
 use model::object::writers::{is_same_server, may_share, mounted_for_writing, written_data};
-use model::object::{LocalData, NodeId, Service, TaskState};
+use model::object::{LocalData, NodeId, Service, Task, TaskState};
 use model::policy::data::WRITERS_LABEL;
 use model::time::Timestamp;
 
 use super::ProblemView;
-use super::advice::command;
+use super::advice::{command, stop_foreign_writer};
 use super::causes::problem;
 
 /// A running task that writes to some data.
@@ -55,6 +55,24 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     problems.into_values().collect()
 }
 
+/// Returns a problem for each service next to which a user has started the same server, for example with Docker Compose.
+pub(super) fn foreign_servers(view: &ProblemView<'_>) -> Vec<Problem> {
+    let of_task = |task: &Task| {
+        let writer = task.status.foreign_writer.as_ref().filter(|writer| writer.is_server)?;
+        let service = view.tables.services.get(task.service)?;
+        let found = Problem {
+summary: format!("the container {} has the same image, and can also write to the {}", writer.container, writer.data),
+effect: "Two servers can destroy their common data. After a restart, the task waits for this container.".into(),
+command: stop_foreign_writer(view.tables, task)?,
+..problem(service, "foreign-writer", ProblemSeverity::Warning, task.status.applied_at)
+};
+        Some((service.id, found))
+    };
+    let running =
+        view.tables.tasks.iter().filter(|task| task.should_run() && task.status.state == TaskState::Running);
+    BTreeMap::from_iter(running.filter_map(|task| of_task(task))).into_values().collect()
+}
+
 /// Returns `false` if the services run different programs, have declared that they share the data, or if one is
 /// a job with another command.
 fn is_second_server(first: &Service, second: &Service, data: &LocalData) -> bool {
@@ -73,7 +91,7 @@ mod tests {
 
     use model::object::container::Mount;
     use model::object::stack::STACK_LABEL;
-    use model::object::{ServiceId, ServiceMode, ServiceSpec, Task, TaskId, TaskSlot};
+    use model::object::{ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot};
 
     use super::super::testing::{TestView, ago};
     use super::*;

@@ -59,6 +59,7 @@ pub const EVENTS: &[TableEvent] = &[
     event("paused-containers",  &[Single],          "pause_containers",                Nothing,    &[]),
     event("prune",              &[Single, Workers], "at_once prune $(all_nodes)",      Nothing,    &[Planned]),
     event("renamed-project",    &[Single],          "rename_project",                  Nothing,    &[Planned]),
+    event("late-writer",        &[Single],          "start_late_writer",               Nothing,    &[Planned]),
     event("manager-cut-1s",     &[Workers],         "interrupt 1 1",                   Nothing,    &[]),
     event("manager-cut-3s",     &[Workers],         "interrupt 1 3",                   Nothing,    &[]),
     event("cut-1s",             SEVERAL,            "interrupt $TARGET 1",             Movable,    &[]),
@@ -111,7 +112,9 @@ impl TableEvent {
         match self.scope {
             _ if kind.has(KindTrait::Transient) => true,
             Nothing => false,
-            Movable => is_affected && shape != Single && !kind.has(KindTrait::Bound),
+            Movable => {
+                is_affected && shape != Single && !kind.has(KindTrait::Bound) && !kind.has(KindTrait::Rows)
+            }
             Target => is_affected,
             WithData => kind.has(KindTrait::Rows),
             Kind(name) => kind.name == name,
@@ -131,8 +134,7 @@ impl TableEvent {
 
     /// Returns `true` if the service may start without its rows. These are the conditions of G2.
     pub fn may_lose_rows(&self, kind: &ServiceKind, shape: ClusterShape) -> bool {
-        let loses_node = self.scope == Movable
-            || matches!(self.name, "lost-quorum" | "drain" | "new-join" | "reboot" | "power-failure");
+        let loses_node = matches!(self.name, "lost-quorum" | "drain" | "new-join");
         self.name == "release" || kind.name == "unnamed" && loses_node && shape != Single
     }
 

@@ -121,6 +121,14 @@ start_foreign_writers() {
   done
 }
 
+reports_late_writer() { swarm doctor | grep 'docker stop late'; }
+# Swarm cannot prevent this container. It uses another path, so that it does not count as a second writer of the rows.
+start_late_writer() {
+  docker run --detach --name late --network none --volume named:/late app sleep 9999
+  wait_for reports_late_writer
+  docker rm --force late
+}
+
 crash_next_to_backup_tools() {
   tar -C "$ROOT/image" -c bin | docker import - tool
   for id in $(containers_with_data); do

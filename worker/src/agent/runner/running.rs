@@ -24,6 +24,7 @@ impl TaskRunner {
         let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
         let mut changed = runtime.wait_until_changed(self.task, &seen);
         let mut compared = self.watch_files(&*runtime);
+        let mut foreign = self.watch_foreign_writers(&*runtime);
         let mut impaired = std::pin::pin!(self.wait_for_impairment());
         let mut main_restarted = std::pin::pin!(self.wait_for_restart_of_main());
         self.restarts.record_running(self.shared.clock.monotonic());
@@ -52,6 +53,10 @@ impl TaskRunner {
                 }
                 changes = &mut compared => {
                     self.status.changed_files = Some(changes);
+                    return self.publish();
+                }
+                writer = &mut foreign => {
+                    self.status.foreign_writer = writer.map(Box::new);
                     return self.publish();
                 }
                 () = &mut impaired => return,

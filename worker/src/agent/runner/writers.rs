@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use model::limits::LOOK_TIME_MAX;
 use model::object::TaskState;
 use model::object::lease::leased_data;
@@ -48,18 +49,41 @@ impl TaskRunner {
     ) -> Result<(), RunError> {
         let found = with_timeout(LOOK_TIME_MAX, "look", runtime.find_foreign_writer(setup)).await?;
         self.status.foreign_writer = found.clone().map(Box::new);
-        let Some(ForeignWriter { container, data, is_server }) = found else { return Ok(()) };
+        let Some(writer @ ForeignWriter { container, data, is_server }) = &found else { return Ok(()) };
         if !is_server {
             warn!(task.id = %self.task, container, %data, "another container can write to the data of a task");
             return Ok(());
         }
         let text = format!(
-            "the container {container} on {} already writes to the {data}. Stop it there with `docker stop {container}`. To take \
-         over a Compose project, remove this stack and use `swarm stack import`. If both can safely write to the same files, \
-         add the label {WRITERS_LABEL}=many",
-            setup.node_hostname
+            "the container {container} on {} already writes to the {data}. Stop it there with `{}`. To take over a Compose \
+             project, remove this stack and use `swarm stack import`. If the container only reads, mount the data there \
+             with `:ro`. If both can safely write to the same files, add the label {WRITERS_LABEL}=many",
+            setup.node_hostname,
+            writer.stop_command()
         );
         Err(RunError::Temporary(TaskError::new(TaskCause::ForeignWriter, text)))
+    }
+
+    /// Returns when another writer has started or ended next to the running task.
+    pub(super) fn watch_foreign_writers<'a>(
+        &self,
+        runtime: &'a dyn TaskRuntime,
+    ) -> BoxFuture<'a, Option<ForeignWriter>> {
+        let Some(setup) = self.setup.clone().ok().filter(|setup| !setup.data.is_empty()) else {
+            return Box::pin(std::future::pending());
+        };
+        let known = self.status.foreign_writer.as_deref().cloned();
+        Box::pin(async move {
+            let mut seen = None;
+            loop {
+                runtime.wait_for_other_containers(&mut seen).await;
+                match runtime.find_foreign_writer(&setup).await {
+                    Ok(found) if found != known => return found,
+                    Ok(_) => {}
+                    Err(_) => seen = None,
+                }
+            }
+        })
     }
 
     /// Requests the lease of the task's data. If the task does not get it, reports the reason, waits before the next

@@ -5,18 +5,31 @@
 
 use std::collections::HashMap;
 use std::path::Path;
+use std::time::Duration;
 
-use bollard::models::{ContainerInspectResponse, MountPoint};
-use model::object::LocalData;
+use bollard::models::{ContainerInspectResponse, ContainerSummary, MountPoint};
 use model::object::mount_groups::{host_folder, paths_overlap};
 use model::object::task::ForeignWriter;
 use model::object::writers::repository_of;
+use model::object::{LocalData, NodeId};
 use model::policy::data::{Writers, setting_of_mount};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::containers::TaskContainers;
 use super::data_runs::DataRuns;
+use super::engine::EngineClient;
 use super::{names, watch};
 use crate::runtime::{RunError, TaskSetup};
+
+/// Interval at which a node looks for containers that have started next to its tasks with data.
+const WATCH_PERIOD: Duration = Duration::from_secs(15);
+
+/// The IDs of the active containers that this node does not manage. All tasks share one request for each period.
+pub struct OtherContainers {
+    node: NodeId,
+    listed: Mutex<(Instant, Vec<String>)>,
+}
 
 /// A writable volume or folder of a container.
 pub struct WritableMount<'a> {
@@ -24,6 +37,37 @@ pub struct WritableMount<'a> {
     /// The folder of the machine. Empty for the volumes of some plugins.
     source: &'a str,
     target: &'a Path,
+}
+
+impl OtherContainers {
+    pub fn new(node: NodeId) -> Self {
+        Self { node, listed: Mutex::new((Instant::now(), Vec::new())) }
+    }
+
+    pub async fn wait_for_change(&self, engine: &EngineClient, seen: &mut Option<Vec<String>>) {
+        loop {
+            sleep(WATCH_PERIOD).await;
+            let (listed_at, ids) = &mut *self.listed.lock().await;
+            if listed_at.elapsed() >= WATCH_PERIOD {
+                *listed_at = Instant::now();
+                if let Ok(others) = list_others(engine, self.node).await {
+                    *ids = others.into_iter().filter_map(|other| other.id).collect();
+                }
+            }
+            if seen.as_ref() != Some(ids) {
+                *seen = Some(ids.clone());
+                return;
+            }
+        }
+    }
+}
+
+async fn list_others(engine: &EngineClient, node: NodeId) -> Result<Vec<ContainerSummary>, RunError> {
+    let active =
+        HashMap::from([("status".into(), ["running", "paused", "restarting"].map(String::from).into())]);
+    let mut listed = watch::list_filtered(engine, active).await?;
+    listed.retain(|container| names::task_of(container.labels.as_ref(), node).is_none());
+    Ok(listed)
 }
 
 pub async fn find(
@@ -38,15 +82,10 @@ pub async fn find(
     let mounts: Vec<_> = data_mounts(&own).filter(|mount| !has_many_writers(setup, mount)).collect();
 
     let mut found = Vec::new();
-    let active =
-        HashMap::from([("status".into(), ["running", "paused", "restarting"].map(String::from).into())]);
-    for listed in watch::list_filtered(&containers.engine, active).await? {
+    for listed in list_others(&containers.engine, setup.node).await? {
         let shares = writable_mounts(listed.mounts.as_deref())
             .any(|other| mounts.iter().any(|own| own.overlaps(&other)));
-        if shares
-            && names::task_of(listed.labels.as_ref(), setup.node).is_none()
-            && let Some(other) = containers.inspect(&listed.id.unwrap_or_default()).await?
-        {
+        if shares && let Some(other) = containers.inspect(&listed.id.unwrap_or_default()).await? {
             let image = other.config.as_ref().and_then(|config| config.image.as_deref()).unwrap_or_default();
             let has_same_image =
                 other.image == own.image || is_same_repository(image, &setup.spec.container.image);

@@ -54,6 +54,7 @@ use self::data_runs::DataRuns;
 pub(crate) use self::early_exit::has_lost_processes;
 pub use self::engine::EngineCallError;
 use self::engine::EngineClient;
+use self::foreign_writers::OtherContainers;
 pub use self::images::{
     DiskLevel, FetchError, ImageCleaner, ImageExchange, ImageNodes, ImageProgress,
     write_metrics as write_image_metrics,
@@ -159,6 +160,7 @@ pub struct DockerRuntime {
     steps: DetachedSteps,
     foreign_ports: Arc<ForeignPorts>,
     data_runs: Arc<DataRuns>,
+    other_containers: OtherContainers,
     api_sockets: Arc<dyn TaskApiSockets>,
 }
 
@@ -184,6 +186,7 @@ impl DockerRuntime {
             names: settings.names,
             api_sockets: settings.api_sockets,
             foreign_ports: Arc::new(ForeignPorts::load(settings.foreign_ports)),
+            other_containers: OtherContainers::new(settings.node),
             data_runs: Arc::new(DataRuns::load(settings.data_runs)),
             tasks: tasks.clone(),
             steps: DetachedSteps::new(tasks.clone()),
@@ -385,6 +388,10 @@ impl TaskRuntime for DockerRuntime {
         setup: &'a TaskSetup,
     ) -> BoxFuture<'a, Result<Option<ForeignWriter>, RunError>> {
         Box::pin(foreign_writers::find(&self.containers, &self.data_runs, setup))
+    }
+
+    fn wait_for_other_containers<'a>(&'a self, seen: &'a mut Option<Vec<String>>) -> BoxFuture<'a, ()> {
+        Box::pin(self.other_containers.wait_for_change(&self.containers.engine, seen))
     }
 
     fn process_group(&self, task: TaskId) -> BoxFuture<'_, Result<String, RunError>> {
