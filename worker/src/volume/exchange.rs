@@ -55,8 +55,8 @@ pub struct VolumeExchange {
     /// The holder of a volume's lock may replace or remove the volume.
     pub(super) locks: KeyedLocks<String>,
     measurements: Semaphore,
-    /// Notified after this node has removed a volume.
-    pub removals: Notify,
+    /// Notified after this node has removed a volume, or has found one that the inventory may lack.
+    pub inventory_changes: Notify,
     /// Decrypts the keys of the backups that this node restores.
     pub(super) restore_key: ValueDecryptionKey,
 }
@@ -109,7 +109,7 @@ impl VolumeExchange {
             expected: Mutex::default(),
             superseded: broadcast::Sender::new(256),
             locks: KeyedLocks::default(),
-            removals: Notify::new(),
+            inventory_changes: Notify::new(),
             measurements: Semaphore::new(MEASUREMENTS_MAX),
             restore_key: ValueDecryptionKey::generate(&mut SystemRandom),
         }
@@ -135,7 +135,7 @@ impl VolumeExchange {
             VolumeOrder::Send { transfer, is_move } => self.send(&transfer, is_move, &mut stream).await,
             VolumeOrder::Receive(transfer) => self.receive(&transfer, &mut stream).await,
             VolumeOrder::Remove { name } => {
-                self.remove(&name, &mut stream).await.inspect(|()| self.removals.notify_one())
+                self.remove(&name, &mut stream).await.inspect(|()| self.inventory_changes.notify_one())
             }
             VolumeOrder::Measure { names } => self.measure(&names, &mut stream).await,
             VolumeOrder::Verify { name, history } => self.verify(&name, history).await,

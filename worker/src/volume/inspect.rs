@@ -59,6 +59,9 @@ impl VolumeExchange {
             }
             found => found,
         };
+        if found == FoundData::Unstamped {
+            self.inventory_changes.notify_one();
+        }
         report(&mut order.send, &VolumeReport::Found(found)).await
     }
 }

@@ -24,8 +24,8 @@ impl RunningNode {
         let running = Arc::downgrade(self);
         self.tasks.spawn_until_stopped(async move {
             loop {
-                // The managers would place new tasks next to a removed volume that the list still contains.
-                let _ = timeout(INVENTORY_PERIOD, volumes.removals.notified()).await;
+                // The managers place new tasks according to the list, so known changes are reported at once.
+                let _ = timeout(INVENTORY_PERIOD, volumes.inventory_changes.notified()).await;
                 let Some(inventory) = volumes.inventory().await else { continue };
                 let Some(running) = running.upgrade() else { return };
                 running.storage.tick.notify_one();

@@ -42,7 +42,7 @@ async fn query(
 }
 
 /// Returns `true` if the node runs containers, or would if its engine responded.
-fn has_engine(node: &Node) -> bool {
+pub fn has_engine(node: &Node) -> bool {
     node.description.as_ref().is_some_and(|description| {
         description.runtimes.iter().any(|runtime| runtime == RuntimeKind::Container.node_runtime())
             || description.problems.iter().any(|problem| problem.kind == NodeProblemKind::Engine)

@@ -9,6 +9,7 @@
 //!   individual objects, and `draft` collects their changes. `problems` collects all errors of a request.
 //! - `project`: rules for the files of the project that services mount. `host_paths`: where services with paths of
 //!   the nodes run. `find_paths`: which nodes have these paths. `shared_folders`: which services share them.
+//!   `find_volumes`: which nodes already have files in a new volume.
 //! - `writers`: checks what a deployment does to existing data, such as starting a second writer. `manual_changes`: what it
 //!   does to the changes of commands.
 //! - `offline`: checks a stack without a cluster.
@@ -17,6 +18,7 @@
 mod content;
 mod draft;
 mod find_paths;
+mod find_volumes;
 pub(crate) mod handlers;
 mod history;
 mod host_paths;
