@@ -9,6 +9,7 @@ use bollard::query_parameters::EventsOptionsBuilder;
 use common::clock::SystemClock;
 use futures_util::{StreamExt, TryStreamExt};
 use model::limits::ENGINE_CALL_TIME_MAX;
+use model::object::TaskId;
 use model::time::{Clock, Timestamp};
 use nix::sys::signal::Signal;
 
@@ -23,13 +24,14 @@ const RELOAD_SIGNALS: [Signal; 3] = [Signal::SIGHUP, Signal::SIGUSR1, Signal::SI
 
 pub async fn was_interrupted(
     containers: &TaskContainers,
+    task: TaskId,
     found: &ContainerInspectResponse,
     is_job: bool,
 ) -> Result<bool, EngineCallError> {
     let (Some(id), Some(started_at)) = (found.id.as_deref(), started_at(found)) else { return Ok(false) };
     let filters = HashMap::from([("container", vec![id]), ("event", vec!["start", "kill", "die"])]);
     let Some(own) = events_since(&containers.engine, started_at, filters).await? else { return Ok(false) };
-    if !own.is_empty() || containers.known.is_connected_since(started_at) {
+    if !own.is_empty() || containers.known.was_witnessed(task) {
         return Ok(own.iter().any(|event| is_stop_signal(found, event)));
     }
     // Either the engine was restarted, or later events have displaced those of the container.

@@ -379,7 +379,7 @@ impl TaskRuntime for DockerRuntime {
     fn was_interrupted(&self, task: TaskId, is_job: bool) -> BoxFuture<'_, Result<bool, RunError>> {
         Box::pin(async move {
             let Some(found) = self.containers.find(task).await? else { return Ok(false) };
-            Ok(interruption::was_interrupted(&self.containers, &found, is_job).await?)
+            Ok(interruption::was_interrupted(&self.containers, task, &found, is_job).await?)
         })
     }
 

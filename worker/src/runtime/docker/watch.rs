@@ -4,8 +4,8 @@
 //! checked. In addition, all containers are listed regularly to find changes without an event. A lost event therefore
 //! only causes a delay.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bollard::models::{ContainerSummary, EventMessage};
@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use model::backoff::Backoff;
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
 use model::object::{NodeId, TaskId};
-use model::time::{Clock, Monotonic, Timestamp};
+use model::time::{Clock, Monotonic};
 use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -39,8 +39,8 @@ pub struct KnownContainers {
     containers: Mutex<HashMap<TaskId, String>>,
     waiters: Mutex<HashMap<TaskId, watch::Sender<()>>>,
     reconnected: watch::Sender<()>,
-    /// Time at which the current event stream was opened.
-    connected_at: Mutex<Option<Timestamp>>,
+    /// Tasks whose start or exit the current event stream has reported.
+    witnessed: Mutex<HashSet<TaskId>>,
 }
 
 impl KnownContainers {
@@ -50,7 +50,7 @@ impl KnownContainers {
             containers: Mutex::default(),
             waiters: Mutex::default(),
             reconnected: watch::Sender::default(),
-            connected_at: Mutex::default(),
+            witnessed: Mutex::default(),
         }
     }
 
@@ -80,13 +80,14 @@ impl KnownContainers {
         self.reconnected.subscribe()
     }
 
-    /// Returns `true` if the engine has certainly run without a restart since this time.
-    pub fn is_connected_since(&self, time: Timestamp) -> bool {
-        self.connected_at.lock().expect("no holder panics").is_some_and(|connected_at| connected_at <= time)
+    /// Returns `true` if the engine has certainly not restarted since the task ran. Times cannot show this, because the
+    /// clock can be set back.
+    pub fn was_witnessed(&self, task: TaskId) -> bool {
+        self.witnessed().contains(&task)
     }
 
-    fn set_connected_at(&self, time: Option<Timestamp>) {
-        *self.connected_at.lock().expect("no holder panics") = time;
+    fn witnessed(&self) -> MutexGuard<'_, HashSet<TaskId>> {
+        self.witnessed.lock().expect("no holder panics")
     }
 
     pub fn wake(&self, task: TaskId) {
@@ -146,7 +147,7 @@ pub async fn follow(engine: Arc<EngineClient>, known: Arc<KnownContainers>) {
             Ok(client) => follow_events(&engine, client, &known, &mut last).await,
             Err(error) => error,
         };
-        known.set_connected_at(None);
+        known.witnessed().clear();
         engine.reset_client();
         let lasted = SystemClock.monotonic().since(begun);
         if lasted > ENGINE_RETRY_MAX {
@@ -185,7 +186,6 @@ async fn follow_events(
     let options = EventsOptionsBuilder::default().since(&since).filters(&filters).build();
     let mut events = client.events(Some(options));
     info!(socket = engine.socket(), api = %client.client_version(), "connected to docker engine");
-    known.set_connected_at(Some(SystemClock.now()));
     known.wake_all();
     loop {
         tokio::select! {
@@ -206,8 +206,13 @@ async fn follow_events(
 fn handle_event(known: &KnownContainers, event: &EventMessage) {
     let labels = event.actor.as_ref().and_then(|actor| actor.attributes.as_ref());
     let Some(task) = names::watching_task(labels, known.node) else { return };
-    if event.action.as_deref() == Some("destroy") {
-        known.forget(task);
+    match event.action.as_deref() {
+        Some("start" | "die") => _ = known.witnessed().insert(task),
+        Some("destroy") => {
+            known.witnessed().remove(&task);
+            known.forget(task);
+        }
+        _ => {}
     }
     known.wake(task);
 }
