@@ -42,7 +42,9 @@ pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
             let Some(first) = writers[..index].iter().find(is_rival) else { continue };
             let (other, hostname) = (first.service.name(), view.tables.hostname_or_id(node));
             problems.entry(second.service.id).or_insert_with(|| Problem {
-                summary: format!("{other} seems to run the same program, and also writes to the {data} on {hostname}"),
+                summary: format!(
+                    "{other} seems to run the same program, and also writes to the {data} on {hostname}"
+                ),
                 effect: format!(
                     "Two servers can destroy their common data. Stop one of them. If they are meant to share the \
                      data, set the label {WRITERS_LABEL}=many."
@@ -61,11 +63,16 @@ pub(super) fn foreign_servers(view: &ProblemView<'_>) -> Vec<Problem> {
         let writer = task.status.foreign_writer.as_ref().filter(|writer| writer.is_server)?;
         let service = view.tables.services.get(task.service)?;
         let found = Problem {
-summary: format!("the container {} has the same image, and can also write to the {}", writer.container, writer.data),
-effect: "Two servers can destroy their common data. After a restart, the task waits for this container.".into(),
-command: stop_foreign_writer(view.tables, task)?,
-..problem(service, "foreign-writer", ProblemSeverity::Warning, task.status.applied_at)
-};
+            summary: format!(
+                "the container {} has the same image, and can also write to the {}",
+                writer.container, writer.data
+            ),
+            effect: "Two servers can destroy their common data. After a restart, the task waits \
+                     for this container."
+                .into(),
+            command: stop_foreign_writer(view.tables, task)?,
+            ..problem(service, "foreign-writer", ProblemSeverity::Warning, task.status.applied_at)
+        };
         Some((service.id, found))
     };
     let running =
