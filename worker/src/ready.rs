@@ -25,9 +25,20 @@ const READY_PERIOD_DEFAULT: Duration = Duration::from_secs(1);
 /// is used instead.
 const READY_PERIOD_MIN: Duration = Duration::from_millis(10);
 
-model::message_error! {
-    /// Why a task has failed its readiness check.
-    pub struct ReadyCheckError;
+/// Why a task has failed its readiness check.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadyCheckError {
+    /// The check has no result, because the task or its runtime does not respond.
+    #[error("{0}")]
+    NoResponse(String),
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl From<String> for ReadyCheckError {
+    fn from(reason: String) -> Self {
+        Self::Failed(reason)
+    }
 }
 
 /// Returns the pause until the next readiness check of a task that has been running for `age`.
@@ -52,7 +63,7 @@ pub async fn check(
     let limit = or_default(check.timeout);
     match tokio::time::timeout(limit, probe(runtime, owners, task, addresses, &check.probe, limit)).await {
         Ok(result) => result,
-        Err(_) => Err(format!("no response within {} ms", limit.as_millis()).into()),
+        Err(_) => Err(ReadyCheckError::NoResponse(format!("no response within {} ms", limit.as_millis()))),
     }
 }
 
@@ -80,7 +91,7 @@ async fn probe(
         ReadyProbe::Command(command) => match runtime.exec(task, command, limit).await {
             Ok(result) if result.code == 0 => Ok(()),
             Ok(result) => Err(format!("the check exited with code {}", result.code).into()),
-            Err(error) => Err(error.to_string().into()),
+            Err(error) => Err(ReadyCheckError::NoResponse(error.to_string())),
         },
         ReadyProbe::Tcp { port } => connect(*port).await.map(drop),
         ReadyProbe::Http { port, path } => http(connect(*port).await?, *port, path).await,
@@ -89,7 +100,9 @@ async fn probe(
 
 async fn http(stream: TcpStream, port: u16, path: &str) -> Result<(), ReadyCheckError> {
     if path.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
-        return Err("the path of the check contains spaces or control characters".into());
+        return Err(ReadyCheckError::Failed(
+            "the path of the check contains spaces or control characters".into(),
+        ));
     }
     let path = if path.starts_with('/') { path.to_string() } else { format!("/{path}") };
     let failed = |error: &dyn std::error::Error| format!("GET {path} on port {port}: {}", Report(error));

@@ -83,6 +83,8 @@ pub struct TaskRunner {
     next_check: Instant,
     /// `true` after the first successful readiness check.
     was_ready: bool,
+    /// Result of the last readiness check that has returned one. It applies while the engine hangs.
+    has_passed_check: bool,
     /// Time at which this runner has observed for the first time that the task is running.
     running_since: Instant,
     health: Option<ProbedHealth>,
@@ -140,6 +142,7 @@ impl TaskRunner {
             written_at: 0,
             next_check: Instant::now(),
             was_ready,
+            has_passed_check: was_ready,
             running_since: Instant::now(),
             restarts: LocalRestarts::default(),
             main_restarts: None,

@@ -70,6 +70,9 @@ impl TaskRunner {
                 }
                 verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, &mut addresses, check.as_ref(), self.next_check) => {
                     self.was_ready |= verdict.is_ok();
+                    if !matches!(verdict, Err(ReadyCheckError::NoResponse(_))) {
+                        self.has_passed_check = verdict.is_ok();
+                    }
                     let pause = |check| ready::pause(check, self.was_ready, self.running_since.elapsed());
                     self.next_check = Instant::now() + check.as_ref().map(pause).unwrap_or_default();
                     self.set_ready(verdict);
@@ -79,7 +82,10 @@ impl TaskRunner {
     }
 
     fn set_ready(&mut self, verdict: Result<(), ReadyCheckError>) {
-        let verdict = if self.was_ready && self.is_check_blocked() { Ok(()) } else { verdict };
+        let verdict = match verdict {
+            Err(_) if self.has_passed_check && self.is_check_blocked() => Ok(()),
+            verdict => verdict,
+        };
         let ready = verdict.is_ok();
         let error = verdict.err().map(|error| TaskError::not_ready(&error.to_string())).unwrap_or_default();
         let error = truncated_error(error);
