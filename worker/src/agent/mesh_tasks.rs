@@ -28,7 +28,7 @@ impl AgentHandle {
         changed.into_iter().map(|task| (task, local_task(&table, task))).collect()
     }
 
-    /// Marks the containers of this node that cannot work with such an engine as impaired, or removes the mark.
+    /// Reports the health of the engine to all task runners, which then update `TaskStatus::is_impaired`.
     pub fn set_engine_health(&self, health: EngineHealth) {
         self.shared.engine_health.send_if_modified(|known| std::mem::replace(known, health) != health);
     }

@@ -40,8 +40,8 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     // Callers who may not mount paths of the nodes must not find out which paths exist.
     let may_look = !is_limited(call.role(), &tables);
     let found = find_paths(&*control, &tables, if may_look { &content.services } else { &[] });
-    let (images, found, ()) =
-        tokio::join!(images, found, find_volumes(&*control, &tables, &content.services));
+    let volumes = find_volumes(&*control, &tables, if dry_run { &[] } else { &content.services });
+    let (images, found, ()) = tokio::join!(images, found, volumes);
     content.place_at_host_paths(&tables, &call.name, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;

@@ -116,7 +116,8 @@ impl DeployedKinds {
         }
     }
 
-    /// Waits until no kind has had a complaint for the time `stable`. Otherwise, returns the last complaints.
+    /// Waits until `complaint` has returned `None` for all kinds for the duration `stable`. After a timeout, returns the
+    /// remaining complaints.
     fn wait_for_all(
         &mut self,
         stable: Duration,

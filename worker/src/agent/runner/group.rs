@@ -71,12 +71,12 @@ impl TaskRunner {
 
     /// Waits until it is this task's turn to get its stop signal. A task that is only unhealthy does not wait.
     pub(super) async fn wait_for_turn_to_stop(&self) {
-        let Some(group) = self.desired.assigned.group.as_ref().filter(|_| self.desired.must_end()) else {
+        if self.desired.assigned.group.is_none() || !self.desired.must_end() {
             return;
-        };
+        }
         self.shared.with_entry(self.task, |entry| entry.is_drained = true);
         self.shared.table_changes.notify_waiters();
-        let grace = self.shared.table().longest_grace_period_in_group(group.main_task().unwrap_or(self.task));
+        let grace = self.shared.table().longest_grace_period_in_group(self.main_task().unwrap_or(self.task));
         let limit = grace.saturating_mul(GRACE_PERIODS_PER_STOP).saturating_add(STOP_ORDER_WAIT);
         // After the limit, the task stops out of order.
         let _ = timeout(limit, wait_until(&self.shared, |table| table.is_next_to_stop(self.task))).await;

@@ -38,7 +38,7 @@ pub fn check(tables: &Tables, spec: &ServiceSpec, added: &BTreeSet<LocalData>) -
     Ok(())
 }
 
-/// Returns the data to which the service writes, and to which it has not written in the tables `before`.
+/// Returns the writable volumes and folders that a change adds to the service. `before` is the state before the change.
 pub fn added_data(before: &Tables, service: &Service) -> BTreeSet<LocalData> {
     &written(service) - &before.service_by_name(service.name()).map(|old| written(old)).unwrap_or_default()
 }
