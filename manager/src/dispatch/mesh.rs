@@ -275,6 +275,7 @@ pub fn endpoint(tables: &Tables, task: &Task) -> Option<RoutedEndpoint> {
     let state = match () {
         () if is_running && !task.should_run() => EndpointState::Leaving,
         () if is_running && task.status.ready && task.status.is_impaired => EndpointState::Impaired,
+        () if is_running && task.status.ready && task.is_unproven => EndpointState::Unproven,
         () if is_running && task.status.ready => EndpointState::Serving,
         () if !is_attached(tables, task) => return None,
         () if task.should_run() => EndpointState::Starting,

@@ -14,6 +14,7 @@ mod health;
 mod last_output;
 mod listener;
 mod project_files;
+mod route_check;
 mod running;
 mod writers;
 

@@ -41,9 +41,13 @@ pub fn write(
         "Tasks of services that can be reached from this node, by state",
     );
     for known in table.services() {
-        for state in
-            [EndpointState::Starting, EndpointState::Serving, EndpointState::Leaving, EndpointState::Impaired]
-        {
+        for state in [
+            EndpointState::Starting,
+            EndpointState::Serving,
+            EndpointState::Leaving,
+            EndpointState::Impaired,
+            EndpointState::Unproven,
+        ] {
             let count = known.endpoints.iter().filter(|endpoint| endpoint.state == state).count();
             let labels = format!("{},state=\"{}\"", of_service(known), view::state_name(state));
             page.sample("swarm_mesh_endpoints", &labels, count);

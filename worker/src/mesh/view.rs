@@ -76,6 +76,7 @@ pub fn state_name(state: EndpointState) -> &'static str {
         EndpointState::Serving => "serving",
         EndpointState::Leaving => "leaving",
         EndpointState::Impaired => "impaired",
+        EndpointState::Unproven => "unproven",
     }
 }
 

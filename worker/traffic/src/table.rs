@@ -213,7 +213,9 @@ impl MeshTable {
         }
         let accepts_unready = matches!(way.through, MeshAccess::Network { accepts_unready: true, .. });
         let is_usable = |one: &RoutedEndpoint| {
-            one.is_serving() || (accepts_unready && one.state == EndpointState::Starting)
+            one.is_serving()
+                || one.state == EndpointState::Unproven
+                || (accepts_unready && one.state == EndpointState::Starting)
         };
         let serving = known.endpoints.iter().filter(|one| is_usable(one) && !tried.contains(&one.task));
         let policy = self.connection_policy(way);

@@ -27,6 +27,9 @@ pub struct TaskAddresses {
     /// nothing translates this number to the target.
     #[serde(default)]
     pub host_ports: Vec<PortConfig>,
+    /// The TCP port that the container exposes, if it exposes exactly one.
+    #[serde(default)]
+    pub exposed_port: Option<u16>,
 }
 
 /// Maximum time that a task can take to accept a connection from the routing mesh.

@@ -37,6 +37,7 @@ pub mod registry;
 pub mod replica_data;
 pub mod resources;
 pub mod rollout;
+pub mod route_check;
 pub mod sandbox;
 pub mod scaling;
 pub mod schedule;

@@ -91,6 +91,9 @@ pub struct Service {
     /// State of the update in progress, if it is a canary or blue-green rollout.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rollout: Option<Box<RolloutStatus>>,
+    /// The only port that the image exposes, if a route without a port leads there instead of port 80.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exposed_port: Option<u16>,
 }
 
 impl Service {
@@ -119,6 +122,7 @@ impl Service {
             replicas_may_share_data: false,
             scaling: None,
             rollout: None,
+            exposed_port: None,
         }
     }
 
@@ -367,6 +371,14 @@ impl NetworkAttachment {
 }
 
 impl TaskSpec {
+    /// Returns `true` if the spec or the labels of its service set a health check or a readiness check.
+    pub fn has_check(&self, labels: &Labels) -> bool {
+        let mut commands = self.container.health.iter().filter_map(|check| check.test.first());
+        commands.any(|kind| kind != "NONE")
+            || labels.policy().health.probe().is_some()
+            || self.container.extra.ready.is_some()
+    }
+
     /// Returns the cluster networks that the tasks are attached to, without duplicates.
     pub fn cluster_networks(&self) -> impl Iterator<Item = NetworkId> {
         let ids = || self.networks.iter().filter_map(NetworkAttachment::network);

@@ -14,6 +14,7 @@ use super::last_output::LastOutput;
 use super::ports::PortConfig;
 use super::project::ChangedFiles;
 use super::resources::GenericGrant;
+use super::route_check::RouteCheck;
 use super::task_error::TaskError;
 use super::{LocalData, NetworkId, NodeId, ObjectMeta, ServiceId, TaskId, TaskState};
 use crate::time::Timestamp;
@@ -44,6 +45,9 @@ pub struct Task {
     /// `true` while the task only runs until its successor takes over. The scheduler then spreads tasks as if it had stopped.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_being_replaced: bool,
+    /// `true` while the task runs next to its predecessor with another version, which still gets the traffic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_unproven: bool,
     /// `true` if the task only has the desired state `Shutdown` because its node is silent, and no replacement works yet. The
     /// node does not receive this state, and the task continues if the node returns in time.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -87,6 +91,7 @@ impl Task {
             start_at: None,
             takes_place_of_predecessor: false,
             is_being_replaced: false,
+            is_unproven: false,
             is_suspected: false,
             restarts: None,
             job_iteration: None,
@@ -228,6 +233,9 @@ pub struct TaskStatus {
     /// `true` as soon as the container has listened on all of these ports.
     #[serde(default, skip_serializing_if = "is_default")]
     pub listens: bool,
+    /// `None` until the node has checked a route of the service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub route: Option<RouteCheck>,
     /// `true` while the Docker Engine of the node is dead. The container may still run, but cannot resolve names.
     /// If the engine only hangs, this applies to the tasks that do not run.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -12,6 +12,9 @@ use crate::object::http::DomainChallenge;
 use crate::object::sensitive::Sensitive;
 use crate::object::{Cidr, NodeId, ServiceId};
 
+/// Port of the tasks if neither a setting nor the image selects one.
+pub const ROUTE_PORT_DEFAULT: u16 = 80;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HttpTable {
     /// `None` while nodes must not listen for this protocol.
@@ -39,6 +42,9 @@ pub struct HttpRoute {
     pub service: ServiceId,
     /// Port on which the tasks listen.
     pub port: u16,
+    /// Set if no setting selects the port. The node of each task then reports the port that its image exposes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub uses_exposed_port: bool,
     /// Set if the route cannot work as its labels demand. It then rejects its requests, which would otherwise match a
     /// route with less protection.
     pub is_closed: bool,

@@ -133,6 +133,8 @@ pub enum EndpointState {
     Leaving,
     /// The task may not work, because the engine of its node is dead. It only gets connections that no other task accepts.
     Impaired,
+    /// The task has a new version that has not proven itself. It only gets connections that no other task accepts.
+    Unproven,
 }
 
 impl RoutedEndpoint {

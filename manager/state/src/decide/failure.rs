@@ -19,7 +19,8 @@ use crate::store::network_sharing::check_spec;
 /// Counts an ended task with the new spec as a failure of the update in progress, unless the task had run longer than
 /// the monitoring period. Too many failures trigger the failure action.
 pub(super) fn note_failure(pass: &mut PlanningPass, context: &mut ServiceContext, task: &Task) {
-    if !is_current(pass, context, task) || pass.run_time(task) > context.update_config().monitor() {
+    let is_monitored = task.is_unproven || pass.run_time(task) <= context.update_config().monitor();
+    if !is_monitored || !is_current(pass, context, task) {
         return;
     }
     let now = pass.now;

@@ -1,7 +1,7 @@
 //! Decides when the old task of a slot stops in favour of its successor. The old task stops as late as possible, so that it
 //! keeps running if the successor cannot start.
 //!
-//! Pure. If the successor starts first, the old task runs until the successor accepts connections. Otherwise, it runs until
+//! Pure. If the successor starts first, the old task runs until the successor has passed its `proof`. Otherwise, it runs until
 //! the successor is prepared: the node then has its image, its secrets and its files.
 //!
 //! Not here: which order a service has (`update_order`), and which slots are replaced (`update`).
@@ -19,6 +19,7 @@ use super::context::ServiceContext;
 use super::hold::is_blocked;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
 use super::phase::ServicePhase;
+use super::proof;
 use super::roll::is_current;
 use super::update_order::OrderReason;
 use super::{group, mode, place, rollout, slot_order};
@@ -54,6 +55,13 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
     }
     if new.is_being_replaced {
         pass.draft.edit_task(new.id, |task| task.is_being_replaced = false);
+    }
+    // A task that already gets traffic, such as a promoted canary, keeps it.
+    let is_unproven = stays.is_some()
+        && (new.is_unproven || !new.is_serving())
+        && old.is_some_and(|old| proof::is_other_version(&context.service, &new, old));
+    if is_unproven != new.is_unproven {
+        pass.draft.edit_task(new.id, |task| task.is_unproven = is_unproven);
     }
     if let Some(stays) = stays {
         // Two tasks that run at the same time both count towards the limit of their node.
@@ -119,23 +127,6 @@ pub(super) fn can_overlap(pass: &PlanningPass, context: &ServiceContext) -> bool
         )
 }
 
-/// Returns `true` if the new task has opened fewer ports of the service than the old task, and not all of them. Some
-/// programs never open their ports, so only the old task shows what to expect.
-pub fn lacks_listener(tables: &Tables, service: &Service, new: &Task, old: &Task) -> bool {
-    new.status.open_ports < old.status.open_ports
-        && !new.status.listens
-        && (service.ports.iter().any(PortConfig::is_ingress_tcp) || is_routed(tables, service))
-}
-
-/// Like `lacks_listener`, for the members of two main tasks. Only a member with a network of its own can have ports.
-fn member_lacks_listener(tables: &Tables, new: &Task, old: &Task) -> bool {
-    tables.member_tasks(new).filter(|new| new.should_run()).any(|new| {
-        let old = tables.member_tasks(old).find(|old| old.should_run() && old.service == new.service);
-        old.zip(tables.services.get(new.service))
-            .is_some_and(|(old, service)| lacks_listener(tables, service, new, old))
-    })
-}
-
 fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {
     if is_blocked(new) {
         return make_room(pass, context, new, old);
@@ -146,10 +137,7 @@ fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task,
             && slot_order::may_stop(pass, context, old);
         is_prepared.then(|| new.start_at.unwrap_or_default())
     } else {
-        let serves = new.is_serving()
-            && !lacks_listener(pass.tables(), &context.service, new, old)
-            && !member_lacks_listener(pass.tables(), new, old);
-        serves.then(|| new.status.applied_at.plus(context.update_config().healthy_min()))
+        proof::proven_at(pass.tables(), context, new, old)
     };
     if let Some(due) = due.filter(|due| *due > pass.now) {
         pass.wake(due, WakeTarget::Slot(new.service, new.slot));

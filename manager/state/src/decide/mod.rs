@@ -23,6 +23,7 @@
 //! - `failure`: when an update is paused or rolled back. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
 //! - `retired_secrets`: which values of secrets a rollback must not restore. `rollback_obstacle`: when it must not start.
 //! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
+//!   `proof`: when a new version has shown that it works.
 //! - `rollout`: which slots have an old and a new task in a canary or blue-green rollout.
 //! - `rebalance`: which tasks to move to nodes with fewer tasks.
 //! - `reap`: which tasks, services and old specs to delete.
@@ -56,6 +57,7 @@ mod phase;
 pub mod place;
 mod planner;
 mod project_changes;
+mod proof;
 mod reap;
 mod rebalance;
 mod reports;
@@ -84,13 +86,13 @@ use std::fmt;
 
 use model::object::NodeId;
 
-pub use handover::lacks_listener;
 pub use hold::TaskHold;
 pub use mode::may_run_global_task;
 pub use newer_copies::unconfirm_copies;
 pub use pass::{Ctx, ServiceReason};
 pub use phase::ServicePhase;
 pub use planner::{Decision, Planner};
+pub use proof::{is_other_version, lacks_listener};
 pub use retired_secrets::{keep_rotated_secrets, used_version};
 pub use revisions::{is_failed_revision, is_unfinished_revision, portable};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};

@@ -127,9 +127,12 @@ impl PendingReports {
                 next.ready
                     && pass.tables().tasks_of_slot(task.service, task.slot).any(|other| other.is_suspected)
             };
-            if let Some(task) =
-                task.filter(|task| next.state.is_final() || is_followed(task.service) || ends_suspicion(task))
-            {
+            if let Some(task) = task.filter(|task| {
+                next.state.is_final()
+                    || is_followed(task.service)
+                    || ends_suspicion(task)
+                    || task.status.route != next.route
+            }) {
                 concerned.insert((task.service, task.slot));
             }
             pass.draft.edit_task(id, |task| {

@@ -18,6 +18,7 @@ use super::context::ServiceContext;
 use super::hold::is_blocked;
 use super::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
 use super::place::FreeResources;
+use super::proof::lacks_listener;
 use super::up_to_date::SpecComparison;
 use super::{failure, handover, restart, roll};
 use crate::rollout::phase;
@@ -250,13 +251,14 @@ fn stop_replaced_tasks(pass: &mut PlanningPass, context: &ServiceContext, split:
     wanted.sort_by_key(side);
     for tasks in wanted.chunk_by(|one, other| side(one) == side(other)) {
         let stays = |task: &&Arc<Task>| pass.node_state(task) != TaskNodeState::Draining;
-        let Some(best) = tasks.iter().max_by_key(|task| (stays(task), task.is_serving(), task.spec)) else {
+        let Some(best) =
+            tasks.iter().max_by_key(|task| (stays(task), task.is_serving() && !task.is_unproven, task.spec))
+        else {
             continue;
         };
         for task in tasks.iter().filter(|task| task.id != best.id) {
             let is_better = task.is_serving()
-                && (!best.is_serving()
-                    || handover::lacks_listener(pass.tables(), &context.service, best, task));
+                && (!best.is_serving() || lacks_listener(pass.tables(), &context.service, best, task));
             if !is_better || is_blocked(best) {
                 pass.stop(task.id);
             }

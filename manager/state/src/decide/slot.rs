@@ -14,6 +14,7 @@ use model::object::{Task, TaskSlot, TaskState};
 use super::context::ServiceContext;
 use super::hold::TaskHold;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
+use super::proof;
 use super::restart::{self, RestartCause};
 use super::{handover, place, reap, suspicion};
 
@@ -33,6 +34,7 @@ pub(super) fn reconcile(pass: &mut PlanningPass, context: &mut ServiceContext, s
     }
     suspicion::resolve(pass, context, slot);
     context.mode().reconcile_slot(pass, context, slot);
+    proof::adopt_exposed_port(pass, context, slot);
 }
 
 /// Takes the steps for one slot that are the same in all service modes: restarts ended tasks, stops replaced tasks,

@@ -11,8 +11,9 @@ use model::object::data_stamp::DataRequirement;
 use model::object::{Task, TaskSlot, TaskState};
 
 use super::context::ServiceContext;
-use super::handover::{TaskUsefulness, lacks_listener};
+use super::handover::TaskUsefulness;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget};
+use super::proof::lacks_listener;
 use super::{place, volumes};
 use crate::store::Tables;
 

@@ -7,6 +7,7 @@ use model::object::Service;
 use model::object::ports::PortProtocol;
 use model::policy::PerPort;
 use model::policy::http::{TaskScheme, TlsSource};
+use model::wire::http::ROUTE_PORT_DEFAULT;
 use model::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
 
 use super::{RequestedRoute, SERVICE_ROUTES_MAX};
@@ -30,12 +31,26 @@ pub fn routes(service: &Service) -> Vec<RequestedRoute> {
     routes
 }
 
-/// Returns the only TCP port of the tasks that the service publishes, or else 80.
+/// Returns the port of a route whose labels select none.
 pub fn default_port(service: &Service) -> u16 {
+    let exposed = service.exposed_port.filter(|_| uses_exposed_port(service));
+    only_published_port(service).or(exposed).unwrap_or(ROUTE_PORT_DEFAULT)
+}
+
+/// Returns `true` if only the image can determine the port of the service's route.
+pub fn uses_exposed_port(service: &Service) -> bool {
+    let policy = service.spec().policy();
+    policy.requests_routes()
+        && policy.http.port.is_none()
+        && policy.route_suffixes().next().is_none()
+        && only_published_port(service).is_none()
+}
+
+fn only_published_port(service: &Service) -> Option<u16> {
     let ports = service.spec().endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports: BTreeSet<u16> =
         ports.filter(|port| port.protocol == PortProtocol::Tcp).map(|port| port.target).collect();
-    ports.first().copied().filter(|_| ports.len() == 1).unwrap_or(80)
+    ports.first().copied().filter(|_| ports.len() == 1)
 }
 
 fn routes_of_port(service: &Service, port: u16) -> Vec<RequestedRoute> {
@@ -59,6 +74,7 @@ fn routes_of_port(service: &Service, port: u16) -> Vec<RequestedRoute> {
             schemes: if has_tls { RouteSchemes::Both } else { RouteSchemes::Http },
             service: service.id,
             port,
+            uses_exposed_port: uses_exposed_port(service),
             is_closed: false,
             is_h2c: http.scheme.get(port) == Some(&TaskScheme::H2c),
             redirects: http.redirects.get(port).copied().unwrap_or(has_tls),

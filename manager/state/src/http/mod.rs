@@ -24,6 +24,7 @@ use model::object::{Node, NodeAvailability, Service, ServiceId};
 use model::wire::http::HttpRoute;
 
 pub use self::claims::{DomainClaims, secret_names};
+pub use self::labels::uses_exposed_port;
 pub use self::table::{status, table};
 use crate::store::{AppliedChange, Tables};
 

@@ -12,7 +12,7 @@ pub struct ServiceSlot<'a> {
     pub newest: &'a Task,
     /// The newest task that should run.
     pub wanted: Option<&'a Task>,
-    /// `true` if an older task keeps running, because `wanted` does not accept connections.
+    /// `true` if an older task keeps running, because `wanted` does not serve clients.
     pub lacks_listener: bool,
     /// `true` if a task of the slot is running, or has completed as intended.
     pub runs: bool,
@@ -43,7 +43,9 @@ impl<'a> ServiceSlot<'a> {
             }
         }
         for slot in &mut slots {
-            let Some(new) = slot.wanted.filter(|new| new.is_serving() && !new.status.listens) else {
+            let Some(new) =
+                slot.wanted.filter(|new| new.is_serving() && (new.is_unproven || !new.status.listens))
+            else {
                 continue;
             };
             let mut wanted = tables.tasks_of_slot(service.id, slot.slot).filter(|old| old.should_run());

@@ -201,11 +201,7 @@ fn monitoring_time_left(service: &Service, task: &Task, now: Timestamp) -> Durat
     let update = service.update.as_ref();
     let config = update_config(service);
     let set = config.and_then(|config| config.monitor).filter(|time| !time.is_zero());
-    let container = &spec.task.container;
-    let has_health =
-        container.health.iter().any(|check| check.test.first().is_some_and(|kind| kind != "NONE"))
-            || spec.policy().health.probe().is_some();
-    if set.is_none() && (has_health || container.extra.ready.is_some()) {
+    if set.is_none() && spec.task.has_check(&spec.labels) {
         return Duration::ZERO;
     }
     let since = task.state_since();

@@ -30,6 +30,7 @@ impl TaskRunner {
         self.restarts.record_running(self.shared.clock.monotonic());
         let mut listening = std::pin::pin!(self.wait_for_listener());
         let mut checked = self.wait_for_health();
+        let mut routed = self.wait_for_route_check();
         let known = self.shared.with_entry(self.task, |entry| entry.addresses.clone());
         let mut addresses = known.filter(|known| !known.addresses.is_empty());
         loop {
@@ -63,6 +64,10 @@ impl TaskRunner {
                 () = &mut main_restarted => {
                     self.stopping = Some(TaskStopReason::Unhealthy { reason: "its main task was restarted".into() });
                     return;
+                }
+                found = &mut routed => {
+                    self.status.route = Some(found);
+                    return self.publish();
                 }
                 open = &mut listening => {
                     (self.status.open_ports, self.status.listens) = (open.count, open.is_complete);

@@ -99,7 +99,12 @@ pub fn addresses(found: &ContainerInspectResponse) -> Result<TaskAddresses, RunE
         let pid =
             found.state.as_ref().and_then(|state| i32::try_from(state.pid?).ok()).filter(|pid| *pid > 0);
         let addresses = pid.map(|_| Ipv4Addr::LOCALHOST.into()).into_iter().collect();
-        return Ok(TaskAddresses { addresses, host_process: pid, ..Default::default() });
+        return Ok(TaskAddresses {
+            addresses,
+            host_process: pid,
+            exposed_port: exposed_port(found),
+            ..Default::default()
+        });
     }
     let networks = found.network_settings.as_ref().and_then(|settings| settings.networks.as_ref());
     let mut networks: Vec<_> = networks.into_iter().flatten().collect();
@@ -107,7 +112,13 @@ pub fn addresses(found: &ContainerInspectResponse) -> Result<TaskAddresses, RunE
     let addresses =
         networks.iter().flat_map(|(_, network)| [&network.ip_address, &network.global_ipv6_address]);
     let addresses = addresses.flatten().filter_map(|text| text.parse().ok()).collect();
-    Ok(TaskAddresses { addresses, host_process: None, ..Default::default() })
+    Ok(TaskAddresses { addresses, exposed_port: exposed_port(found), ..Default::default() })
+}
+
+fn exposed_port(found: &ContainerInspectResponse) -> Option<u16> {
+    let exposed = found.config.as_ref()?.exposed_ports.as_ref()?;
+    let mut ports = exposed.iter().filter_map(|port| port.strip_suffix("/tcp")?.parse().ok());
+    ports.next().filter(|_| ports.next().is_none())
 }
 
 fn reason(state: &ContainerState) -> TaskError {
