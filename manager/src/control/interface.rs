@@ -47,6 +47,7 @@ impl ControlSettings {
             Roles,
             Cluster,
             Services,
+            Deployments,
             Scaling,
             Rollouts,
             VolumeJobs,
@@ -72,6 +73,8 @@ pub enum ControlTopic {
     Cluster,
     /// Services and tasks.
     Services,
+    /// The results of the deployments of stacks.
+    Deployments,
     /// The replicas of services that are scaled automatically.
     Scaling,
     /// The gates of canary and blue-green rollouts.

@@ -18,6 +18,7 @@ use model::time::{Monotonic, Timestamp};
 
 use super::certificates::{CertificateControl, OrderStep};
 use super::cluster::decide_cluster;
+use super::deployments::DeploymentControl;
 use super::entry::EntryControl;
 use super::node_age::NodeAgeControl;
 use super::nodes::NodeControl;
@@ -56,6 +57,7 @@ pub struct ControlMachine {
     planner: Planner,
     scaling: ScalingControl,
     rollouts: RolloutControl,
+    deployments: DeploymentControl,
     volume_jobs: VolumeJobControl,
     certificates: CertificateControl,
     node_age: NodeAgeControl,
@@ -97,6 +99,7 @@ impl ControlMachine {
             planner: Planner::new(tables),
             scaling: ScalingControl::new(),
             rollouts: RolloutControl::new(),
+            deployments: DeploymentControl::default(),
             volume_jobs: VolumeJobControl::new(),
             certificates: CertificateControl::new(),
             node_age: NodeAgeControl::default(),
@@ -167,6 +170,7 @@ impl ControlMachine {
             }
             ControlTopic::Scaling => self.scaling.decide(&tables, view),
             ControlTopic::Rollouts => self.rollouts.decide(&tables, view),
+            ControlTopic::Deployments => self.deployments.decide(&tables, view),
             ControlTopic::VolumeJobs => self.volume_jobs.decide(&tables, view, random),
             ControlTopic::Certificates => self.certificates.decide(&tables, view, random),
             ControlTopic::Reboot => self.reboot.decide(&tables, view, self.settings.me.node),
@@ -193,6 +197,7 @@ impl ControlMachine {
             ControlTopic::Entry
             | ControlTopic::Scaling
             | ControlTopic::Rollouts
+            | ControlTopic::Deployments
             | ControlTopic::NodeAge
             | ControlTopic::Notifications
             | ControlTopic::Reboot => {}
@@ -256,6 +261,7 @@ impl ControlMachine {
             ControlTopic::Services => self.planner.next_at().map(|at| now.plus(at.since(wall))),
             ControlTopic::Scaling => self.scaling.next_at(),
             ControlTopic::Rollouts => self.rollouts.next_at(),
+            ControlTopic::Deployments => self.deployments.next_at(),
             ControlTopic::VolumeJobs => self.volume_jobs.next_at(now, wall),
             ControlTopic::Certificates => self.certificates.next_at(now, wall),
             ControlTopic::NodeAge => self.node_age.next_at(),
@@ -276,6 +282,7 @@ impl ControlMachine {
             ControlTopic::Entry
             | ControlTopic::Scaling
             | ControlTopic::Rollouts
+            | ControlTopic::Deployments
             | ControlTopic::VolumeJobs
             | ControlTopic::Certificates
             | ControlTopic::NodeAge
@@ -377,6 +384,7 @@ impl ControlMachine {
     fn record_change(&mut self, store: &ClusterStore, change: &AppliedChange) {
         self.planner.record_change(change);
         self.volume_jobs.record_change(change);
+        self.deployments.record_change(change);
         if can_need_service(change) {
             self.scaling.check();
         }
@@ -414,6 +422,7 @@ impl ControlMachine {
         self.entry.check();
         self.scaling.check();
         self.rollouts.check();
+        self.deployments.check();
         self.volume_jobs.check();
         self.certificates.check();
         self.notifications.check(&store.snapshot());

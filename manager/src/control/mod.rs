@@ -6,8 +6,8 @@
 //!   outputs. `effect`: the I/O that decisions request.
 //! - `nodes`, `roles`, `cluster`: the parts for node objects, the Raft group and the cluster object. The part for
 //!   services is `decide::Planner`.
-//! - `entry`, `scaling`, `rollouts`, `volume_jobs`, `certificates`, `node_age`, `reboot`, `notifications`: the parts for these
-//!   features.
+//! - `entry`, `scaling`, `rollouts`, `volume_jobs`, `certificates`, `node_age`, `reboot`, `notifications`,
+//!   `deployments`: the parts for these features.
 //! - `wake`: which nodes to check, and when. `paced`: limits how often events cause a check.
 //!
 //! The shell around it waits, writes and logs:
@@ -20,6 +20,7 @@
 
 mod certificates;
 mod cluster;
+mod deployments;
 mod effect;
 mod entry;
 mod interface;

@@ -104,7 +104,7 @@ impl EffectRunner {
                 self.spawn(|steps| async move {
                     let observing = tokio::task::spawn_blocking(move || EffectEvent::ProblemsObserved {
                         problems: control.problems(),
-                        notices: notices::find(&control.local_tables(), control.now()),
+                        notices: notices::find(&control.local_tables()),
                     });
                     if let Ok(event) = observing.await {
                         steps.report(event).await;

@@ -3,6 +3,7 @@
 //!
 //! - `store`: tables of objects, their versions, and a change feed.
 //! - `decide`: what the leader should change next.
+//! - `deployments`: whether the deployment of a stack has succeeded or failed.
 //! - `entry`: which node has the entry addresses, and which nodes the entry program publishes.
 //! - `http`: the routes by domain that the labels of services request, and when certificates are ordered.
 //! - `images`: which images the cluster needs, and which nodes keep copies of them.
@@ -16,6 +17,7 @@
 #[cfg(test)]
 mod cost_test;
 pub mod decide;
+pub mod deployments;
 pub mod entry;
 pub mod http;
 pub mod images;

@@ -47,7 +47,7 @@ pub fn part(data: &StackPageData, context: &PageContext) -> Part {
         let line = format!("swarm stack rollback --to {} {}", revision.number, data.name);
         let item = Revision {
             revision,
-            summary: if revision.failed { "failed: " } else { "" }.to_owned() + &summary(revision),
+            summary: if revision.failure.is_some() { "failed: " } else { "" }.to_owned() + &summary(revision),
             age: text::age(&revision.created_at, context.now),
             changes: revision.changes.iter().map(|text| change(text)).collect(),
             command: (is_name && !revision.current).then(|| CommandLine::new("Go back", line)),

@@ -6,7 +6,7 @@ mod services;
 mod tests;
 
 use model::engine_api::overview::ClusterOverview;
-use model::engine_api::stack::StackRevision;
+use model::engine_api::stack::{RevisionState, StackRevision};
 use model::object::AccessRole;
 use model::object::node::is_safe_in_shell;
 use model::time::Timestamp;
@@ -42,7 +42,7 @@ fn heading(data: &StackPageData, context: &PageContext) -> Part {
     let (running, desired) = data.overview.services.iter().fold((0, 0), |(running, desired), service| {
         (running + service.running_tasks, desired + service.desired_tasks)
     });
-    let revision = data.revisions.first();
+    let revision = data.revisions.iter().find(|revision| revision.current);
     let revision =
         revision.map(|revision| format!("revision {}{}", revision.number, age(revision, context.now)));
     let tasks = format!("{running} of {} running", text::count(desired, "task"));
@@ -64,7 +64,9 @@ fn age(revision: &StackRevision, now: Timestamp) -> String {
 fn rollback(data: &StackPageData, context: &PageContext) -> Option<Action> {
     const CHANGES_MAX: usize = 3;
     let (current, earlier) = data.revisions.split_first()?;
-    let previous = earlier.iter().find(|revision| !revision.failed)?;
+    let previous = earlier
+        .iter()
+        .find(|revision| matches!(revision.state, RevisionState::Succeeded | RevisionState::Waiting))?;
     if context.role < AccessRole::Operator || !is_safe_in_shell(&data.name) {
         return None;
     }

@@ -28,8 +28,9 @@ use crate::parse::members::member_or_null;
 use crate::stack::ImageBuild;
 
 /// What a command does with the images of services that have a `build` section.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Default, PartialEq)]
 pub enum BuildMode {
+    #[default]
     Skip,
     /// Only lists the images.
     List,

@@ -20,7 +20,8 @@ use crate::stack::{ConvertedStack, ExternalObjects};
 ///
 /// Deploys the Compose file of the current directory, or the files in --compose-file. Only objects that differ from the
 /// cluster are changed, either all of them or none. The command waits until all services converge. The exit
-/// code is then 0. It is 2 if a service was rolled back, 3 after --timeout, and 1 if a service cannot converge.
+/// code is then 0. If a service fails, the stack is rolled back (2), or stays as it is if a rollback could harm data (1).
+/// After --timeout (3) or Ctrl-C, the deployment continues.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -76,13 +77,20 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         (true, true) => BuildMode::List,
         (true, false) => BuildMode::Build,
     };
-    let options = SendOptions { dry_run: args.dry_run, is_confirmed: args.yes, build };
+    let waits_for_nodes = !args.wait.waits() || args.wait.timeout.is_some();
+    let options = SendOptions {
+        dry_run: args.dry_run,
+        is_confirmed: args.yes,
+        build,
+        waits_for_nodes,
+        ..SendOptions::default()
+    };
     let (stack, result) = send(client, &args.content, args.stack, options).await?;
     if args.dry_run {
         return Ok(changes::print_plan(&stack, &result)?);
     }
     changes::print_changes(&stack, &result)?;
-    let outcome = wait::wait(client, &args.wait, &stack, &result, WaitPurpose::Apply).await;
+    let outcome = wait::wait(client, &args.wait, &stack, &result, None).await;
     // Only nodes know the volumes that an image declares, so this warning follows the start of the tasks.
     if let Ok(warnings) = crate::command::volume::data_warnings(client, &stack).await {
         warnings.iter().for_each(|warning| note(warning));
@@ -90,13 +98,15 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     outcome
 }
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct SendOptions {
     /// Only requests the changes that a deployment would make. The daemon does not apply them.
     pub dry_run: bool,
     /// Skips the questions to the user.
     pub is_confirmed: bool,
     pub build: BuildMode,
+    /// Lets tasks wait for a node, because the user does not wait or has set a time limit.
+    pub waits_for_nodes: bool,
 }
 
 /// Deploys the Compose files or, for a dry run, only requests the changes. Returns the name of the stack and the
@@ -153,6 +163,7 @@ pub async fn send_converted(
     }
     project::add_files(Some(client), &stack, converted.project, &mut request, !options.dry_run).await?;
     request.prune = content.prune;
+    request.wait_for_nodes = options.waits_for_nodes;
     if content.files.strict {
         request.dry_run = true;
         let plan: StackResult = client.post_for(&path(&stack), &request).await?;

@@ -29,7 +29,7 @@ pub struct Args {
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let build = if args.build { BuildMode::Compare } else { BuildMode::Skip };
-    let options = deploy::SendOptions { dry_run: true, is_confirmed: false, build };
+    let options = deploy::SendOptions { dry_run: true, build, ..Default::default() };
     let (stack, result) = deploy::send(client, &args.content, args.stack, options).await?;
     Ok(changes::print_plan(&stack, &result)?)
 }

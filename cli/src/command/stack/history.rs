@@ -55,15 +55,14 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 
 fn row(revision: &StackRevision, now: Timestamp) -> Value {
     let restored = revision.restored.map(|number| format!("revision {number} restored"));
-    let changes: Vec<String> = restored.into_iter().chain(revision.changes.iter().cloned()).collect();
+    let changes: Vec<String> = restored
+        .into_iter()
+        .chain(revision.failure.iter().map(|failure| failure.reason.clone()))
+        .chain(revision.changes.iter().cloned())
+        .collect();
     json!({
         "Number": revision.number,
-        "State": match (revision.failed, revision.current) {
-            (true, _) => "failed",
-            (false, true) => "current",
-            (false, false) if revision.unfinished => "unfinished",
-            (false, false) => "",
-        },
+        "State": revision.state_text(),
         "Since": human::ago(&revision.created_at, now),
         "At": revision.created_at,
         "Author": revision.author,

@@ -10,6 +10,7 @@ mod config;
 mod confirm;
 mod deploy;
 mod diff;
+mod failure;
 mod files;
 mod grant;
 mod history;
@@ -26,9 +27,10 @@ mod services;
 mod wait;
 
 use clap::Subcommand;
+use model::engine_api::stack::StackRevision;
 use model::object::stack::STACK_LABEL;
 
-use crate::client::{ApiClient, escape};
+use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::parse::filter::FilterOption;
 pub use config::run as run_config;
@@ -70,6 +72,14 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
 /// Returns the API path of a stack.
 fn path(stack: &str) -> String {
     format!("/swarm/x/stacks/{}", escape(stack))
+}
+
+/// Returns the revisions of a stack without their differences, newest first. A stack that does not exist has none.
+async fn revisions(client: &ApiClient, stack: &str) -> Result<Vec<StackRevision>, ClientError> {
+    match client.get(&format!("{}/history?brief=1", path(stack))).await {
+        Err(error) if error.exit() == ExitReason::NotFound => Ok(Vec::new()),
+        found => found,
+    }
 }
 
 /// Returns the filter for the services and tasks of a stack.

@@ -49,5 +49,5 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         return Ok(changes::print_plan(&stack, &result)?);
     }
     changes::print_changes(&stack, &result)?;
-    wait::wait(client, &args.wait, &stack, &result, WaitPurpose::RollBack).await
+    wait::wait(client, &args.wait, &stack, &result, None).await
 }

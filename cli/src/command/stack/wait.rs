@@ -1,112 +1,64 @@
-//! Waits until the changed services of a stack converge. Displays one line for each service.
+//! Waits for the result of a deployment, which the cluster decides. Displays one line for each service.
 //!
-//! Not here: when the wait for a single service ends (`service::convergence_check`).
+//! Not here: the report about a failure (`failure`).
 
-use std::collections::BTreeSet;
 use std::io::Stderr;
 use std::time::Duration;
 
-use model::engine_api::problem::ServiceState;
-use model::engine_api::service::Service;
-use model::engine_api::stack::StackResult;
+use model::engine_api::stack::{RevisionState, StackResult, StackRevision};
 use model::object::service::UpdateState;
-use model::policy::group::main_service_name;
 
-use crate::client::ApiClient;
+use super::{failure, revisions};
+use crate::client::{ApiClient, ClientError};
 use crate::command::service::convergence_check::{ConvergenceCheck, ConvergenceFailure, ServiceObservation};
 use crate::command::service::flags::wait::WaitFlags;
 use crate::command::service::observe;
 use crate::exit::{CommandFailure, ExitReason, join_errors};
-use crate::output::note;
 use crate::polling::{StatePolling, unless_interrupted};
 use crate::progress::WaitPurpose;
-use crate::progress::service::{one_line, wait_reason, waits_for_service};
+use crate::progress::service::{one_line, wait_reason};
 use crate::progress::show::{ProgressDisplay, ProgressLine};
 
 /// Maximum number of services whose lines change in place on a terminal. The lines of more services might not fit, so
 /// changes are then printed on new lines, as in a file.
 const LINES_IN_PLACE_MAX: usize = 20;
 
-/// Waits until the services that the deployment has changed converge, and also the unchanged services that have not
-/// converged yet. Returns immediately if the user has specified `--detach`.
+/// Waits until the deployment has a result, and until the unchanged services have converged. Returns immediately if the
+/// user has specified `--detach`. `advice` replaces the next step after a failure.
 pub async fn wait(
     client: &ApiClient,
     flags: &WaitFlags,
     stack: &str,
     result: &StackResult,
-    purpose: WaitPurpose,
+    advice: Option<&str>,
 ) -> anyhow::Result<()> {
-    wait_with_advice(client, flags, stack, result, purpose, &next_step(stack, result.revision, purpose)).await
-}
-
-/// Waits like `wait`, and prints `advice` after a service has failed.
-pub async fn wait_with_advice(
-    client: &ApiClient,
-    flags: &WaitFlags,
-    stack: &str,
-    result: &StackResult,
-    purpose: WaitPurpose,
-    advice: &str,
-) -> anyhow::Result<()> {
-    let changed =
-        result.changes.iter().filter(|change| change.kind == "service" && change.action != "remove");
-    let unsettled = result.unsettled_services.iter().map(|service| (&service.id, &service.name, true));
-    let services: Vec<AwaitedService> = changed
-        .map(|change| (&change.id, &change.name, false))
-        .chain(unsettled)
-        .map(|(id, name, is_unchanged)| AwaitedService {
-            id: id.clone(),
-            name: name.clone(),
-            is_unchanged,
-            check: ConvergenceCheck::new(purpose),
-            state: String::new(),
-            reported_reason: String::new(),
-        })
-        .collect();
-    if !flags.waits() || services.is_empty() {
+    if !flags.waits() || result.revision == 0 {
         return Ok(());
     }
-    let mut waiting = StackWait::new(client, flags, stack, services);
-    let outcome = unless_interrupted(waiting.run(), &format!("swarm stack ps {stack}")).await?;
-    match outcome {
-        // Prints this error, such as a timeout, only as a note: the errors of the failed services explain more, and are
-        // reported below.
-        Err(error) if !waiting.failures.is_empty() => note(&error.to_string()),
-        outcome => outcome?,
+    let mut waiting = StackWait::new(client, flags, stack, result);
+    let revision = unless_interrupted(waiting.run(), &format!("swarm stack history {stack}")).await??;
+    let mut errors = Vec::new();
+    for (observed, failure) in waiting.failures {
+        failure.print_log(client, &observed.service).await;
+        errors.push(CommandFailure::from(failure));
     }
-    waiting.report_failures(advice).await
+    if let Some(failure) = &revision.failure {
+        errors.push(failure::report(client, stack, &revision, failure, errors.is_empty(), advice).await);
+    } else if let Some(last) = errors.last_mut() {
+        last.text +=
+            &format!("\nRevision {} is deployed, and has not changed this service.", revision.number);
+    }
+    join_errors(errors.into_iter().map(anyhow::Error::from).collect())
 }
 
-/// Returns the advice that is printed after a service has failed. `revision` is the number of the revision that this
-/// command has created. There is no earlier revision to restore after the first one.
-fn next_step(stack: &str, revision: u64, purpose: WaitPurpose) -> String {
-    match purpose {
-        WaitPurpose::Apply if revision > 1 => {
-            format!("Restore the previous state with `swarm stack rollback {stack}`.")
-        }
-        WaitPurpose::Apply => {
-            format!(
-                "Correct the Compose file and deploy it again, or remove the stack with `swarm stack rm {stack}`."
-            )
-        }
-        WaitPurpose::Scale | WaitPurpose::RollBack | WaitPurpose::Wait | WaitPurpose::Rebalance => {
-            format!("List the other revisions with `swarm stack history {stack}`.")
-        }
-    }
-}
-
-/// A service that has not converged yet.
+/// A service whose line can still change.
 struct AwaitedService {
     id: String,
     name: String,
-    /// `true` until the first observation of a service that the deployment has not changed. If such a service is
-    /// already being rolled back, a completed rollback is a success.
-    is_unchanged: bool,
+    /// `false` for an unchanged service that does not affect the result of the deployment.
+    is_deployed: bool,
     check: ConvergenceCheck,
-    /// Last observed state as displayed text, for example `1/3 running, preparing`.
-    state: String,
-    /// The last displayed reason why the service has not converged. If the output is not a terminal, the state is only
-    /// displayed again after this reason changes.
+    /// The last displayed reason why the service has not converged.
     reported_reason: String,
 }
 
@@ -114,23 +66,33 @@ struct StackWait<'a> {
     client: &'a ApiClient,
     flags: &'a WaitFlags,
     stack: &'a str,
+    revision: u64,
     services: Vec<AwaitedService>,
-    /// Services that have converged. The managers may roll them back if another service is rolled back.
+    /// Services that have converged before the deployment had a result. A failure can still roll them back.
     converged: Vec<AwaitedService>,
-    /// Main services of the groups in which one service waits for a user. The others cannot converge either.
-    halted_groups: BTreeSet<String>,
-    polling: StatePolling,
     display: ProgressDisplay<Stderr>,
-    failures: Vec<(Service, ConvergenceFailure)>,
+    /// Failures of unchanged services, and of rollbacks.
+    failures: Vec<(ServiceObservation, ConvergenceFailure)>,
 }
 
 impl<'a> StackWait<'a> {
-    fn new(
-        client: &'a ApiClient,
-        flags: &'a WaitFlags,
-        stack: &'a str,
-        services: Vec<AwaitedService>,
-    ) -> Self {
+    fn new(client: &'a ApiClient, flags: &'a WaitFlags, stack: &'a str, result: &StackResult) -> Self {
+        let changed =
+            result.changes.iter().filter(|change| change.kind == "service" && change.action != "remove");
+        let unsettled =
+            result.unsettled_services.iter().map(|service| (&service.id, &service.name, service.awaited));
+        let services: Vec<_> = changed
+            .map(|change| (&change.id, &change.name, true))
+            .chain(unsettled)
+            .map(|(id, name, is_deployed)| AwaitedService {
+                id: id.clone(),
+                name: name.clone(),
+                is_deployed,
+                // The result of the deployment reports a rollback, so this check must accept it.
+                check: ConvergenceCheck::new(WaitPurpose::RollBack),
+                reported_reason: String::new(),
+            })
+            .collect();
         let display = match services.len() <= LINES_IN_PLACE_MAX {
             true => ProgressDisplay::on_stderr(),
             false => ProgressDisplay::new(std::io::stderr(), None),
@@ -139,134 +101,143 @@ impl<'a> StackWait<'a> {
             client,
             flags,
             stack,
+            revision: result.revision,
             services,
             converged: Vec::new(),
-            halted_groups: BTreeSet::new(),
-            polling: StatePolling::new(flags.timeout()),
             display,
             failures: Vec::new(),
         }
     }
 
-    /// Waits until all services have converged, or until a service has failed and the others make no progress.
-    async fn run(&mut self) -> anyhow::Result<()> {
+    /// Returns the revision with its result.
+    async fn run(&mut self) -> anyhow::Result<StackRevision> {
+        let mut polling = StatePolling::new(self.flags.timeout());
         loop {
-            let mut is_progressing = false;
-            for awaited in std::mem::take(&mut self.services) {
-                match observe(self.client, &awaited.id).await {
-                    Ok(observed) => {
-                        self.polling.note_response();
-                        is_progressing |= self.evaluate(awaited, observed);
-                    }
-                    Err(error) if error.exit() == ExitReason::NotFound => {
-                        let text = format!("service {} was removed by another client", awaited.name);
-                        return Err(CommandFailure::new(ExitReason::NotFound, text).into());
-                    }
-                    Err(error) if self.polling.tolerates(&error) => {
-                        is_progressing = true;
-                        self.services.push(awaited);
-                        self.show("waiting", "no manager responds".into());
-                    }
-                    Err(error) => return Err(error.into()),
+            let mut has_failed = false;
+            match self.look().await {
+                Ok(revision) if revision.state != RevisionState::Deploying && self.services.is_empty() => {
+                    return Ok(revision);
                 }
+                Ok(revision) => {
+                    has_failed = revision.failure.is_some();
+                    polling.note_response();
+                }
+                Err(error)
+                    if error.downcast_ref::<ClientError>().is_some_and(|error| polling.tolerates(error)) =>
+                {
+                    self.show("waiting", "no manager responds".into());
+                }
+                Err(error) => return Err(error),
             }
-            if self.services.is_empty() || !self.failures.is_empty() && !is_progressing {
-                self.show_remaining();
-                return Ok(());
-            }
-            if let Err(timeout) = self.polling.pause(Duration::MAX, &format!("stack {}", self.stack)).await {
-                self.show_remaining();
-                return Err(timeout.into());
+            if let Err(timeout) = polling.pause(Duration::MAX, &format!("stack {}", self.stack)).await {
+                return Err(self.continues(
+                    timeout,
+                    if has_failed { "rollback of the failed deployment" } else { "deployment" },
+                ));
             }
         }
     }
 
-    /// Displays the state of a service, and keeps it in the list unless it has converged or failed. Returns `true` if
-    /// the service makes progress.
-    fn evaluate(&mut self, mut awaited: AwaitedService, observed: ServiceObservation) -> bool {
-        let seen = &observed.seen;
-        // The deployment has not changed this service, so a rollback that is already in progress returns it to the
-        // requested spec. A completed rollback is therefore a success.
-        let update = seen.update_status.as_ref().and_then(|update| update.state.parse().ok());
-        if std::mem::take(&mut awaited.is_unchanged) && update.is_some_and(UpdateState::is_rollback) {
-            awaited.check = ConvergenceCheck::new(WaitPurpose::RollBack);
+    /// Reads the revision, and updates the line of each service.
+    async fn look(&mut self) -> anyhow::Result<StackRevision> {
+        let (stack, number) = (self.stack, self.revision);
+        let revision =
+            revisions(self.client, stack).await?.into_iter().find(|revision| revision.number == number);
+        let Some(revision) = revision.filter(|revision| revision.state != RevisionState::Unfinished) else {
+            anyhow::bail!(
+                "another deployment or command has changed stack {stack} before revision {number} was complete. Compare \
+                 the stack with `swarm stack diff`"
+            );
+        };
+        if revision.state != RevisionState::Deploying {
+            self.services.append(&mut self.converged);
         }
-        let reason = wait_reason(seen);
-        awaited.state = one_line(seen);
+        let mut observations = Vec::new();
+        for awaited in &self.services {
+            observations.push(observe(self.client, &awaited.id).await.map_err(|error| {
+                match error.exit() {
+                    ExitReason::NotFound => CommandFailure::new(
+                        ExitReason::NotFound,
+                        format!("service {} was removed by another client", awaited.name),
+                    )
+                    .into(),
+                    _ => anyhow::Error::from(error),
+                }
+            })?);
+        }
+        for (awaited, observed) in std::mem::take(&mut self.services).into_iter().zip(observations) {
+            self.evaluate(&revision, awaited, observed)?;
+        }
+        Ok(revision)
+    }
+
+    /// Displays the state of a service, and keeps it in the list if the command must still wait for it.
+    fn evaluate(
+        &mut self,
+        revision: &StackRevision,
+        mut awaited: AwaitedService,
+        observed: ServiceObservation,
+    ) -> anyhow::Result<()> {
+        let update = observed.seen.update_status.as_ref();
+        let is_rollback =
+            update.and_then(|update| update.state.parse().ok()).is_some_and(UpdateState::is_rollback);
+        let is_paused_by_user = update.is_some_and(|update| !update.paused_by.is_empty());
         let result = awaited.check.result(&observed, self.flags.timeout.is_some());
-        // If the output is not a terminal, the state is only displayed when the reason for waiting changes or the wait
-        // ends. A line for each change of the state would make logs long.
-        let new_reason = reason.filter(|reason| is_other_reason(reason, &awaited.reported_reason));
-        if result.is_some() || self.display.is_terminal() || new_reason.is_some() {
-            let state = match &result {
-                Some(Err(failure)) if failure.exit == ExitReason::RolledBack => "rolled back".into(),
-                Some(Err(_)) => "failed".into(),
-                Some(Ok(())) | None => awaited.state.clone(),
-            };
-            self.show(&awaited.name, state);
+        match (&revision.failure, result) {
+            (_, Some(Err(failure)))
+                if awaited.is_deployed && (is_paused_by_user || failure.exit == ExitReason::TimedOut) =>
+            {
+                return Err(self.continues(failure.into(), "deployment"));
+            }
+            (_, Some(Ok(()))) if revision.state == RevisionState::Deploying => {
+                if self.display.is_terminal() {
+                    self.show(&awaited.name, one_line(&observed.seen));
+                }
+                self.converged.push(awaited);
+            }
+            _ if revision.state == RevisionState::Deploying => self.keep_waiting(awaited, &observed),
+            (Some(failure), _)
+                if failure.service_id == awaited.id && (!is_rollback || revision.restored.is_some()) =>
+            {
+                self.show(&awaited.name, "failed".into());
+            }
+            (Some(_), _) if !is_rollback || !awaited.is_deployed => {}
+            (Some(_), Some(Ok(()))) => self.show(&awaited.name, "rolled back".into()),
+            (None, result) if awaited.is_deployed || matches!(result, Some(Ok(()))) => {
+                self.show(&awaited.name, one_line(&observed.seen));
+                observed.print_warnings();
+            }
+            (_, Some(Err(failure))) => {
+                self.show(&awaited.name, "failed".into());
+                self.failures.push((observed, failure));
+            }
+            _ => self.keep_waiting(awaited, &observed),
+        }
+        Ok(())
+    }
+
+    /// If the output is not a terminal, only displays a new reason for waiting. A line for each state would make logs long.
+    fn keep_waiting(&mut self, mut awaited: AwaitedService, observed: &ServiceObservation) {
+        let new_reason =
+            wait_reason(&observed.seen).filter(|reason| is_other_reason(reason, &awaited.reported_reason));
+        if self.display.is_terminal() || new_reason.is_some() {
+            self.show(&awaited.name, one_line(&observed.seen));
         }
         awaited.reported_reason = new_reason.unwrap_or(awaited.reported_reason);
-        let labels = observed.service.spec.labels.clone().into();
-        let group = main_service_name(&labels).unwrap_or_else(|| awaited.name.clone());
-        if result.is_some() && !seen.has_converged() {
-            self.halted_groups.insert(group.clone());
-        }
-        match result {
-            None if self.halted_groups.contains(&group) => {
-                self.show(&awaited.name, awaited.state);
-                false
-            }
-            None => {
-                let is_busy = matches!(seen.verdict.state, ServiceState::Starting | ServiceState::Updating);
-                let is_progressing = is_busy && !waits_for_service(seen);
-                self.services.push(awaited);
-                is_progressing
-            }
-            Some(Ok(())) => {
-                observed.print_warnings();
-                self.converged.extend(self.failures.is_empty().then_some(awaited));
-                false
-            }
-            Some(Err(failure)) => {
-                let checks_again = failure.exit == ExitReason::RolledBack && !self.converged.is_empty();
-                if checks_again {
-                    self.services.append(&mut self.converged);
-                }
-                self.failures.push((observed.service, failure));
-                checks_again
-            }
-        }
+        self.services.push(awaited);
+    }
+
+    /// Returns the error for a wait that ends before the operation.
+    fn continues(&self, mut error: CommandFailure, operation: &str) -> anyhow::Error {
+        error.text +=
+            &format!("\nThe {operation} continues. `swarm stack history {}` shows its result.", self.stack);
+        error.into()
     }
 
     fn show(&mut self, name: &str, text: String) {
         if !self.flags.quiet {
             self.display.show(vec![ProgressLine::new(name, text)]);
         }
-    }
-
-    /// Displays the services that have not converged.
-    fn show_remaining(&mut self) {
-        for awaited in std::mem::take(&mut self.services) {
-            self.show(&awaited.name, awaited.state);
-        }
-    }
-
-    /// Prints the logs of the failed tasks, and returns all errors, followed by `next_step`.
-    async fn report_failures(self, next_step: &str) -> anyhow::Result<()> {
-        let is_rolled_back = self.failures.iter().all(|(_, failure)| failure.exit == ExitReason::RolledBack);
-        let next_step = match is_rolled_back {
-            true => "The changed services were rolled back. Correct the cause, and deploy the stack again.",
-            false => next_step,
-        };
-        let mut errors: Vec<CommandFailure> = Vec::new();
-        for (service, failure) in self.failures {
-            failure.print_log(self.client, &service).await;
-            errors.push(failure.into());
-        }
-        if let Some(last) = errors.last_mut() {
-            last.text.push_str(&format!("\n{next_step}"));
-        }
-        join_errors(errors.into_iter().map(anyhow::Error::from).collect())
     }
 }
 

@@ -6,7 +6,7 @@ use model::engine_api::task::RestartPolicy;
 use model::object::stack::{STACK_IMAGE_LABEL, STACK_LABEL};
 use model::policy::data::WRITERS_LABEL;
 use model::policy::dependency::AFTER_LABEL;
-use model::policy::stack::DOCKER_SOCKET_LABEL;
+use model::policy::stack::{DOCKER_SOCKET_LABEL, ROLLBACK_LABEL};
 
 use super::value::StackValue;
 use super::{StackContext, container, service_key};
@@ -15,8 +15,15 @@ use crate::parse::image;
 const STEP_KEYS: [&str; 7] =
     ["command", "image", "user", "privileged", "working_dir", "environment", "per_replica"];
 /// Labels of the service that determine what its mounts mean. Other labels would make proxies send requests to the job.
-const INHERITED_LABELS: [&str; 6] =
-    [STACK_LABEL, STACK_IMAGE_LABEL, AFTER_LABEL, DOCKER_SOCKET_LABEL, "swarm.mounts", "swarm.volume."];
+const INHERITED_LABELS: [&str; 7] = [
+    ROLLBACK_LABEL,
+    STACK_LABEL,
+    STACK_IMAGE_LABEL,
+    AFTER_LABEL,
+    DOCKER_SOCKET_LABEL,
+    "swarm.mounts",
+    "swarm.volume.",
+];
 
 /// Returns one job for each step, and makes `spec` wait for the last one. The first job waits for the dependencies of
 /// the service.

@@ -1,5 +1,7 @@
 //! Extension to Docker's API: `/swarm/x/stacks/`, which deploys, compares and restores a stack as a unit.
 
+use serde::{Deserialize, Serialize};
+
 use super::document::document;
 use super::network::CreateRequest;
 use super::payload::PayloadSpec;
@@ -24,6 +26,8 @@ document! {
         pub ask: bool,
         /// Removes the services of the stack that the request does not contain.
         pub prune: bool,
+        /// Lets tasks wait for a suitable node without a limit. Otherwise, the deployment fails.
+        pub wait_for_nodes: bool,
     }
 
     /// Body and response of `POST /swarm/x/blobs/missing`.
@@ -79,6 +83,8 @@ document! {
         #[serde(rename = "ID")]
         pub id: String,
         pub name: String,
+        /// `true` if the result of the revision depends on the service.
+        pub awaited: bool,
     }
 
     pub struct StackChange {
@@ -104,8 +110,9 @@ document! {
         always:
         pub number: u64,
         pub created_at: String,
-        /// `true` for the newest revision. A rollback creates a new revision.
+        /// `true` for the newest revision that was not rolled back automatically. A user's rollback creates a new revision.
         pub current: bool,
+        pub state: RevisionState,
         /// Name of the client that created this revision of the stack.
         pub author: String,
         /// Number of services in this revision.
@@ -116,9 +123,51 @@ document! {
         when_set:
         /// Number of the earlier revision that was restored, if a rollback created this revision.
         pub restored: Option<u64>,
-        /// `true` if the deployment has failed, or if one of its services was rolled back.
-        pub failed: bool,
-        /// `true` if the next deployment has replaced the revision before its services had converged.
-        pub unfinished: bool,
+        pub failure: Option<StackFailure>,
+    }
+
+    /// Why a deployment has failed, and in which state it has left the stack.
+    pub struct StackFailure {
+        always:
+        #[serde(rename = "ServiceID")]
+        pub service_id: String,
+        pub reason: String,
+        when_set:
+        #[serde(rename = "TaskID")]
+        pub task_id: String,
+        /// Why nothing was rolled back. Empty after a rollback.
+        pub rollback_obstacle: String,
+        /// The last earlier revision that has worked.
+        pub working_revision: Option<u64>,
+        /// What each service runs now, such as `shop_web: revision 4 (2/2 running)`. Omits services that were rolled back.
+        pub versions: Vec<String>,
+    }
+}
+
+/// The result of the deployment of a revision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RevisionState {
+    Deploying,
+    /// All services work, but a canary or blue-green rollout waits.
+    Waiting,
+    #[default]
+    Succeeded,
+    /// The next deployment or a command has changed services before the end.
+    Unfinished,
+    Failed,
+}
+
+impl StackRevision {
+    /// Describes the state for lists. The text is empty for an earlier revision that has worked.
+    pub fn state_text(&self) -> &'static str {
+        match self.state {
+            RevisionState::Deploying => "deploying",
+            RevisionState::Unfinished => "unfinished",
+            RevisionState::Failed => "failed",
+            RevisionState::Waiting if self.current => "waiting",
+            RevisionState::Succeeded if self.current => "current",
+            RevisionState::Waiting | RevisionState::Succeeded => "",
+        }
     }
 }

@@ -94,6 +94,10 @@ pub struct Service {
     /// The only port that the image exposes, if a route without a port leads there instead of port 80.
     #[serde(default, skip_serializing_if = "is_default")]
     pub exposed_port: Option<u16>,
+    /// `true` if a deployment has failed before it had replaced the tasks or completed the job. No further task starts with
+    /// the current spec, until the service gets another spec or a user resumes its update.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_halted: bool,
 }
 
 impl Service {
@@ -123,6 +127,7 @@ impl Service {
             scaling: None,
             rollout: None,
             exposed_port: None,
+            is_halted: false,
         }
     }
 
@@ -163,7 +168,7 @@ impl Service {
     pub fn replace_spec(&mut self, spec: Arc<ServiceSpec>, at: Timestamp) {
         let number = self.newest_number().saturating_add(1);
         let before = std::mem::replace(&mut self.current, ServiceSpecVersion::new(number, spec, at));
-        self.previous = Some(before.number);
+        (self.previous, self.is_halted) = (Some(before.number), false);
         self.earlier.insert(before.number, before);
     }
 
@@ -176,7 +181,7 @@ impl Service {
             scaling::set_scaled_replicas(Arc::make_mut(&mut next.spec), scaling::replicas(self.spec()));
         }
         let before = std::mem::replace(&mut self.current, next);
-        self.previous = Some(before.number);
+        (self.previous, self.is_halted) = (Some(before.number), false);
         self.earlier.insert(before.number, before);
         true
     }
@@ -512,6 +517,8 @@ pub enum UpdateCause {
     OtherService(String),
     /// A canary or blue-green rollout cannot continue for this reason.
     Rollout(String),
+    /// The deployment of a stack has failed because of this service, for this reason.
+    Deployment(String),
 }
 
 impl fmt::Display for UpdateCause {
@@ -524,6 +531,7 @@ impl fmt::Display for UpdateCause {
             }
             Self::OtherService(name) => write!(f, "the failed update of {name} in the same deployment"),
             Self::Rollout(reason) => f.write_str(reason),
+            Self::Deployment(reason) => write!(f, "a failed deployment: {reason}"),
             Self::NoProgress { seconds } => write!(f, "no progress for {seconds} s"),
         }
     }

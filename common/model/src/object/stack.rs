@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::network::NetworkSpec;
-use super::{ObjectMeta, PayloadKind, ServiceId, ServiceSpec, StackRevisionId};
+use super::{ObjectMeta, PayloadKind, ServiceId, ServiceSpec, StackRevisionId, TaskId};
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
 
@@ -38,16 +38,56 @@ pub struct StackRevision {
     /// Services that the deployment has created or changed. They are rolled back together.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deployed: Vec<DeployedSpec>,
-    /// `true` if the revision before this one has failed. A revision is never written
-    /// again, so its successor records this.
+    /// Services that decide the result: those in `deployed`, and those of an earlier deployment that has not succeeded.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub follows_failure: bool,
-    /// `true` if this revision has replaced the one before it while its services had not converged.
+    pub awaited: Vec<ServiceId>,
+    /// `true` if a task that gets no node is no failure, because the user may be about to add or start a node.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub follows_unfinished: bool,
+    pub waits_for_nodes: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub result: DeploymentResult,
     /// Names of the services that belonged to operators. They belong to operators again, whoever restores the revision.
     #[serde(default, skip_serializing_if = "is_default")]
     pub services_of_operators: Vec<String>,
+}
+
+/// The result of a deployment. Only the leader writes it, and only for the newest revision of a stack.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeploymentResult {
+    #[default]
+    InProgress,
+    /// All services work, but canary or blue-green rollouts wait. `StackRevision::awaited` only contains their services.
+    Waiting,
+    Succeeded,
+    /// A command has changed or removed a service before the end of the deployment.
+    Overridden,
+    Failed(DeploymentFailure),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeploymentFailure {
+    pub service: ServiceId,
+    /// A sentence that names the service.
+    pub reason: String,
+    /// The task whose output explains the failure.
+    pub task: Option<TaskId>,
+    /// Why nothing was rolled back, as the end of a sentence after "because". `None` after a rollback.
+    pub rollback_obstacle: Option<String>,
+}
+
+impl DeploymentResult {
+    /// Returns `true` if the result can still change.
+    pub fn is_open(&self) -> bool {
+        matches!(self, Self::InProgress | Self::Waiting)
+    }
+
+    pub fn failure(&self) -> Option<&DeploymentFailure> {
+        if let Self::Failed(failure) = self { Some(failure) } else { None }
+    }
+
+    pub fn is_rolled_back(&self) -> bool {
+        self.failure().is_some_and(|failure| failure.rollback_obstacle.is_none())
+    }
 }
 
 /// The spec that a deployment has given to a service.

@@ -11,6 +11,7 @@ use crate::object::{AccessRole, FeatureLevel};
 
 pub const MOUNTS_LABEL: &str = "swarm.mounts";
 pub const DOCKER_SOCKET_LABEL: &str = "swarm.docker-socket";
+pub const ROLLBACK_LABEL: &str = "swarm.rollback";
 
 /// Label of configs and mounts with the path in the project that they represent, such as `./nginx.conf`.
 pub const PROJECT_LABEL: &str = "swarm.project.path";
@@ -41,6 +42,18 @@ pub(super) const LABELS: &[Label] = &[
         help: "determines whether /var/run/docker.sock in a stack is the socket of the cluster or of the node's engine",
         read: LabelReader::Whole(|policy, text| set(&mut policy.stack.docker_socket, text.parse().ok())),
     },
+    Label {
+        name: ROLLBACK_LABEL,
+        objects: &[LabelledObject::Service],
+        role: AccessRole::Operator,
+        level: FeatureLevel::FIRST,
+        values: "safe",
+        help: "declares that the old version of a stack can use the data after the new version of this job or service has run",
+        read: LabelReader::Whole(|policy, text| {
+            policy.stack.is_rollback_safe = text == "safe";
+            policy.stack.is_rollback_safe
+        }),
+    },
 ];
 
 #[derive(Debug, Default)]
@@ -48,6 +61,7 @@ pub struct StackLabels {
     /// The choice for the target of each bind mount.
     pub mounts: Vec<(String, MountChoice)>,
     pub docker_socket: Option<DockerSocket>,
+    pub is_rollback_safe: bool,
 }
 
 /// How a stack treats the source of a bind mount.

@@ -183,6 +183,12 @@ fn service_with_new_version(
     if referenced_versions(service.spec(), payload.id).all(|named| named == number) {
         return Ok(None);
     }
+    if service.is_halted && service.job.is_none() {
+        return Err(ApiError::conflict(format!(
+            "the rotation would start the version of service {} whose deployment has failed. Deploy a correction or run `swarm stack rollback` first",
+            service.name()
+        )));
+    }
     let mut spec = ServiceSpec::clone(service.spec());
     for (_, reference) in spec.task.container.references_mut() {
         if reference.payload() == Some(payload.id) && reference.refresh.is_none() {
@@ -191,6 +197,7 @@ fn service_with_new_version(
     }
     let mut value = service.clone();
     value.replace_spec(Arc::new(spec), now);
+    value.is_halted = service.is_halted;
     // Only services that replace their tasks have an update status. Existing tasks of a job keep the old version, and
     // only tasks that are created later use the new one.
     value.update = service.job.is_none().then(|| {

@@ -15,7 +15,6 @@ use model::engine_api::convert::service_to_api;
 use model::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
 use model::object::placement::Constraint;
 use model::object::ports::{PortConfig, PortProtocol, PublishMode};
-use model::object::rollout::RolloutPhase;
 use model::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
 use model::policy::rollout::RolloutPolicy;
 use model::policy::scaling::ReplicaRange;
@@ -139,7 +138,7 @@ fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
     let status = service.rollout.as_ref()?;
     // After a change of the spec, the leader has not necessarily ended the rollout yet.
     let is_current = has_same_tasks(service.spec_at(status.split.new_version)?, service.spec());
-    let policy = RolloutPolicy::of(service.spec()).filter(|_| is_current)?;
+    RolloutPolicy::of(service.spec()).filter(|_| is_current)?;
     let ready = |is_new: bool| {
         let serving =
             tables.tasks_of_service(service.id).filter(|task| task.should_run() && task.is_serving());
@@ -151,7 +150,7 @@ fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
         old_tasks: ready(false),
         new_tasks: ready(true),
         can_promote: status.can_promote(),
-        is_at_rest: status.phase == RolloutPhase::Keeping || (status.can_promote() && policy.hold.is_none()),
+        is_at_rest: cluster_state::rollout::is_at_rest(service),
         gates: status.gates.clone(),
         is_worse: status.is_worse,
     })

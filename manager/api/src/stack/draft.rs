@@ -7,7 +7,7 @@ use std::fmt::Display;
 use cluster_state::store::{ProposedChange, Tables};
 use model::engine_api::stack::{StackChange, StackResult};
 use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
-use model::object::{AccessRole, PayloadId, StackRevision};
+use model::object::{AccessRole, PayloadId, ServiceId, StackRevision};
 use model::random::Random;
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
@@ -38,6 +38,8 @@ pub struct StackDraft<'a> {
     pub restored: Option<&'a StackRevision>,
     /// Secrets that keep their value, because the request contains a value that a rotation has replaced.
     pub rotated_secrets: BTreeSet<PayloadId>,
+    /// Unchanged services of the request whose last deployment has not succeeded.
+    pub still_awaited: Vec<ServiceId>,
     pub problems: StackProblems,
     /// The response to the client, which describes the changes of this draft.
     pub result: StackResult,
@@ -53,6 +55,7 @@ impl<'a> StackDraft<'a> {
             changes: Vec::new(),
             restored: None,
             rotated_secrets: BTreeSet::new(),
+            still_awaited: Vec::new(),
             problems: StackProblems::default(),
             result: StackResult::default(),
         }

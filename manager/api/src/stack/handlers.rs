@@ -29,8 +29,7 @@ enum StackAction {
 
 pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: StackDeployRequest = call.json(context).await?;
-    let StackDeployRequest { base_revision, prune, dry_run, ask, .. } = request;
-    let options = DeployOptions { base_revision, prune, dry_run, ask, restored: None };
+    let options = DeployOptions::from(&request);
     let mut content = StackContent::from_request(&call.name, request)?;
     let control = context.control()?;
     let tables = control.local_tables();
@@ -40,7 +39,7 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     // Callers who may not mount paths of the nodes must not find out which paths exist.
     let may_look = !is_limited(call.role(), &tables);
     let found = find_paths(&*control, &tables, if may_look { &content.services } else { &[] });
-    let volumes = find_volumes(&*control, &tables, if dry_run { &[] } else { &content.services });
+    let volumes = find_volumes(&*control, &tables, if options.dry_run { &[] } else { &content.services });
     let (images, found, ()) = tokio::join!(images, found, volumes);
     content.place_at_host_paths(&tables, &call.name, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
@@ -87,7 +86,10 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(&*context.host, call.query()).await?;
-    let rows = history::rows(&view.tables, &call.name, call.role())?;
+    let rows = match call.query().flag("brief") {
+        true => history::brief_rows(&view.tables, &call.name)?,
+        false => history::rows(&view.tables, &call.name, call.role())?,
+    };
     Ok(view.add_consistency_headers(response::json(&rows)?))
 }
 

@@ -3,38 +3,60 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::decide::is_failed_revision;
+use cluster_state::decide::has_worked;
 use cluster_state::store::Tables;
-use model::engine_api::stack::StackRevision as Row;
+use model::engine_api::stack::{RevisionState, StackRevision as Row};
 use model::object::container::MountKind;
-use model::object::stack::STACK_IMAGE_LABEL;
+use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
 use model::object::{AccessRole, ServiceSpec, StackRevision};
 
+use super::failure;
 use super::members::{StackMembers, not_found};
 use crate::http::error::ApiError;
 use crate::service::rules::history;
 
 /// Returns the stored revisions of a stack, newest first. Values that `role` must not see are hidden.
 pub fn rows(tables: &Tables, stack: &str, role: AccessRole) -> Result<Vec<Row>, ApiError> {
+    let (revisions, mut rows) = (tables.revisions_of_stack(stack), brief_rows(tables, stack)?);
+    for (index, row) in rows.iter_mut().rev().enumerate() {
+        if let Some(before) = revisions[..index].iter().rfind(|before| !before.result.is_rolled_back()) {
+            row.changes = revision_changes(before, revisions[index], role);
+        }
+    }
+    Ok(rows)
+}
+
+/// Like `rows`, but without the differences, for clients that wait for a result.
+pub fn brief_rows(tables: &Tables, stack: &str) -> Result<Vec<Row>, ApiError> {
     let revisions = tables.revisions_of_stack(stack);
     if revisions.is_empty() && StackMembers::of(tables, stack).is_empty() {
         return Err(not_found(stack));
     }
-    let row = |(index, revision): (usize, &&Arc<StackRevision>)| Row {
+    let current = revisions.iter().rfind(|revision| !revision.result.is_rolled_back());
+    let row = |(age, revision): (usize, &&Arc<StackRevision>)| Row {
         number: revision.number,
         created_at: revision.meta.created_at.to_rfc3339(),
-        current: index + 1 == revisions.len(),
+        current: current.is_some_and(|current| current.id == revision.id),
+        state: state(tables, revision, age == 0),
         author: revision.author.clone(),
         services: revision.services.len() as u64,
-        changes: match index.checked_sub(1) {
-            Some(before) => revision_changes(revisions[before], revision, role),
-            None => Vec::new(),
-        },
+        changes: Vec::new(),
         restored: revision.restored,
-        failed: is_failed_revision(tables, revision),
-        unfinished: revisions.get(index + 1).is_some_and(|next| next.follows_unfinished),
+        failure: failure::describe(tables, revision, age == 0),
     };
-    Ok(revisions.iter().enumerate().map(row).rev().collect())
+    Ok(revisions.iter().rev().enumerate().map(row).collect())
+}
+
+fn state(tables: &Tables, revision: &StackRevision, is_newest: bool) -> RevisionState {
+    match revision.result {
+        DeploymentResult::InProgress if is_newest => RevisionState::Deploying,
+        DeploymentResult::Waiting if is_newest || has_worked(tables, revision) => RevisionState::Waiting,
+        DeploymentResult::InProgress | DeploymentResult::Waiting | DeploymentResult::Overridden => {
+            RevisionState::Unfinished
+        }
+        DeploymentResult::Succeeded => RevisionState::Succeeded,
+        DeploymentResult::Failed(_) => RevisionState::Failed,
+    }
 }
 
 /// Describes the differences between two revisions, such as `service shop_web: Image nginx:1 -> nginx:2`.

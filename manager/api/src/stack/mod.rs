@@ -12,11 +12,12 @@
 //!   `find_volumes`: which nodes already have files in a new volume.
 //! - `writers`: checks what a deployment does to existing data, such as starting a second writer. `manual_changes`: what it
 //!   does to the changes of commands.
-//! - `offline`: checks a stack without a cluster.
+//! - `offline`: checks a stack without a cluster. `failure`: describes what runs after a failed deployment.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
 mod content;
 mod draft;
+mod failure;
 mod find_paths;
 mod find_volumes;
 pub(crate) mod handlers;

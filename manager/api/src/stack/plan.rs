@@ -6,14 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::decide::place::FreeResources;
-use cluster_state::decide::{is_failed_revision, is_unfinished_revision, portable};
+use cluster_state::decide::{has_worked, portable};
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
-use model::engine_api::stack::{StackResult, StackRollbackRequest};
+use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::limits::STACK_REVISIONS_MAX;
-use model::object::stack::DeployedSpec;
+use model::object::stack::{DeployedSpec, DeploymentResult};
 use model::object::{ObjectMeta, StackRevision, StackRevisionId, Version};
-use model::time::Timestamp;
 
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;
@@ -39,6 +38,14 @@ pub struct DeployOptions {
     pub ask: bool,
     /// If this deployment is a rollback, the number of the revision that it restores.
     pub restored: Option<u64>,
+    pub waits_for_nodes: bool,
+}
+
+impl From<&StackDeployRequest> for DeployOptions {
+    fn from(request: &StackDeployRequest) -> Self {
+        let StackDeployRequest { base_revision, prune, dry_run, ask, wait_for_nodes, .. } = *request;
+        Self { base_revision, prune, dry_run, ask, restored: None, waits_for_nodes: wait_for_nodes }
+    }
 }
 
 /// Returns the changes that give a stack this content, and the response. If the stack already has the content, nothing
@@ -55,8 +62,7 @@ pub fn deploy(
     let mut revisions = tables.revisions_of_stack(stack).into_iter();
     draft.restored =
         revisions.find(|revision| Some(revision.number) == options.restored).map(|found| &**found);
-    if let Some(restored) = draft.restored.filter(|restored| !has_worked(tables, restored, draft.context.now))
-    {
+    if let Some(restored) = draft.restored.filter(|restored| !has_worked(tables, restored)) {
         draft.result.questions.push(format!("revision {} has never worked completely", restored.number));
     }
     draft.problems = content.problems.clone();
@@ -93,7 +99,7 @@ pub fn roll_back(
     request: &StackRollbackRequest,
     context: PlanContext,
 ) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
-    let revision = revision_to_restore(tables, stack, request.revision, context.now)?;
+    let revision = revision_to_restore(tables, stack, request.revision)?;
     let content = StackContent::from_revision(tables, revision);
     let restored = Some(revision.number);
     let StackRollbackRequest { dry_run, ask, .. } = *request;
@@ -105,12 +111,11 @@ fn revision_to_restore<'a>(
     tables: &'a Tables,
     stack: &str,
     number: Option<u64>,
-    now: Timestamp,
 ) -> Result<&'a Arc<StackRevision>, ApiError> {
     let revisions = tables.revisions_of_stack(stack);
     let found = match number {
         Some(number) => revisions.iter().find(|revision| revision.number == number),
-        None => revisions.iter().rev().skip(1).find(|revision| has_worked(tables, revision, now)),
+        None => revisions.iter().rev().skip(1).find(|revision| has_worked(tables, revision)),
     };
     if let Some(found) = found {
         return Ok(found);
@@ -123,10 +128,6 @@ fn revision_to_restore<'a>(
     let kept: Vec<String> = revisions.iter().map(|revision| revision.number.to_string()).collect();
     let kept = if kept.is_empty() { "none".into() } else { kept.join(", ") };
     Err(ApiError::invalid(format!("stack {stack} has {wanted}; available revisions: {kept}")))
-}
-
-fn has_worked(tables: &Tables, revision: &StackRevision, now: Timestamp) -> bool {
-    !is_failed_revision(tables, revision) && !is_unfinished_revision(tables, revision, now)
 }
 
 /// Returns an error if another client has deployed the stack since the caller read its revision.
@@ -189,14 +190,16 @@ impl StackDraft<'_> {
         // Create a revision if anything except registry credentials has changed. A stack that Docker's client has
         // deployed has no revision yet, and gets its first one even if nothing changes.
         let has_new_content = self.result.changes.iter().any(|change| change.fields != [AUTH_CHANGED]);
-        if has_new_content || (revisions.is_empty() && !members.is_empty()) {
+        // After a failure, the same content needs a result of its own.
+        let is_repeated = revisions.last().is_some_and(|newest| {
+            matches!(newest.result, DeploymentResult::Failed(_) | DeploymentResult::Overridden)
+        });
+        if has_new_content || is_repeated || (revisions.is_empty() && !members.is_empty()) {
             self.result.revision = newest.saturating_add(1);
-            let revision = self.revision(&members, options.restored);
-            // If a proposal is sent twice, for example after a timeout, the store recognizes it by the object in its
-            // first change. This fails if a later proposal has written the same object. Revisions are never written
-            // again, so the revision comes first.
+            let revision = self.revision(&members, options);
+            // `access::control::record_revision` expects the revision as the first change.
             self.changes.insert(0, ProposedChange::StackRevision(ObjectWrite::create(revision)));
-            self.changes.extend(remove_surplus(&revisions));
+            self.changes.extend(remove_surplus(self.before, &revisions));
         }
         self.check_size()?;
         if options.dry_run || (options.ask && !self.result.questions.is_empty()) {
@@ -225,7 +228,7 @@ impl StackDraft<'_> {
 
     /// Returns a revision with the objects that the stack has after all changes. This includes services that the
     /// request does not contain but that keep running, so that a later rollback to this revision does not remove them.
-    fn revision(&mut self, members: &StackMembers, restored: Option<u64>) -> StackRevision {
+    fn revision(&mut self, members: &StackMembers, options: DeployOptions) -> StackRevision {
         let specs = members.services.iter().map(|service| portable(&self.after, service.spec()).into());
         let is_changed = |name: &str| {
             let mut changes = self.result.changes.iter().filter(|change| change.fields != [AUTH_CHANGED]);
@@ -234,19 +237,23 @@ impl StackDraft<'_> {
         let deployed = members.services.iter().filter(|service| is_changed(service.name())).map(|service| {
             DeployedSpec { service: service.id, number: service.current.number, at: service.current.at }
         });
-        let newest = self.before.revisions_of_stack(self.stack).pop();
+        let deployed: Vec<_> = deployed.collect();
         StackRevision {
-            follows_failure: newest.is_some_and(|newest| is_failed_revision(self.before, newest)),
-            follows_unfinished: newest
-                .is_some_and(|newest| is_unfinished_revision(self.before, newest, self.context.now)),
+            awaited: deployed
+                .iter()
+                .map(|deployed| deployed.service)
+                .chain(self.still_awaited.drain(..))
+                .collect(),
+            waits_for_nodes: options.waits_for_nodes,
+            result: DeploymentResult::InProgress,
             services_of_operators: Vec::new(), // set when the proposal is admitted
-            deployed: deployed.collect(),
+            deployed,
             id: StackRevisionId::generate(self.context.random),
             meta: ObjectMeta::default(),
             stack: self.stack.into(),
             number: self.result.revision,
             author: self.context.author.into(),
-            restored,
+            restored: options.restored,
             networks: members.networks.iter().map(|network| network.spec.clone()).collect(),
             payloads: members.stored_payloads(),
             services: specs.collect(),
@@ -258,9 +265,9 @@ pub fn remove_revision(revision: &StackRevision) -> ProposedChange {
     ProposedChange::StackRevision(ObjectWrite::Remove { id: revision.id, read_at: revision.meta.version })
 }
 
-/// Makes room for one more revision. Keeps the last one that has worked, and its successor, which records this fact.
-fn remove_surplus(revisions: &[&Arc<StackRevision>]) -> Vec<ProposedChange> {
-    let working = revisions.windows(2).rfind(|pair| !pair[1].follows_failure && !pair[1].follows_unfinished);
+/// Makes room for one more revision. Keeps the last one that has worked, and its successor, at which a rollback begins.
+fn remove_surplus(tables: &Tables, revisions: &[&Arc<StackRevision>]) -> Vec<ProposedChange> {
+    let working = revisions.windows(2).rfind(|pair| has_worked(tables, pair[0]));
     let is_kept = |revision: &StackRevision| working.into_iter().flatten().any(|kept| kept.id == revision.id);
     let surplus = (revisions.len() + 1).saturating_sub(STACK_REVISIONS_MAX);
     revisions

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use cluster_state::decide::{is_up_to_date, keep_rotated_secrets, portable, used_version};
+use cluster_state::decide::{has_same_program, is_up_to_date, keep_rotated_secrets, portable, used_version};
 use cluster_state::problems::ServiceJudge;
+use cluster_state::scaling::is_scaled;
 use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
+use model::engine_api::problem::ServiceState;
 use model::engine_api::stack::{StackChange, UnsettledService};
 use model::object::ports::PortConfig;
 use model::object::registry::registry_of;
 use model::object::scaling::{replicas, set_scaled_replicas};
-use model::object::stack::STACK_IMAGE_LABEL;
+use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
 use model::object::{Service, ServiceId, ServiceSpec, TaskSpec};
 
 use super::draft::{StackDraft, stack_change};
@@ -26,6 +28,7 @@ use crate::service::rules::{self, RequestedSpec};
 /// Text in the response for a service that gets new registry credentials. If a deployment changes nothing else, it
 /// creates no revision: credentials can change with each deployment, and the stack keeps only a few revisions.
 pub const AUTH_CHANGED: &str = "RegistryAuth changed";
+const REPEATED: &str = "repeated after a failed deployment";
 
 impl StackDraft<'_> {
     /// Adds the change that creates a service, or that updates it if its spec is different.
@@ -60,12 +63,7 @@ impl StackDraft<'_> {
         }
         match current {
             Some(current) if **current.spec() == spec || only_adds_created_paths(current.spec(), &spec) => {
-                let state = ServiceJudge::new(self.before, self.context.now, true).verdict(&current).state;
-                if !state.has_converged(current.job.is_some()) {
-                    let unsettled = UnsettledService { id: current.id.to_string(), name };
-                    self.result.unsettled_services.push(unsettled);
-                }
-                Ok(())
+                self.keep_service(&current)
             }
             Some(current) => self.update_service(&current, spec),
             None => {
@@ -77,7 +75,49 @@ impl StackDraft<'_> {
         }
     }
 
-    fn update_service(&mut self, current: &Service, spec: ServiceSpec) -> Result<(), ApiError> {
+    /// Plans a service whose spec does not change. If a failed deployment has left it incomplete, tries it again.
+    fn keep_service(&mut self, current: &Service) -> Result<(), ApiError> {
+        let newest = self
+            .before
+            .revisions_of_stack(self.stack)
+            .pop()
+            .filter(|newest| newest.awaited.contains(&current.id));
+        let failure = newest.and_then(|newest| newest.result.failure());
+        let state = ServiceJudge::new(self.before, self.context.now, true).verdict(current).state;
+        let has_converged = state.has_converged(current.job.is_some());
+        let is_broken =
+            matches!(state, ServiceState::Failing | ServiceState::Degraded | ServiceState::Paused);
+        if current.is_halted || failure.is_some() && is_broken {
+            let mut spec = ServiceSpec::clone(current.spec());
+            // The existing tasks may wait for a long restart delay.
+            let has_failed =
+                !current.is_halted || failure.is_some_and(|failure| failure.service == current.id);
+            spec.task.force_update += u64::from(has_failed && current.job.is_none());
+            let released = Service { is_halted: false, update: None, ..current.clone() };
+            let next = rules::update(
+                &self.after,
+                &released,
+                None,
+                RequestedSpec::New(Arc::new(spec)),
+                self.context.now,
+            )?;
+            let about = stack_change("service", current.name(), current.id, "update");
+            let fields = vec![REPEATED.into()];
+            return self.push(next, StackChange { fields, replaces_tasks: true, ..about });
+        }
+        self.still_awaited.extend(newest.map(|_| current.id));
+        if !has_converged {
+            let (id, name) = (current.id.to_string(), current.name().into());
+            self.result.unsettled_services.push(UnsettledService {
+                id,
+                name,
+                awaited: newest.is_some_and(|newest| newest.result != DeploymentResult::Overridden),
+            });
+        }
+        Ok(())
+    }
+
+    fn update_service(&mut self, current: &Service, mut spec: ServiceSpec) -> Result<(), ApiError> {
         let mut fields = spec_changes(
             &portable(&self.after, current.spec()),
             &portable(&self.after, &spec),
@@ -87,14 +127,25 @@ impl StackDraft<'_> {
         self.ask_about_labels(current.spec(), &spec);
         let mut same = spec.clone();
         same.task.registry_auth.clone_from(&current.spec().task.registry_auth);
-        let has_new_content = same != **current.spec();
+        let has_new_content = same != **current.spec() || current.is_halted;
+        if current.is_halted && fields.is_empty() {
+            fields.push(REPEATED.into());
+        }
+        // An idle service starts one task, which tests the new version.
+        if is_scaled(current) && replicas(&spec) == Some(0) && !has_same_program(current.spec(), &spec) {
+            set_scaled_replicas(&mut spec, Some(1));
+        }
         if spec.task.registry_auth != same.task.registry_auth {
             fields.push(AUTH_CHANGED.into());
         }
         let next = if has_new_content {
             let ports = published_in(&current.ports, &spec);
-            let released =
-                Service { ports, virtual_ips: kept_virtual_ips(current, &spec), ..current.clone() };
+            let released = Service {
+                ports,
+                virtual_ips: kept_virtual_ips(current, &spec),
+                is_halted: false,
+                ..current.clone()
+            };
             let wanted = match self.restored {
                 Some(_) => RequestedSpec::Restore(Arc::new(spec)),
                 None => RequestedSpec::New(Arc::new(spec)),

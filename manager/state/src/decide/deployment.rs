@@ -1,14 +1,13 @@
-//! Rolls back the services of one deployment of a stack together.
+//! Which services belong to the deployment of a stack, and whether their new versions may have changed data.
 //!
-//! Pure. Each service is written in a proposal of its own, so the other services derive their rollback from the stored
-//! state of the failed one. A service leaves the deployment as soon as it gets another spec, unless it was only scaled.
+//! Pure. A service leaves the deployment as soon as it gets another spec, unless it was only scaled.
 //! A deployment that has replaced an unfinished one includes it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::container::MountKind;
-use model::object::service::{ServiceSpecVersion, UpdateCause};
+use model::object::service::ServiceSpecVersion;
 use model::object::stack::{DeployedSpec, STACK_LABEL};
 use model::object::task::TaskMilestone;
 use model::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
@@ -16,7 +15,7 @@ use model::policy::data::{LostDataPolicy, lost_data_policy};
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;
-use super::revisions::{RestoredRevision, is_version, undone_revisions};
+use super::revisions::{RestoredRevision, has_program, is_version, open_revisions, undone_revisions};
 use super::up_to_date::has_same_program;
 use super::{failure, place};
 use crate::store::Tables;
@@ -42,21 +41,29 @@ pub(super) fn irreversible(tables: &Tables, service: &Service, target: u64) -> V
     names.into_iter().collect()
 }
 
-/// Makes the planner check the other services of the deployment, because `service` is being rolled back.
-pub(super) fn recheck_members(pass: &mut PlanningPass, service: &Service) {
-    let members: Vec<_> = members_with(pass.tables(), service).iter().map(|member| member.id).collect();
-    pass.whole_services.extend(members);
+/// Returns `true` if a failed update of the service fails a deployment, which then decides about the rollback.
+pub(super) fn is_awaited(tables: &Tables, service: &Service) -> bool {
+    let is_rotation = service.update.as_ref().is_some_and(|update| update.started_by_rotation);
+    !is_rotation
+        && open_revisions(tables).any(|revision| {
+            revision.awaited.contains(&service.id) && has_program(tables, revision, service.spec())
+        })
 }
 
-/// Returns the services that are rolled back together with `service`.
-pub(super) fn members_with<'a>(tables: &'a Tables, service: &Service) -> Vec<&'a Arc<Service>> {
-    revisions_of(tables, service).into_iter().flat_map(|revision| members(tables, revision)).collect()
+/// Returns the services of a stack that are rolled back together.
+pub(super) fn undone_services<'a>(tables: &'a Tables, stack: &str) -> Vec<&'a Arc<Service>> {
+    let mut services: Vec<_> =
+        undone_revisions(tables, stack).into_iter().flat_map(|revision| members(tables, revision)).collect();
+    services.sort_by_key(|service| service.id);
+    services.dedup_by_key(|service| service.id);
+    services
 }
 
 /// Returns the revision that an automatic rollback of `service` restores. If no deployment has started the update, this is
 /// the newest revision.
 pub(super) fn restored_revision<'a>(tables: &'a Tables, service: &Service) -> Option<RestoredRevision<'a>> {
-    let mut revisions = tables.revisions_of_stack(service.spec().labels.get(STACK_LABEL)?).into_iter();
+    let revisions = tables.revisions_of_stack(service.spec().labels.get(STACK_LABEL)?).into_iter();
+    let mut revisions = revisions.filter(|revision| !revision.result.is_rolled_back());
     let Some(first) = revisions_of(tables, service).into_iter().next() else {
         return Some(RestoredRevision { revision: revisions.next_back()?, replaced_at: None });
     };
@@ -65,30 +72,6 @@ pub(super) fn restored_revision<'a>(tables: &'a Tables, service: &Service) -> Op
         revision: revisions.rfind(|revision| revision.number < first.number)?,
         replaced_at: Some(deployed_at.unwrap_or(first.meta.created_at)),
     })
-}
-
-/// Rolls a service back if another service of its deployment has failed and was rolled back.
-pub(super) fn follow_rollback(pass: &mut PlanningPass, context: &mut ServiceContext) {
-    let (tables, service) = (pass.tables(), &context.service);
-    if service.previous.is_none() {
-        return; // the deployment has created the service
-    }
-    let undone = revisions_of(tables, service);
-    let Some(newest) = undone.last() else { return };
-    // A rollback from before the newest deployment has no effect on it.
-    let is_recent = |failed: &&Arc<Service>| failed.current.at >= newest.meta.created_at;
-    let failed_in = |revision: &&Arc<StackRevision>| {
-        let mut failed = revision.deployed.iter().filter_map(|deployed| failed_service(tables, deployed));
-        failed.find(|failed| revision.id == newest.id || is_recent(failed))
-    };
-    let Some(failed) = undone.iter().find_map(failed_in) else { return };
-    let cause = UpdateCause::OtherService(failed.name().into());
-    if !is_irreversible(tables, service)
-        && let Some(number) = failure::rollback_target(tables, service)
-    {
-        let text = failure::roll_back(pass, context, number, cause);
-        pass.because(context.service.id, None, text);
-    }
 }
 
 /// Records whether a task that is about to be deleted may have changed data, because a later rollback depends on this.
@@ -143,31 +126,17 @@ fn is_scaled(service: &Service, version: &ServiceSpecVersion, deployed: &Deploye
     })
 }
 
-/// Returns the service if the update to this spec has failed, was rolled back automatically, and was the last update.
-fn failed_service<'a>(tables: &'a Tables, deployed: &DeployedSpec) -> Option<&'a Arc<Service>> {
-    let service = tables.services.get(deployed.service)?;
-    let update = service.update.as_ref().filter(|update| update.state.is_rollback())?;
-    let has_failed = matches!(
-        update.cause,
-        Some(UpdateCause::FailedTask { .. } | UpdateCause::NoProgress { .. } | UpdateCause::Rollout(_))
-    );
-    let is_last = service.current.number < deployed.number
-        && service
-            .earlier
-            .values()
-            .next_back()
-            .is_some_and(|newest| is_version(newest, deployed) || is_scaled(service, newest, deployed));
-    (has_failed && is_last && service.previous.is_none()).then_some(service)
-}
-
 /// Returns `true` if the current spec may have migrated data, which the old program could then destroy.
-fn is_irreversible(tables: &Tables, service: &Service) -> bool {
+pub(super) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
+    if service.spec().policy().stack.is_rollback_safe {
+        return false;
+    }
     if let Some(status) = &service.schedule {
         let mut started = status.runs.iter().filter(|run| run.state.has_started());
         return started.any(|run| run.ended_at.is_none_or(|end| end >= service.current.at));
     }
     if service.job.is_some() {
-        return true; // a job starts without a further decision
+        return may_have_run(tables, service);
     }
     let Some(target) =
         failure::rollback_target(tables, service).and_then(|number| service.version_at(number))
@@ -179,6 +148,15 @@ fn is_irreversible(tables: &Tables, service: &Service) -> bool {
         let is_newer = number > target.number || number == service.current.number;
         is_newer && service.spec_at(number).is_none_or(|spec| !has_same_program(&target.spec, spec))
     })
+}
+
+/// A job starts without a further decision, unless it waits for another service or its nodes reject its tasks.
+fn may_have_run(tables: &Tables, job: &Service) -> bool {
+    let tasks = || tables.tasks_of_service(job.id).filter(|task| task.spec == job.current.number);
+    let is_rejected = |task: &Arc<Task>| task.status.state == TaskState::Rejected;
+    let cannot_start =
+        tasks().any(is_rejected) && tasks().all(|task| is_rejected(task) || task.desired == TaskState::Ready);
+    first_undone_spec(tables, job) != Some(job.current.number) || job.waiting.is_none() && !cannot_start
 }
 
 fn may_have_written(tables: &Tables, service: &Service, task: &Task) -> bool {

@@ -1,10 +1,11 @@
 //! Detects that an update has failed, and pauses it or rolls it back.
 //!
-//! Not here: the gates of rollouts (`rollout`), and the other services of a stack (`deployment`).
+//! Not here: the gates of rollouts (`rollout`), and the other services of a stack (`failed_deployment`).
 
 use model::object::lifecycle::FailureAction;
 use model::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
 use model::object::{Service, Task};
+use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::pass::{PlanningPass, WakeTarget};
@@ -74,7 +75,7 @@ fn failure_action(context: &ServiceContext) -> FailureAction {
 
 /// Applies the failure action to a failed update: continues it, pauses it or rolls it back. Pauses it instead of
 /// rolling it back if the update already is a rollback, if there is no spec to return to, or if the rollback has an
-/// obstacle.
+/// obstacle. The update of a deployment also pauses, because its services are rolled back together.
 pub(super) fn apply_failure_action(
     pass: &mut PlanningPass,
     context: &mut ServiceContext,
@@ -82,7 +83,9 @@ pub(super) fn apply_failure_action(
 ) {
     let rolling_back = is_rolling_back(&context.service);
     let action = failure_action(context);
-    let target = rollback_target(pass.tables(), &context.service);
+    let service = context.service.clone();
+    let target = rollback_target(pass.tables(), &service).and_then(|number| service.version_at(number));
+    let target = target.filter(|_| !deployment::is_awaited(pass.tables(), &service));
     let text = match (action, rolling_back, target) {
         (FailureAction::Continue, _, _) => return,
         (FailureAction::Pause | FailureAction::Rollback, true, _) => {
@@ -95,8 +98,8 @@ pub(super) fn apply_failure_action(
             pause_update(pass, context, UpdateState::Paused, &text, cause);
             text
         }
-        (FailureAction::Rollback, false, Some(number)) => {
-            if let Some(obstacle) = rollback_obstacle::find(pass.tables(), &context.service, number) {
+        (FailureAction::Rollback, false, Some(target)) => {
+            if let Some(obstacle) = rollback_obstacle::find(pass.tables(), &service, &[(&service, target)]) {
                 let text = format!("update paused due to {cause}");
                 pause_update(pass, context, UpdateState::Paused, &text, cause);
                 context.edit(pass, |service| {
@@ -106,8 +109,9 @@ pub(super) fn apply_failure_action(
                 });
                 text
             } else {
-                deployment::recheck_members(pass, &context.service);
-                roll_back(pass, context, number, cause)
+                let (now, text) = (pass.now, format!("update rolled back due to {cause}"));
+                context.edit(pass, |service| roll_back(service, target.number, cause, now));
+                text
             }
         }
     };
@@ -115,22 +119,14 @@ pub(super) fn apply_failure_action(
     pass.whole_services.insert(context.service.id);
 }
 
-/// Starts an automatic rollback to the spec `number`, and returns its message.
-pub(super) fn roll_back(
-    pass: &mut PlanningPass,
-    context: &mut ServiceContext,
-    number: u64,
-    cause: UpdateCause,
-) -> String {
-    let (now, text) = (pass.now, format!("update rolled back due to {cause}"));
-    context.edit(pass, |service| {
-        service.restore_spec(number, now);
-        // `restore_spec` has made the failed spec the previous one. A later rollback must not return to it.
-        service.previous = None;
-        let update = UpdateStatus::new(UpdateState::RollbackStarted, &text, now);
-        service.update = Some(UpdateStatus { cause: Some(cause), ..update });
-    });
-    text
+/// Starts an automatic rollback to the spec `number`. A job does not run again.
+pub(super) fn roll_back(service: &mut Service, number: u64, cause: UpdateCause, now: Timestamp) {
+    service.restore_spec(number, now);
+    // `restore_spec` has made the failed spec the previous one. A later rollback must not return to it.
+    service.previous = None;
+    let update =
+        UpdateStatus::new(UpdateState::RollbackStarted, format!("update rolled back due to {cause}"), now);
+    service.update = service.job.is_none().then_some(UpdateStatus { cause: Some(cause), ..update });
 }
 
 fn pause_update(

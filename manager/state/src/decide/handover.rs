@@ -10,20 +10,18 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use model::object::lifecycle::UpdateOrder;
-use model::object::ports::PortConfig;
 use model::object::writers::mounted_for_writing;
 use model::object::{Service, Task, TaskSlot, TaskState};
 use model::policy::slot_order::SlotOrder;
 
 use super::context::ServiceContext;
+use super::failed_deployment::keeps_old_tasks;
 use super::hold::is_blocked;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
 use super::phase::ServicePhase;
-use super::proof;
 use super::roll::is_current;
 use super::update_order::OrderReason;
-use super::{group, mode, place, rollout, slot_order};
-use crate::http::is_routed;
+use super::{group, mode, place, proof, rollout, slot_order};
 use crate::store::Tables;
 
 /// How well a running task serves clients. A greater value is better.
@@ -49,6 +47,13 @@ pub(super) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
         pass.tasks_of_slot(context.service.id, slot).into_iter().filter(|task| task.should_run());
     let (Some(new), others) = (wanted.next(), wanted.collect::<Vec<_>>()) else { return };
     let old = most_useful(&others);
+    if old.is_some_and(|old| {
+        keeps_old_tasks(pass.tables(), &context.service)
+            && proof::is_other_version(&context.service, &new, old)
+    }) {
+        pass.stop(new.id);
+        return advance(pass, context, slot);
+    }
     let stays = old.filter(|old| !takes_over(pass, context, &new, old)).map(|old| old.id);
     for other in others.iter().filter(|other| Some(other.id) != stays) {
         pass.stop(other.id);

@@ -21,6 +21,7 @@
 //! - `restart`: whether a task that has ended is replaced, and when. `suspicion`: when a task on a silent node stops.
 //! - `update`: which slots to replace next, and when an update is complete. `roll`: the progress of each slot.
 //! - `failure`: when an update is paused or rolled back. `deployment`: which services of a stack are rolled back together. `revisions`: which have worked.
+//! - `failed_deployment`: how the services of a stack are rolled back or halted.
 //! - `retired_secrets`: which values of secrets a rollback must not restore. `rollback_obstacle`: when it must not start.
 //! - `update_order`: whether new tasks start first. `handover`: when the old task of a slot stops.
 //!   `proof`: when a new version has shown that it works.
@@ -42,6 +43,7 @@ mod deployment;
 mod dirty;
 mod draft;
 mod enforce;
+pub mod failed_deployment;
 mod failure;
 mod group;
 mod handover;
@@ -94,7 +96,7 @@ pub use phase::ServicePhase;
 pub use planner::{Decision, Planner};
 pub use proof::{is_other_version, lacks_listener};
 pub use retired_secrets::{keep_rotated_secrets, used_version};
-pub use revisions::{is_failed_revision, is_unfinished_revision, portable};
+pub use revisions::{has_program, has_worked, last_working_revision, open_revisions, portable};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use update_order::OrderReason;
 

@@ -15,6 +15,7 @@ use model::time::Timestamp;
 
 use super::context::ServiceContext;
 use super::draft::Draft;
+use super::failed_deployment::spec_of_new_slot;
 use super::group::role_of_new_task;
 use super::place::TaskPlacement;
 use super::start_order::waiting_error;
@@ -220,7 +221,13 @@ impl<'a> PlanningPass<'a> {
     }
 
     pub fn create(&mut self, context: &ServiceContext, slot: TaskSlot, beginning: NewTask) {
-        self.create_in_run(context, slot, beginning, context.service.job.map(|job| job.iteration));
+        let spec = spec_of_new_slot(self.tables(), &context.service, slot).unwrap_or(beginning.spec);
+        self.create_in_run(
+            context,
+            slot,
+            NewTask { spec, ..beginning },
+            context.service.job.map(|job| job.iteration),
+        );
     }
 
     /// Creates a task that belongs to this run of a job.

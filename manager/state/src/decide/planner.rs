@@ -24,8 +24,8 @@ use super::place::{self, PlacementState};
 use super::reports::PendingReports;
 use super::roll::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
 use super::{
-    attachment, deployment, enforce, group, handover, newer_copies, reap, rebalance, restart, rollout, slot,
-    start_order, update, volume_jobs, volumes,
+    attachment, enforce, failed_deployment, group, handover, newer_copies, reap, rebalance, restart, rollout,
+    slot, start_order, update, volume_jobs, volumes,
 };
 use crate::store::{ProposedChange, Tables};
 
@@ -308,7 +308,7 @@ impl Planner {
     /// Changes the phase of a service after a change of its spec or of another service, before any task changes.
     fn enter_phase(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext) {
         mode::follow_policy(pass, context);
-        deployment::follow_rollback(pass, context);
+        failed_deployment::stop_waiting_attempts(pass, context);
         if let Some(unmet) = start_order::check(pass, context) {
             self.waiting.insert(context.service.id, unmet.service);
         }

@@ -78,7 +78,7 @@ pub(super) fn restart(
         let is_same_side = split.is_none_or(|split| split.is_new(other.spec) == split.is_new(task.spec));
         stands && is_same_side && (newer || !up_to_date) && !pass.node_state(&other).is_lost()
     });
-    if replaced {
+    if replaced || context.service.is_halted && context.mode().runs_to_completion() {
         return;
     }
     let policy = context.service.spec().task.restart.clone().unwrap_or_default();

@@ -4,34 +4,28 @@
 
 use model::object::ports::PortConfig;
 use model::object::service::ServiceSpecVersion;
-use model::object::{PayloadKind, Service, ServiceSpec};
+use model::object::{Service, ServiceSpec};
 
-use super::revisions::{RestoredRevision, portable};
-use super::up_to_date::has_same_program;
-use super::{deployment, failure};
+use super::deployment;
+use super::revisions::{RestoredRevision, has_program};
 use crate::store::Tables;
 use crate::store::ports::is_conflict;
 
 /// A service that the rollback changes, with the spec that it gets.
-type ReturningService<'a> = (&'a Service, &'a ServiceSpecVersion);
+pub(super) type ReturningService<'a> = (&'a Service, &'a ServiceSpecVersion);
 
-/// Returns why the service and the other services of its deployment cannot return to their earlier specs. `target` is the
-/// number of this spec for `service`.
-pub(super) fn find(tables: &Tables, service: &Service, target: u64) -> Option<String> {
-    let irreversible = deployment::irreversible(tables, service, target);
+/// Returns why the services cannot return to their earlier specs together. `service` identifies their deployment.
+pub(super) fn find(tables: &Tables, service: &Service, returning: &[ReturningService<'_>]) -> Option<String> {
+    let own = returning.iter().find(|(member, _)| member.id == service.id);
+    let irreversible =
+        deployment::irreversible(tables, service, own.map_or(u64::MAX, |(_, target)| target.number));
     if !irreversible.is_empty() {
         return Some(format!("the new version of {} may have changed data", irreversible.join(", ")));
     }
-    let members = deployment::members_with(tables, service).into_iter();
-    let returning: Vec<_> = members
-        .filter_map(|member| Some((&**member, failure::rollback_target(tables, member)?)))
-        .chain([(service, target)])
-        .filter_map(|(member, number)| Some((member, member.version_at(number)?)))
-        .collect();
     let restored = deployment::restored_revision(tables, service);
     restored
-        .and_then(|restored| difference(tables, &restored, &returning))
-        .or_else(|| taken_port(tables, &returning))
+        .and_then(|restored| difference(tables, &restored, returning))
+        .or_else(|| taken_port(tables, returning))
 }
 
 /// Compares the result of the rollback with the revision that it must restore, and describes the first difference.
@@ -50,22 +44,10 @@ fn difference(
         };
         let target = returning.iter().find(|(member, _)| member.id == service.id);
         let result = target.map_or(&service.current, |(_, version)| version);
-        let is_restored = restored.includes_change_at(result.at)
-            || has_same_program(&comparable(tables, &result.spec), &comparable(tables, spec));
+        let is_restored =
+            restored.includes_change_at(result.at) || has_program(tables, restored.revision, &result.spec);
         (!is_restored).then(|| format!("the service {name} cannot return to revision {number}"))
     })
-}
-
-/// Removes what a rollback does not have to restore: rotations of secrets, and forced updates.
-fn comparable(tables: &Tables, spec: &ServiceSpec) -> ServiceSpec {
-    let mut spec = portable(tables, spec);
-    spec.task.force_update = 0;
-    for (kind, reference) in spec.task.container.references_mut() {
-        if kind == PayloadKind::Secret {
-            (reference.version, reference.version_is_set) = (0, false);
-        }
-    }
-    spec
 }
 
 fn taken_port(tables: &Tables, returning: &[ReturningService<'_>]) -> Option<String> {

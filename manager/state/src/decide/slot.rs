@@ -14,9 +14,8 @@ use model::object::{Task, TaskSlot, TaskState};
 use super::context::ServiceContext;
 use super::hold::TaskHold;
 use super::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
-use super::proof;
 use super::restart::{self, RestartCause};
-use super::{handover, place, reap, suspicion};
+use super::{handover, place, proof, reap, suspicion};
 
 /// How long the node of a job can be down before a task that cannot be replaced counts as lost.
 const JOB_NODE_WAIT: Duration = Duration::from_secs(30);

@@ -37,6 +37,9 @@ pub(super) fn waiting_error(reason: Option<&str>) -> TaskError {
 
 /// Starts a waiting service if its conditions are met. Otherwise, returns what it waits for.
 pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Option<UnmetDependency> {
+    if context.service.is_halted {
+        return None; // a waiting service keeps waiting
+    }
     if context.service.waiting.is_none()
         && missing_main(pass.tables(), context.service.spec()).is_none()
         && !update_awaits_job(pass.tables(), context)
@@ -93,11 +96,11 @@ fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
         && needs_new_tasks(tables, context)
 }
 
-/// Returns `true` if a user has rolled the service back while it waits for a changed job, which only the newer spec needs.
+/// Returns `true` if the service was rolled back while it waits for a changed job, which only the newer spec needs.
 fn is_rolled_back_from(tables: &Tables, service: &Service, unmet: &UnmetDependency) -> bool {
     let awaited = unmet.service.and_then(|id| tables.services.get(id));
     service.update.as_ref().is_some_and(|update| update.state.is_rollback())
-        && awaited.is_some_and(|job| job.job.is_some() && job.previous.is_some())
+        && awaited.is_some_and(|job| job.job.is_some() && (job.previous.is_some() || job.is_halted))
 }
 
 /// Returns `false` if tasks have started and none of them must be replaced, for example after a rollback.
@@ -157,7 +160,7 @@ fn has_run(task: &Task) -> bool {
 }
 
 /// Returns `true` if a job has completed, or if each replica of a service that is not a job has completed successfully.
-fn has_completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Arc<Task>>) -> bool {
+pub(super) fn has_completed<'a>(service: &Service, tasks: impl Iterator<Item = &'a Arc<Task>>) -> bool {
     let run = service.job.map(|job| job.iteration);
     let tasks: Vec<_> = tasks.filter(|task| task.job_iteration == run).collect();
     let is_complete = |task: &&&Arc<Task>| task.status.state == TaskState::Complete;

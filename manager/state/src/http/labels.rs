@@ -7,8 +7,7 @@ use model::object::Service;
 use model::object::ports::PortProtocol;
 use model::policy::PerPort;
 use model::policy::http::{TaskScheme, TlsSource};
-use model::wire::http::ROUTE_PORT_DEFAULT;
-use model::wire::http::{HttpRoute, PathMatch, RequestRate, RouteSchemes};
+use model::wire::http::{HttpRoute, PathMatch, ROUTE_PORT_DEFAULT, RequestRate, RouteSchemes};
 
 use super::{RequestedRoute, SERVICE_ROUTES_MAX};
 

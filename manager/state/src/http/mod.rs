@@ -75,6 +75,11 @@ pub fn routed_ports(service: &Service) -> impl Iterator<Item = u16> + use<> {
     labels::routes(service).into_iter().map(|requested| requested.route.port)
 }
 
+/// Returns the routes that the nodes serve, without their secrets.
+pub fn granted_routes(tables: &Tables) -> Vec<HttpRoute> {
+    DomainClaims::of(tables).granted.into_iter().map(|(_, granted)| granted.route).collect()
+}
+
 /// Returns `true` if the change can affect the result of `table`.
 pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
     match change {

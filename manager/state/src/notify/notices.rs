@@ -6,10 +6,10 @@ use std::cmp::Reverse;
 
 use model::object::notification::{NotificationEvent, NotificationItem};
 use model::object::service::UpdateState;
+use model::object::stack::DeploymentResult;
 use model::object::{Service, StackRevision};
 use model::time::Timestamp;
 
-use crate::decide::{is_failed_revision, is_unfinished_revision};
 use crate::rollout::waits_for_user;
 use crate::store::Tables;
 
@@ -25,14 +25,14 @@ pub struct Notice {
 }
 
 /// Returns the newest notices, or none if no target gets them.
-pub fn find(tables: &Tables, now: Timestamp) -> Vec<Notice> {
+pub fn find(tables: &Tables) -> Vec<Notice> {
     if !tables.notification_targets.iter().any(|target| target.with_deployments) {
         return Vec::new();
     }
     let mut revisions: Vec<&StackRevision> =
         tables.stack_revisions.iter().map(|revision| &**revision).collect();
     revisions.sort_by_key(|revision| Reverse(revision.meta.created_at));
-    let stacks = revisions.iter().take(NOTICES_MAX).filter_map(|revision| deployed(tables, revision, now));
+    let stacks = revisions.iter().take(NOTICES_MAX).filter_map(|revision| deployed(revision));
     let services = tables.services.iter().filter(|service| !service.removed);
     let services = services.filter_map(|service| waiting(service).or_else(|| updated(service, &revisions)));
     let mut notices: Vec<Notice> = stacks.chain(services).collect();
@@ -41,8 +41,8 @@ pub fn find(tables: &Tables, now: Timestamp) -> Vec<Notice> {
     notices
 }
 
-fn deployed(tables: &Tables, revision: &StackRevision, now: Timestamp) -> Option<Notice> {
-    if is_unfinished_revision(tables, revision, now) || is_failed_revision(tables, revision) {
+fn deployed(revision: &StackRevision) -> Option<Notice> {
+    if revision.result != DeploymentResult::Succeeded {
         return None;
     }
     let StackRevision { stack, number, author, restored, .. } = revision;

@@ -97,7 +97,7 @@ fn update_is_announced_once_and_only_to_targets_that_existed() {
         let mut target = NotificationTarget { with_deployments, ..target() };
         target.meta.created_at = ago(age);
         view.tables.set(target.id, Some(Arc::new(target.clone())));
-        let notices = notices::find(&view.tables, NOW);
+        let notices = notices::find(&view.tables);
         let now = Monotonic::default();
         let view =
             NotificationView { tables: &view.tables, problems: None, notices: &notices, now, wall: NOW };

@@ -69,8 +69,9 @@ impl<'a> CauseFinder<'a> {
         let mut slots = ServiceSlot::all(self.tables, service);
         slots.retain(|slot| is_in_use(self.tables, service, slot));
         let (port, is_unreachable) = self.port_conflict(service).unzip();
+        let halted = updates::halted(self.tables, service, &slots);
         if service.waiting.is_some() {
-            let causes = port.into_iter().chain(self.waiting(service, &slots)).collect();
+            let causes = port.into_iter().chain(halted.or_else(|| self.waiting(service, &slots))).collect();
             return ServiceFindings { slots, causes, faulty: BTreeSet::new() };
         }
         let counts = |slot: &&ServiceSlot<'_>| {
@@ -105,7 +106,7 @@ impl<'a> CauseFinder<'a> {
             .into_iter()
             .filter_map(|(fault, slots)| self.of_fault(service, fault, &slots, running, total));
         let mut causes: Vec<ServiceCause> =
-            update.into_iter().chain(data).chain(faults).chain(port).collect();
+            update.into_iter().chain(halted).chain(data).chain(faults).chain(port).collect();
         causes.extend(self.no_node(service, &slots));
         causes.extend(jobs::causes(self.tables, service, self.now));
         causes.sort_by_key(|cause| (!cause.needs_action, !cause.is_lasting));

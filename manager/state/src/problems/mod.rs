@@ -58,6 +58,7 @@ use crate::store::Tables;
 pub(crate) use nodes::node_reference;
 pub use ports::{PortWarnings, closed_ports};
 pub use verdict::ServiceJudge;
+pub(crate) use words::reason as task_reason;
 
 /// Maximum length of each text that describes a problem. The limit is necessary because nodes provide parts of these
 /// texts.

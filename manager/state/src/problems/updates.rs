@@ -2,6 +2,7 @@
 
 use model::engine_api::problem::{Problem, ProblemCommand, ProblemSeverity};
 use model::object::service::{UpdateState, UpdateStatus};
+use model::object::stack::STACK_LABEL;
 use model::object::task_error::TaskCause;
 use model::object::{Service, Task};
 use model::time::Timestamp;
@@ -10,7 +11,7 @@ use super::advice::{command, explain, more_memory};
 use super::causes::{PAST_FAILURE_SHOWN, ServiceCause, problem, with_task};
 use super::slots::ServiceSlot;
 use super::words;
-use crate::decide::is_up_to_date;
+use crate::decide::{is_up_to_date, last_working_revision};
 use crate::store::Tables;
 
 /// Returns `false` if the last update was neither paused nor automatically rolled back. This check is cheaper than
@@ -56,7 +57,7 @@ pub(super) fn stopped_update(
                     let command = match failed.and_then(|task| task.status.error.cause()) {
                         Some(TaskCause::OutOfMemory) => more_memory(service),
                         _ if is_rollback => explain(service),
-                        _ => roll_back(service),
+                        _ => after_failed_deployment(tables, service).unwrap_or_else(|| roll_back(service)),
                     };
                     (
                         format!("{by_user}: {}", cause(update, failed)),
@@ -137,6 +138,38 @@ pub(super) fn previous_worked(service: &Service) -> bool {
 pub(super) fn roll_back(service: &Service) -> ProblemCommand {
     let number = service.rollback_number().map(|number| format!("--to {number} ")).unwrap_or_default();
     command("Roll back", format!("swarm service rollback {number}{}", service.name()))
+}
+
+/// Returns the problem of a waiting service or a scheduled job that a failed deployment has halted.
+pub(super) fn halted(tables: &Tables, service: &Service, slots: &[ServiceSlot<'_>]) -> Option<ServiceCause> {
+    let (severity, effect) = match slots.iter().any(|slot| slot.runs) {
+        _ if !service.is_halted => return None,
+        _ if service.schedule.is_some() => {
+            (ProblemSeverity::Error, "The job does not run until the next deployment.")
+        }
+        _ if service.waiting.is_none() => return None,
+        true => (ProblemSeverity::Warning, "Its old tasks run until the next deployment."),
+        false => (ProblemSeverity::Error, "It does not start until the next deployment."),
+    };
+    let problem = Problem {
+        summary: "The deployment of its stack has failed".into(),
+        effect: effect.into(),
+        command: after_failed_deployment(tables, service).unwrap_or_else(|| explain(service)),
+        ..problem(service, "update-paused", severity, service.current.at)
+    };
+    Some(ServiceCause { problem, is_lasting: true, needs_action: true, is_past: false })
+}
+
+/// Returns the command for the whole stack, because the rollback of one service would leave a mixture of versions.
+fn after_failed_deployment(tables: &Tables, service: &Service) -> Option<ProblemCommand> {
+    let stack = service.spec().labels.get(STACK_LABEL)?;
+    let newest = tables.revisions_of_stack(stack).pop()?;
+    (newest.result.failure().is_some() && newest.awaited.contains(&service.id)).then(|| {
+        match last_working_revision(tables, newest) {
+            Some(_) => command("Roll back", format!("swarm stack rollback {stack}")),
+            None => command("Inspect", format!("swarm stack history {stack}")),
+        }
+    })
 }
 
 fn resume(service: &Service) -> ProblemCommand {

@@ -73,7 +73,7 @@ const EXITS_SUCCESSFULLY: &str = "the program exits with code 0, but the tasks o
      starts a server in the background, use its option for the foreground";
 
 /// Returns the reason in the status of a task, without the parts that the summary already contains.
-pub(super) fn reason(task: &Task) -> String {
+pub(crate) fn reason(task: &Task) -> String {
     let status = &task.status;
     let error = &*status.error;
     if error.is_empty() && status.state == TaskState::Complete {

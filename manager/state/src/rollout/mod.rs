@@ -66,6 +66,16 @@ pub fn current_step(service: &Service) -> Option<&RolloutStatus> {
     (matches!(status.phase, RolloutPhase::Step(_)) && is_forward && !service.removed).then_some(status)
 }
 
+/// Returns `true` if the rollout of a service only waits for a user, or for the time at which its old tasks stop.
+pub fn is_at_rest(service: &Service) -> bool {
+    let Some((status, policy)) = service.rollout.as_ref().zip(RolloutPolicy::of(service.spec())) else {
+        return false;
+    };
+    // A new spec removes the status of the update, until the planner has continued or replaced the rollout.
+    let is_current = service.update.as_ref().is_some_and(|update| !update.state.is_rollback());
+    is_current && (status.phase == RolloutPhase::Keeping || status.can_promote() && policy.hold.is_none())
+}
+
 /// A request that the leader sends for the gate `path`.
 #[derive(Clone, Debug)]
 pub struct PathCheck {

@@ -1,11 +1,14 @@
-//! Finds the services that must not be idle, because a task or a volume job needs them.
+//! Finds the services that must not be idle, because a task, a volume job or a deployment needs them.
 
 use std::collections::BTreeSet;
 
+use model::object::scaling::replicas;
+use model::object::stack::DeploymentResult;
 use model::object::task_error::TaskCause;
 use model::object::{Service, ServiceId, Task};
 use model::policy::placement::AffinityKind;
 
+use crate::decide::open_revisions;
 use crate::decide::place::service_of_rule;
 use crate::decide::volume_jobs::{StoredJob, active_jobs, backup};
 use crate::store::{AppliedChange, Tables};
@@ -14,7 +17,12 @@ pub fn needed_services(tables: &Tables) -> BTreeSet<ServiceId> {
     let jobs = active_jobs(tables).filter_map(|job| StoredJob::find(tables, job.id));
     let of_jobs = jobs.filter_map(|stored| backup::idle_service(tables, &stored).map(|service| service.id));
     let of_tasks = tables.services.iter().flat_map(|service| awaited_neighbours(tables, service));
-    of_jobs.chain(of_tasks).collect()
+    let deployed = open_revisions(tables).filter(|revision| revision.result == DeploymentResult::InProgress);
+    let tested = deployed
+        .flat_map(|revision| &revision.awaited)
+        .copied()
+        .filter(|id| tables.services.get(*id).is_some_and(|service| replicas(service.spec()) > Some(0)));
+    of_jobs.chain(of_tasks).chain(tested).collect()
 }
 
 /// Returns `true` if the change can add a service to the result of `needed_services`.

@@ -416,13 +416,12 @@ fn check_network(tables: &Tables, network: &Network) -> Result<(), Rejection> {
     }
 }
 
-/// Rejects a revision whose number is already in use: another client has deployed the stack after the proposer read the
-/// state.
+/// Rejects a write to any revision but the newest: another client has deployed the stack after the proposer read the state.
 fn check_revision(tables: &Tables, id: StackRevisionId, revision: &StackRevision) -> Result<(), Rejection> {
-    let is_same = |other: &&Arc<StackRevision>| {
-        other.id != id && other.number == revision.number && other.stack == revision.stack
+    let is_rival = |other: &&Arc<StackRevision>| {
+        other.id != id && other.number >= revision.number && other.stack == revision.stack
     };
-    match tables.stack_revisions.iter().find(is_same) {
+    match tables.stack_revisions.iter().find(is_rival) {
         Some(other) => Err(Rejection::Conflict {
             kind: ObjectKind::StackRevision,
             id: other.id.to_string(),

@@ -104,8 +104,9 @@ prop_compose! {
             payloads: vec![StackPayload { kind: PayloadKind::Config, name: payload, version: number }],
             services: vec![Arc::new(ServiceSpec { name: service, ..ServiceSpec::default() })],
             deployed: Vec::new(),
-            follows_failure: false,
-            follows_unfinished: false,
+            awaited: Vec::new(),
+            waits_for_nodes: false,
+            result: Default::default(),
             services_of_operators: Vec::new(),
         }
     }

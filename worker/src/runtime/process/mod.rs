@@ -640,7 +640,7 @@ impl TaskRuntime for ProcessRuntime {
             // `host_process` must be an ancestor of all processes that the task's program starts. The supervisor always
             // is, because it adopts orphaned processes.
             let (addresses, host_process) = (addresses.collect(), Some(running.supervisor.pid));
-            Ok(TaskAddresses { addresses, host_process, host_ports: launch.ports })
+            Ok(TaskAddresses { exposed_port: None, addresses, host_process, host_ports: launch.ports })
         }
         .boxed()
     }

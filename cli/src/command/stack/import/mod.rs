@@ -219,7 +219,7 @@ impl<'a> StackImport<'a> {
                 .push(format!("node.id=={}", self.node));
         }
         converted.request.services.iter_mut().for_each(|service| keep_folders_in_place(&mut service.spec));
-        let options = SendOptions { dry_run, is_confirmed: false, build: BuildMode::Skip };
+        let options = SendOptions { dry_run, waits_for_nodes: true, ..SendOptions::default() };
         Ok(deploy::send_converted(self.client, &self.content, stack, converted, options).await?.1)
     }
 
@@ -241,7 +241,7 @@ impl<'a> StackImport<'a> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
             _ = hangup.recv() => {}
-            outcome = wait::wait_with_advice(self.client, &flags, stack, &result, WaitPurpose::Apply, next_step) => {
+            outcome = wait::wait(self.client, &flags, stack, &result, Some(next_step)) => {
                 return outcome;
             }
         }

@@ -149,14 +149,17 @@ pub fn update(
             references::resolve(tables, &mut Arc::make_mut(&mut spec).task, Some(&service.spec().task))?;
             check_version(service, read_at)?;
             keep_replicas_in_range(Arc::make_mut(&mut spec), Some(service.spec()));
-            let continues = is_paused_by_user(service) && has_same_tasks(service.spec(), &spec)
+            let is_halted = service.is_halted && service.job.is_none();
+            let continues = (is_paused_by_user(service) || is_halted)
+                && has_same_tasks(service.spec(), &spec)
                 || service.rollout.is_some() && has_same_program(service.spec(), &spec);
             value.replace_spec(spec, now);
             if continues {
-                // A user has paused the update in progress, and the new spec replaces no tasks, for example because it
+                // A user or a deployment has paused the update, and the new spec replaces no tasks, for example because it
                 // only changes their number. Keep the update paused. Also keep the previous spec, so that a rollback
                 // still returns to the spec from before the update. A rollout continues in the same way.
                 (value.update, value.previous) = (service.update.clone(), service.previous);
+                value.is_halted = is_halted;
             }
         }
         RequestedSpec::Restore(mut spec) => {

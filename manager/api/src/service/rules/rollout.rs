@@ -40,7 +40,7 @@ pub fn pause(
 
 /// Returns the change that continues a paused update or rollback.
 pub fn resume(service: &Service, user: &str, now: Timestamp) -> Result<ProposedChange, ApiError> {
-    let mut value = service.clone();
+    let mut value = Service { is_halted: false, ..service.clone() };
     if value.update.as_mut().is_some_and(|update| update.resume(user, now)) {
         return Ok(ProposedChange::Service(ObjectWrite::update(value)));
     }
@@ -53,7 +53,7 @@ pub fn resume(service: &Service, user: &str, now: Timestamp) -> Result<ProposedC
 
 /// Returns the change that ends the current step of a rollout, whatever its gates report. Also resumes the update.
 pub fn promote(service: &Service, user: &str, now: Timestamp) -> Result<ProposedChange, ApiError> {
-    let mut value = service.clone();
+    let mut value = Service { is_halted: false, ..service.clone() };
     let update = value.update.as_mut().filter(|update| !update.state.is_rollback());
     let is_forward = update.map(|update| update.resume(user, now)).is_some();
     if is_forward && cluster_state::rollout::promote(&mut value, &format!("promoted by {user}"), now) {

@@ -79,8 +79,7 @@ impl StackFixture {
 
     fn deploy(&mut self, request: Value) -> Result<StackResult, ApiError> {
         let request: StackDeployRequest = serde_json::from_value(request).expect("valid JSON");
-        let StackDeployRequest { base_revision, prune, dry_run, ask, .. } = request;
-        let options = DeployOptions { base_revision, prune, dry_run, ask, restored: None };
+        let options = DeployOptions::from(&request);
         let content = StackContent::from_request(STACK, request)?;
         self.run(|tables, context| plan::deploy(tables, STACK, &content, options, context))
     }

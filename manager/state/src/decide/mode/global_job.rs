@@ -60,7 +60,7 @@ fn reconcile_node(pass: &mut PlanningPass, context: &mut ServiceContext, node: N
             };
             let again =
                 tasks.first().is_none_or(|last| stopped(last) || !restart::is_over(context, last, pass.now));
-            if ready && !done && !wanted && again {
+            if ready && !done && !wanted && again && !context.service.is_halted {
                 pass.create(context, slot, NewTask::current(context, alive));
             }
         }

@@ -81,7 +81,7 @@ impl ModeProgress for JobProgress {
         let ServiceMode::ReplicatedJob { concurrent_max, completions } = context.service.spec().mode else {
             return;
         };
-        while self.active < concurrent_max {
+        while self.active < concurrent_max && !context.service.is_halted {
             let number = self.next_free();
             if number >= completions {
                 return;

@@ -42,6 +42,10 @@ impl ModeRules for ScheduledJob {
         // Runs end first, so that they do not prevent the next run.
         advance_runs(pass, context, &policy);
         enforce_time_limit(pass, context);
+        if context.service.is_halted {
+            clean_up(pass, context);
+            return None;
+        }
         let (now, before) = (pass.now, context.service.job);
         context.edit(pass, |service| schedule::start_due_run(service, &policy, now));
         if context.service.job != before {

@@ -118,7 +118,7 @@ impl Planner {
         let inputs = |service: &Service| {
             let phase = service.rollout.as_ref().map(|status| status.phase.clone());
             let update = (service.update.as_ref().map(|update| update.state), phase);
-            let job = (service.job, service.schedule.is_some());
+            let job = (service.job, service.schedule.is_some(), service.is_halted);
             (service.current.number, service.removed, service.rebalance_requests, job, update)
         };
         let is_same = before

@@ -1,0 +1,59 @@
+//! Describes a failed deployment for clients: its cause, and which revision each of its services runs. Pure.
+
+use std::collections::BTreeMap;
+
+use cluster_state::decide::{has_program, last_working_revision};
+use cluster_state::store::Tables;
+use model::engine_api::stack::StackFailure;
+use model::object::{Service, StackRevision, Task, TaskState};
+
+/// Returns `None` if the revision has not failed. The tasks only show the effects of the newest revision.
+pub fn describe(tables: &Tables, revision: &StackRevision, is_newest: bool) -> Option<StackFailure> {
+    let failure = revision.result.failure()?;
+    let services = revision.awaited.iter().filter(|_| is_newest).filter_map(|id| tables.services.get(*id));
+    let remaining = services.filter(|service| has_program(tables, revision, service.spec()));
+    Some(StackFailure {
+        service_id: failure.service.to_string(),
+        reason: failure.reason.clone(),
+        task_id: failure.task.map(|task| task.to_string()).unwrap_or_default(),
+        rollback_obstacle: failure.rollback_obstacle.clone().unwrap_or_default(),
+        working_revision: last_working_revision(tables, revision).map(|working| working.number),
+        versions: remaining
+            .map(|service| format!("{}: {}", service.name(), versions(tables, revision, service)))
+            .collect(),
+    })
+}
+
+fn versions(tables: &Tables, failed: &StackRevision, service: &Service) -> String {
+    if service.job.is_some() {
+        let state = match service.is_halted
+            || failed.result.failure().is_some_and(|failure| failure.service == service.id)
+        {
+            true => "does not start again",
+            false => "has run",
+        };
+        return format!("the job of revision {} {state}", failed.number);
+    }
+    // The planner stops an unproven task, and a task that waits for another service never starts.
+    let stays = |task: &Task| task.should_run() && !task.is_unproven && task.status.state != TaskState::New;
+    let mut counts: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
+    for task in tables.tasks_of_service(service.id).filter(|task| stays(task)) {
+        let (running, wanted) = counts.entry(task.spec).or_default();
+        *running += usize::from(task.status.state == TaskState::Running);
+        *wanted += 1;
+    }
+    let revisions = tables.revisions_of_stack(&failed.stack);
+    let describe = |(number, (running, wanted))| {
+        let spec = service.spec_at(number);
+        let found =
+            revisions.iter().rfind(|revision| spec.is_some_and(|spec| has_program(tables, revision, spec)));
+        let version =
+            found.map_or(format!("spec {number}"), |revision| format!("revision {}", revision.number));
+        format!("{version} ({running}/{wanted} running)")
+    };
+    if counts.is_empty() {
+        "no tasks".into()
+    } else {
+        Vec::from_iter(counts.into_iter().map(describe)).join(", ")
+    }
+}
