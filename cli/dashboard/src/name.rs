@@ -2,6 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
+use model::engine_api::overview::ServiceOverview;
 
 /// Number of colours for services and tasks. `assets/style.css` numbers them from 1 in the order of the colour wheel.
 /// In addition, the number 0 is grey.
@@ -84,6 +85,15 @@ pub fn without_stack<'a>(name: &'a str, stack: &str) -> &'a str {
 /// tag. Without both, the version is `latest`. A process has no image, so its version is the number of its spec.
 pub fn version(image: &str, spec_number: u64) -> String {
     if image.is_empty() { format!("spec {spec_number}") } else { image_version(image) }
+}
+
+/// Like `version`, but prefers the Git commit, because the tag of a built image never changes.
+pub fn service_version(service: &ServiceOverview) -> String {
+    if service.commit.is_empty() {
+        version(&service.image, service.spec_number)
+    } else {
+        service.commit.clone()
+    }
 }
 
 fn image_version(image: &str) -> String {

@@ -159,7 +159,13 @@ pub fn waits_for_service(seen: &Explanation) -> bool {
 /// Returns the most important reason why a service has not converged yet.
 pub fn wait_reason(seen: &Explanation) -> Option<String> {
     let cause = seen.verdict.causes.first().filter(|_| !seen.has_converged())?;
-    Some(shorten_error(&cause.summary))
+    // Each healthy update passes through this state.
+    let is_proving = cause.kind == "task-not-listening" && seen.verdict.state == ServiceState::Updating;
+    Some(if is_proving {
+        "waiting until the new version responds".into()
+    } else {
+        shorten_error(&cause.summary)
+    })
 }
 
 /// Describes the state of a service on one line, for example `1/3 running, preparing`.

@@ -89,6 +89,10 @@ impl Project {
         }
     }
 
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Returns the sources of all bind mounts. Reports labels that name no bind mount or contradict each other.
     pub fn paths(&mut self, request: &StackDeployRequest) -> Vec<ProjectPath> {
         let mut paths: BTreeMap<&str, ProjectPath> = BTreeMap::new();

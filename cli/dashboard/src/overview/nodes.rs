@@ -61,11 +61,8 @@ struct TaskLink {
 }
 
 pub fn part(data: &ClusterOverview, now: Timestamp) -> Part {
-    let versions: BTreeMap<&str, String> = data
-        .services
-        .iter()
-        .map(|service| (&*service.name, name::version(&service.image, service.spec_number)))
-        .collect();
+    let versions: BTreeMap<&str, String> =
+        data.services.iter().map(|service| (&*service.name, name::service_version(service))).collect();
     let ambiguous = ambiguous_names(data);
     let link = |task: &TaskOverview| {
         let mut link = task_link(task, &versions, now);

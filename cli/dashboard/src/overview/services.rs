@@ -169,7 +169,7 @@ fn version(service: &ServiceOverview, is_updating: bool) -> VersionCell {
     match name::version_change(&service.previous_image, &service.image).filter(|_| is_updating) {
         Some((old, new)) => VersionCell { old, new, progress },
         None => {
-            let new = name::version(&service.image, service.spec_number);
+            let new = name::service_version(service);
             VersionCell { old: String::new(), new, progress }
         }
     }

@@ -75,6 +75,7 @@ fn summary(revision: &StackRevision) -> String {
     let first = revision.changes.first().map(|change| brief(change));
     match (restored, first, revision.changes.len()) {
         (Some(restored), ..) => restored,
+        _ if revision.release.commit.is_some() => revision.release.to_string(),
         (None, Some(first), 1) => first,
         (None, Some(first), changes) => format!("{first}, {} more", changes - 1),
         (None, None, _) => text::count(revision.services, "service"),

@@ -42,11 +42,12 @@ fn heading(data: &StackPageData, context: &PageContext) -> Part {
     let (running, desired) = data.overview.services.iter().fold((0, 0), |(running, desired), service| {
         (running + service.running_tasks, desired + service.desired_tasks)
     });
-    let revision = data.revisions.iter().find(|revision| revision.current);
+    let current = data.revisions.iter().find(|revision| revision.current);
     let revision =
-        revision.map(|revision| format!("revision {}{}", revision.number, age(revision, context.now)));
+        current.map(|revision| format!("revision {}{}", revision.number, age(revision, context.now)));
     let tasks = format!("{running} of {} running", text::count(desired, "task"));
-    let details = [Some(tasks), revision].into_iter().flatten().collect();
+    let commit = current.and_then(|revision| revision.release.commit.as_ref()).map(ToString::to_string);
+    let details = [Some(tasks), revision, commit].into_iter().flatten().collect();
     Heading { hue: None, name: Name::new(&*data.name), mark, state, details }.part()
 }
 

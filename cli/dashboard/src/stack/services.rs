@@ -53,7 +53,7 @@ fn row(data: &StackPageData, service: &ServiceOverview) -> Part {
         link: link::service(&service.name),
         mark,
         state,
-        version: name::version(&service.image, service.spec_number),
+        version: name::service_version(service),
         cpus: text::or_dash(load.cpus.map(text::amount)),
         memory: text::or_dash(load.memory_bytes.map(text::bytes)),
         connections: text::or_dash((rate > 0.0).then(|| text::rate(rate))),

@@ -2,7 +2,7 @@
 //!
 //! The builds run in the Docker Engine of the connected manager. Other nodes receive the images from the cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 use tokio::process::Command;
 
-use super::images;
+use super::{build_output, images};
 use crate::client::{ApiClient, escape};
 use crate::command::service::lookups::PinnedImage;
 use crate::exit::{CommandFailure, ExitReason};
@@ -28,10 +28,8 @@ use crate::parse::members::member_or_null;
 use crate::stack::ImageBuild;
 
 /// What a command does with the images of services that have a `build` section.
-#[derive(Clone, Copy, Default, PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
 pub enum BuildMode {
-    #[default]
-    Skip,
     /// Only lists the images.
     List,
     /// Builds the images without their names, so that no service or container uses them. Only the builder can determine
@@ -40,25 +38,16 @@ pub enum BuildMode {
     Build,
 }
 
-/// Builds the images in `builds`, and sets their new digests in the specs of the services that use them. Returns the
-/// full names of these services.
+/// Builds the images, and returns them by their name with its tag. Images with the same source are built once.
 pub async fn run(
     client: &ApiClient,
     mode: BuildMode,
     builds: &[ImageBuild],
-    services: &mut [StackService],
-) -> anyhow::Result<BTreeSet<String>> {
-    match mode {
-        BuildMode::Skip => return Ok(BTreeSet::new()),
-        BuildMode::List => {
-            print_plan(builds);
-            return Ok(BTreeSet::new());
-        }
-        BuildMode::Compare | BuildMode::Build => {}
-    }
-    if builds.is_empty() {
-        note("no service has a `build` section, so there is nothing to build");
-        return Ok(BTreeSet::new());
+) -> anyhow::Result<BTreeMap<String, PinnedImage>> {
+    let mut images = BTreeMap::new();
+    if mode == BuildMode::List || builds.is_empty() {
+        print_plan(builds);
+        return Ok(images);
     }
     let info: Value = client.get("/info").await?;
     if member_or_null(&info, &["Swarm", "ControlAvailable"]).as_bool() != Some(true) {
@@ -66,7 +55,20 @@ pub async fn run(
                     images. Run the command on a manager";
         return Err(CommandFailure::new(ExitReason::NoManager, text).into());
     }
-    for build in builds {
+    for first in builds {
+        if images.contains_key(&first.tagged()) {
+            continue;
+        }
+        let twins: Vec<_> = builds.iter().filter(|other| other.has_same_source(first)).collect();
+        let build = &ImageBuild {
+            services: twins.iter().flat_map(|twin| twin.services.clone()).collect(),
+            arguments: twins[1..]
+                .iter()
+                .map(|twin| format!("--tag={}", twin.image))
+                .chain(first.arguments.clone())
+                .collect(),
+            ..first.clone()
+        };
         let folder = TemporaryFolder::create()?;
         let id_file = folder.0.join("id");
         let existing: Vec<Value> = client.get("/images/json?all=1").await?;
@@ -84,12 +86,10 @@ pub async fn run(
         }
         let id = fs::read_to_string(&id_file)
             .with_context(|| format!("`docker build` returned no ID for {}", build.image))?;
-        let pinned = pinned(client, mode, build, id.trim(), &existing).await?;
-        for service in services.iter_mut().filter(|service| build.services.contains(&service.spec.name)) {
-            images::pin(&mut service.spec, &pinned);
-        }
+        let built = find_image(client, mode, build, id.trim(), &existing).await?;
+        images.extend(twins.iter().map(|twin| (twin.tagged(), pinned(twin, &built))));
     }
-    Ok(builds.iter().flat_map(|build| build.services.iter().cloned()).collect())
+    Ok(images)
 }
 
 /// Prints which images a deployment would build. Used for a dry run, which changes nothing, so it builds no images.
@@ -110,14 +110,14 @@ fn arguments(mode: BuildMode, build: &ImageBuild) -> Vec<String> {
     all.filter(|argument| mode == BuildMode::Build || !publishes(argument)).collect()
 }
 
-/// Runs `docker build`. Its output goes to standard error, because standard output is for the result of the deployment.
+/// Runs `docker build`. Its output is only displayed while it runs, and after a failure.
 async fn build_image(
     socket: &Path,
     mode: BuildMode,
     build: &ImageBuild,
     id_file: &Path,
 ) -> anyhow::Result<()> {
-    note(&format!("building {} for {}", build.image, build.services.join(", ")));
+    note(&format!("Building {} for {}", build.image, build.services.join(", ")));
     let mut command = Command::new("docker");
     command
         .args(["--host", &format!("unix://{}", socket.display())])
@@ -130,7 +130,8 @@ async fn build_image(
         .env_remove("DOCKER_CONTEXT")
         .env_remove("DOCKER_TLS_VERIFY")
         .stdin(if build.dockerfile.is_some() { Stdio::piped() } else { Stdio::null() })
-        .stdout(std::io::stderr());
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     let mut running = command.spawn().map_err(|error| match error.kind() {
         ErrorKind::NotFound => {
             let text = "cannot build images: `docker` is not installed. Install Docker's command line, or build the \
@@ -142,23 +143,25 @@ async fn build_image(
     if let (Some(mut input), Some(dockerfile)) = (running.stdin.take(), &build.dockerfile) {
         let _ = input.write_all(dockerfile.as_bytes()).await; // if `docker` has failed, its exit code shows this
     }
+    let output = build_output::follow(&mut running).await;
     let status = running.wait().await.context("cannot wait for `docker build`")?;
     if status.success() {
         return Ok(());
     }
+    output.iter().for_each(|line| note(line));
     let text =
         format!("cannot build {}: `docker build` failed ({status}). Nothing was deployed", build.image);
     Err(CommandFailure::new(ExitReason::Failed, text).into())
 }
 
-/// Returns the reference of a built image, with the image ID as its digest, and the platform of the image.
-async fn pinned(
+/// Returns the image that a build has created, and records it for the cleanup.
+async fn find_image(
     client: &ApiClient,
     mode: BuildMode,
     build: &ImageBuild,
     id: &str,
     existing: &[Value],
-) -> anyhow::Result<PinnedImage> {
+) -> anyhow::Result<EngineImage> {
     let name = &build.image;
     let mut found = client.get(&format!("/images/{}/json", escape(id))).await;
     if mode == BuildMode::Build && found.as_ref().is_err_and(|error| error.exit() == ExitReason::NotFound) {
@@ -171,16 +174,18 @@ async fn pinned(
     // The builder's cache can return an image that a user has built.
     let is_new = existing.iter().all(|image| image["Id"] != *built.id);
     record_build(client, &built.id, is_new, &arguments(mode, build)).await;
-    let reference = image::parse(name).with_context(|| format!("invalid image name: {name}"))?;
-    let tagged = reference.tagged();
-    let reference = image::parse(&tagged).with_context(|| format!("invalid image name: {name}"))?;
+    Ok(built)
+}
+
+/// Returns the reference of a built image, with the image ID as its digest, and the platform of the image.
+fn pinned(build: &ImageBuild, built: &EngineImage) -> PinnedImage {
     let mut platform = json!({ "OS": built.os });
     // Omits the architecture `arm` from the platform: nodes report `armv7l` instead, so the scheduler would find no
     // suitable node.
     if built.architecture != "arm" {
-        platform["Architecture"] = built.architecture.into();
+        platform["Architecture"] = built.architecture.as_str().into();
     }
-    Ok(PinnedImage { image: reference.pinned(&built.id), platforms: vec![platform] })
+    PinnedImage { image: format!("{}@{}", build.tagged(), built.id), platforms: vec![platform] }
 }
 
 /// Tells the node that Swarm has built this image, so that the node removes it when the cluster no longer needs it.

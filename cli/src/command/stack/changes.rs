@@ -6,28 +6,43 @@ use model::engine_api::stack::{StackChange, StackResult};
 
 use crate::output::{note, print, print_text};
 
+/// What the client has found while it prepared a request.
+#[derive(Default)]
+pub struct Remarks {
+    pub notes: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl Remarks {
+    pub fn print_warnings(&self) {
+        combined(&self.warnings).iter().for_each(|warning| note(&format!("warning: {warning}")));
+    }
+}
+
 /// Prints each change as a line with the words of Docker's client, such as `Creating service shop_web`.
 pub fn print_changes(stack: &str, result: &StackResult) -> io::Result<()> {
-    print_warnings(result);
     match result.changes.is_empty() {
         true => print(&format!("Stack {stack} is up to date\n")),
         false => print_text(&result.changes.iter().map(completed_change).collect::<String>()),
-    }
+    }?;
+    print_remarks(result);
+    Ok(())
 }
 
 /// Prints the changes of a dry run. If there are no changes, standard output stays empty, so that scripts can detect
 /// this.
 pub fn print_plan(stack: &str, result: &StackResult) -> io::Result<()> {
-    print_warnings(result);
     if result.changes.is_empty() {
         note(&format!("Stack {stack} is up to date"));
     }
-    print_text(&result.changes.iter().map(planned_change).collect::<String>())
+    print_text(&result.changes.iter().map(planned_change).collect::<String>())?;
+    print_remarks(result);
+    Ok(())
 }
 
-pub fn print_warnings(result: &StackResult) {
-    result.notes.iter().for_each(|text| note(text));
-    for warning in &result.warnings {
+fn print_remarks(result: &StackResult) {
+    combined(&result.notes).iter().for_each(|text| note(text));
+    for warning in combined(&result.warnings) {
         note(&format!("warning: {warning}"));
     }
     if !result.leftover_services.is_empty() {
@@ -36,6 +51,37 @@ pub fn print_warnings(result: &StackResult) {
             "warning: not in the Compose file, but still running: {services}. Remove them with --prune"
         ));
     }
+}
+
+/// Joins messages that only differ in their subject, such as a service or a position in a file.
+fn combined(messages: &[String]) -> Vec<String> {
+    let mut groups: Vec<(Vec<&str>, &str)> = Vec::new();
+    for message in messages {
+        let (subject, text) = message.split_once(": ").unwrap_or(("", message));
+        // Further lines quote the file at the position.
+        match groups.iter_mut().find(|(_, other)| other.lines().next() == text.lines().next()) {
+            Some((subjects, _)) if subjects.contains(&subject) => {}
+            Some((subjects, _)) => subjects.push(subject.strip_prefix("service ").unwrap_or(subject)),
+            None => groups.push((vec![subject], text)),
+        }
+    }
+    let join = |(subjects, text): (Vec<&str>, &str)| match subjects[..] {
+        [""] => text.into(),
+        [subject] => format!("{subject}: {text}"),
+        _ => format!("{}: {text}", subjects.join(", ").replacen("service ", "services ", 1)),
+    };
+    groups.into_iter().map(join).collect()
+}
+
+/// Shortens the digests of images to 12 digits, as `docker images` does.
+pub fn with_short_digests(text: &str) -> String {
+    let shorten = |part: &str| match part.split_at_checked(64) {
+        Some((digest, rest)) if digest.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+            format!("{}{rest}", &digest[..12])
+        }
+        _ => part.into(),
+    };
+    Vec::from_iter(text.split("@sha256:").map(shorten)).join("@sha256:")
 }
 
 fn completed_change(change: &StackChange) -> String {
@@ -51,7 +97,7 @@ fn planned_change(change: &StackChange) -> String {
     let tasks = if change.replaces_tasks { " (replaces its tasks)" } else { "" };
     let mut text = format!("{} {} {}{tasks}\n", change.action, change.kind, change.name);
     for field in &change.fields {
-        text.push_str(&format!("    {field}\n"));
+        text.push_str(&format!("    {}\n", with_short_digests(field)));
     }
     text
 }
@@ -83,5 +129,19 @@ mod tests {
                 (completed, planned)
             );
         }
+    }
+
+    #[test]
+    fn equal_warnings_are_combined() {
+        let messages = [
+            "service a: slow",
+            "c.yaml:1:2: ignored\n1 | x",
+            "plain",
+            "service b: slow",
+            "c.yaml:5:2: ignored\n5 | x",
+            "plain",
+        ];
+        let expected = ["services a, b: slow", "c.yaml:1:2, c.yaml:5:2: ignored\n1 | x", "plain"];
+        assert_eq!(combined(&messages.map(String::from)), expected);
     }
 }

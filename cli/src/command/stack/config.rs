@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use model::object::AccessRole;
 
+use super::changes::Remarks;
 use super::files::FileFlags;
 use super::{grant, project};
 use crate::output::{note, print};
@@ -39,7 +40,9 @@ pub async fn run(args: Args) -> anyhow::Result<()> {
             args.files.load_and_convert(None)?;
         warnings.iter().for_each(|warning| warn(warning));
         grant::apply(&mut request.services, Some(AccessRole::Viewer))?;
-        project::add_files(None, &name, project, &mut request, false).await?;
+        let mut remarks = Remarks::default();
+        project::add_files(None, &name, project, &mut request, false, &mut remarks).await?;
+        remarks.print_warnings();
         // These rules are part of the daemon.
         #[cfg(target_os = "linux")]
         daemon::check_stack(&name, request, model::time::Clock::now(&common::clock::SystemClock))?;

@@ -1,12 +1,15 @@
 //! `swarm stack deploy`: deploys the services, networks, secrets and configs of Compose files with one request.
 
 use model::engine_api::node::Node;
-use model::engine_api::stack::StackResult;
+use model::engine_api::stack::{StackDeployRequest, StackResult};
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::AccessRole;
 
 use super::build::{self, BuildMode};
+use super::changes::Remarks;
+use super::code::CodeSelection;
 use super::files::FileFlags;
+use super::git::{self, GitCheckout};
 use super::images::{self, StackImageFlags};
 use super::{changes, confirm, grant, path, project, wait};
 use crate::client::{ApiClient, escape};
@@ -14,7 +17,7 @@ use crate::command::service::flags::wait::WaitFlags;
 use crate::exit::ExitReason;
 use crate::output::note;
 use crate::progress::WaitPurpose;
-use crate::stack::{ConvertedStack, ExternalObjects};
+use crate::stack::{ConvertedStack, ExternalObjects, ImageBuild};
 
 /// Deploy a new stack or update an existing stack
 ///
@@ -37,7 +40,7 @@ pub struct Args {
     #[command(flatten)]
     pub content: StackContentFlags,
 
-    /// Build the images of services with a `build` section first, with `docker build`
+    /// Build and deploy new images for services with a `build` section [default: keep the deployed images]
     #[arg(long)]
     pub build: bool,
 
@@ -72,10 +75,9 @@ pub struct StackContentFlags {
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let build = match (args.build, args.dry_run) {
-        (false, _) => BuildMode::Skip,
-        (true, true) => BuildMode::List,
-        (true, false) => BuildMode::Build,
+    let build = match args.build {
+        true => CodeRequest::Build(if args.dry_run { BuildMode::List } else { BuildMode::Build }),
+        false => CodeRequest::Keep,
     };
     let waits_for_nodes = !args.wait.waits() || args.wait.timeout.is_some();
     let options = SendOptions {
@@ -98,13 +100,25 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     outcome
 }
 
+/// Which images the services with a `build` section get.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub enum CodeRequest {
+    /// The deployed images. Missing images are built.
+    #[default]
+    Keep,
+    Build(BuildMode),
+    /// The images that Docker Compose has built on this machine.
+    Import,
+}
+
 #[derive(Clone, Copy, Default)]
 pub struct SendOptions {
     /// Only requests the changes that a deployment would make. The daemon does not apply them.
     pub dry_run: bool,
     /// Skips the questions to the user.
     pub is_confirmed: bool,
-    pub build: BuildMode,
+    pub build: CodeRequest,
+    pub shows_values: bool,
     /// Lets tasks wait for a node, because the user does not wait or has set a time limit.
     pub waits_for_nodes: bool,
 }
@@ -118,9 +132,7 @@ pub async fn send(
     options: SendOptions,
 ) -> anyhow::Result<(String, StackResult)> {
     let (stack, converted) = content.files.convert(stack)?;
-    for warning in &converted.warnings {
-        note(&format!("warning: {warning}"));
-    }
+
     check_external(client, &converted.external).await?;
     send_converted(client, content, stack, converted, options).await
 }
@@ -154,31 +166,85 @@ pub async fn send_converted(
     converted: ConvertedStack,
     options: SendOptions,
 ) -> anyhow::Result<(String, StackResult)> {
-    let mut request = converted.request;
-    grant::apply(&mut request.services, content.grant)?;
-    let built = build::run(client, options.build, &converted.builds, &mut request.services).await?;
-    let missing = images::resolve(client, &stack, &content.images, &mut request.services, &built).await?;
-    if !options.dry_run {
-        images::check_builds(client, &converted.builds, &missing).await?;
+    let ConvertedStack { mut request, builds, project, warnings, .. } = converted;
+    let mut remarks = Remarks { warnings, notes: Vec::new() };
+    let sent = async {
+        let git = GitCheckout::open(project.folder());
+        request.release.person = git::person(project.folder());
+        grant::apply(&mut request.services, content.grant)?;
+        // A user can commit while the build runs.
+        let commit = git.as_ref().and_then(GitCheckout::commit);
+        let mut code = select_code(client, &stack, &builds, content, options, &mut request).await?;
+        let built = code.apply(&mut request, commit);
+        remarks.notes.append(&mut code.notes);
+        remarks
+            .notes
+            .extend(images::resolve(client, &stack, &content.images, &mut request.services, &built).await?);
+        project::add_files(Some(client), &stack, project, &mut request, !options.dry_run, &mut remarks)
+            .await?;
+        post(client, content, &stack, request, options, &mut remarks).await
+    };
+    // The output begins with the changes, so the remarks wait for the response.
+    let mut result = sent.await.inspect_err(|_| remarks.print_warnings())?;
+    result.notes.splice(0..0, remarks.notes);
+    result.warnings.splice(0..0, remarks.warnings);
+    Ok((stack, result))
+}
+
+async fn select_code<'a>(
+    client: &'a ApiClient,
+    stack: &'a str,
+    builds: &'a [ImageBuild],
+    content: &StackContentFlags,
+    options: SendOptions,
+    request: &mut StackDeployRequest,
+) -> anyhow::Result<CodeSelection<'a>> {
+    let mut code = CodeSelection::new(client, stack, builds);
+    match options.build {
+        CodeRequest::Build(_) if builds.is_empty() => {
+            code.notes.push("no service has a `build` section, so there is nothing to build".into())
+        }
+        CodeRequest::Build(BuildMode::List) => {
+            // The plan shows all other changes. A build would also end the mixture that a failure has left.
+            let _ = code.keep_deployed(request).await;
+            code.notes.clear();
+            code.build(BuildMode::List, builds).await?;
+        }
+        CodeRequest::Build(mode) => code.build(mode, builds).await?,
+        CodeRequest::Keep | CodeRequest::Import => {
+            code.keep_deployed(request).await?;
+            let missing = code.missing(&content.images, options.build == CodeRequest::Import).await?;
+            code.build(if options.dry_run { BuildMode::List } else { BuildMode::Build }, &missing).await?;
+        }
     }
-    project::add_files(Some(client), &stack, converted.project, &mut request, !options.dry_run).await?;
+    Ok(code)
+}
+
+async fn post(
+    client: &ApiClient,
+    content: &StackContentFlags,
+    stack: &str,
+    mut request: StackDeployRequest,
+    options: SendOptions,
+    remarks: &mut Remarks,
+) -> anyhow::Result<StackResult> {
+    request.hide_values = !options.shows_values;
     request.prune = content.prune;
     request.wait_for_nodes = options.waits_for_nodes;
     if content.files.strict {
         request.dry_run = true;
-        let plan: StackResult = client.post_for(&path(&stack), &request).await?;
-        if !plan.warnings.is_empty() {
-            changes::print_warnings(&plan);
+        let plan: StackResult = client.post_for(&path(stack), &request).await?;
+        remarks.warnings.extend(plan.warnings);
+        if !remarks.warnings.is_empty() {
             anyhow::bail!("stack {stack} was not changed, because --strict treats these warnings as errors");
         }
     }
     request.dry_run = options.dry_run;
-    let result = confirm::send(&stack, options.is_confirmed || options.dry_run, async |ask| {
+    confirm::send(stack, options.is_confirmed || options.dry_run, async |ask| {
         request.ask = ask;
-        Ok(client.post_for(&path(&stack), &request).await?)
-    });
-    let result = result.await?;
-    Ok((stack, result))
+        Ok(client.post_for(&path(stack), &request).await?)
+    })
+    .await
 }
 
 #[cfg(test)]

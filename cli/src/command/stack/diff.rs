@@ -1,7 +1,7 @@
 //! `swarm stack diff`: displays what a deployment would change.
 
 use super::build::BuildMode;
-use super::deploy::StackContentFlags;
+use super::deploy::{CodeRequest, StackContentFlags};
 use super::{changes, deploy};
 use crate::client::ApiClient;
 
@@ -25,11 +25,16 @@ pub struct Args {
     /// Detect changes in the source files of images, by building the images without their names
     #[arg(long)]
     pub build: bool,
+
+    /// Show the values of changed variables, which can be passwords
+    #[arg(long)]
+    pub show_values: bool,
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let build = if args.build { BuildMode::Compare } else { BuildMode::Skip };
-    let options = deploy::SendOptions { dry_run: true, build, ..Default::default() };
+    let build = if args.build { CodeRequest::Build(BuildMode::Compare) } else { CodeRequest::Keep };
+    let options =
+        deploy::SendOptions { dry_run: true, build, shows_values: args.show_values, ..Default::default() };
     let (stack, result) = deploy::send(client, &args.content, args.stack, options).await?;
     Ok(changes::print_plan(&stack, &result)?)
 }

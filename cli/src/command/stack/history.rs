@@ -5,6 +5,7 @@ use model::engine_api::stack::StackRevision;
 use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
 
+use super::changes::with_short_digests;
 use super::files::stack_name;
 use super::path;
 use crate::client::ApiClient;
@@ -18,7 +19,7 @@ use crate::output::{human, print};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Columns for --format:
-  .Number .State .Since .At .Author .Services .Changes
+  .Number .State .Since .At .Author .Commit .Images .Services .Changes
 
 Examples:
   swarm stack history
@@ -38,10 +39,12 @@ const LISTING: Listing<'_> = Listing {
         ("Since", "SINCE"),
         ("At", "AT"),
         ("Author", "AUTHOR"),
+        ("Commit", "COMMIT"),
+        ("Images", "IMAGES"),
         ("Services", "SERVICES"),
         ("Changes", "CHANGES"),
     ],
-    table: "{{.Number}}\t{{.State}}\t{{.Since}}\t{{.Author}}\t{{.Services}}\t{{.Changes}}",
+    table: "{{.Number}}\t{{.State}}\t{{.Since}}\t{{.Author}}\t{{.Commit}}\t{{.Changes}}",
 };
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
@@ -65,9 +68,11 @@ fn row(revision: &StackRevision, now: Timestamp) -> Value {
         "State": revision.state_text(),
         "Since": human::ago(&revision.created_at, now),
         "At": revision.created_at,
-        "Author": revision.author,
+        "Author": revision.release.person_with(&revision.author),
+        "Commit": revision.release.to_string(),
+        "Images": Vec::from_iter(revision.images.iter().map(|(service, image)| format!("{service}={image}"))).join(" "),
         "Services": revision.services,
-        "Changes": changes.join("; "),
+        "Changes": with_short_digests(&changes.join("; ")),
     })
 }
 

@@ -41,21 +41,21 @@ pub enum ResolveImage {
     Never,
 }
 
-struct ResolvedImage {
+pub struct ResolvedImage {
     registry_auth: Option<String>,
-    pinned: Option<PinnedImage>,
+    pub pinned: Option<PinnedImage>,
 }
 
 /// Requests the digests of the images that `flags` selects, each image only once, and sets them in the specs of the
-/// services. Also sets the platforms and the registry credentials. Returns the images for which the registry has
-/// provided no digest. The services in `built` keep the digests of their newly built images.
+/// services. Also sets the platforms and the registry credentials. Returns a warning about images for which the registry has
+/// provided no digest. The services in `built` keep the digests of their built images.
 pub async fn resolve(
     client: &ApiClient,
     stack: &str,
     flags: &StackImageFlags,
     services: &mut [StackService],
     built: &BTreeSet<String>,
-) -> anyhow::Result<BTreeSet<String>> {
+) -> anyhow::Result<Option<String>> {
     let mut unchanged = match flags.resolve_image {
         ResolveImage::Always => BTreeSet::new(),
         ResolveImage::Changed => services_with_same_image(client, stack, services).await?,
@@ -76,11 +76,7 @@ pub async fn resolve(
     let resolved: BTreeMap<String, ResolvedImage> =
         stream::iter(look_ups).buffer_unordered(IMAGE_LOOK_UPS_MAX).try_collect().await?;
     images.retain(|image, queries_registry| *queries_registry && resolved[image].pinned.is_none());
-    let missing: BTreeSet<String> = images.into_keys().collect();
-    if !missing.is_empty() {
-        let images = Vec::from_iter(missing.iter().cloned()).join(", ");
-        note(&format!("warning: no digest from the registry, so nodes may run different versions: {images}"));
-    }
+    let missing = Vec::from_iter(images.into_keys()).join(", ");
     for StackService { spec, registry_auth } in services {
         let Some(resolved) = resolved.get(image_of(spec)) else { continue };
         *registry_auth = resolved.registry_auth.clone().map(Sensitive::new);
@@ -90,34 +86,12 @@ pub async fn resolve(
             pin(spec, pinned);
         }
     }
-    Ok(missing)
+    Ok((!missing.is_empty()).then(|| {
+        format!("warning: no digest from the registry, so nodes may run different versions: {missing}")
+    }))
 }
 
-/// Returns an error if an image must be built first, because neither the registry nor the manager has it. `missing`
-/// lists the images for which no digest was found.
-pub async fn check_builds(
-    client: &ApiClient,
-    builds: &[ImageBuild],
-    missing: &BTreeSet<String>,
-) -> anyhow::Result<()> {
-    for build in builds {
-        let name = image::parse(&build.image).map_or(build.image.clone(), |image| image.tagged());
-        if !missing.contains(&name) {
-            continue;
-        }
-        let found = client.get_bytes(&format!("/images/{}/json", escape(&name))).await;
-        if found.is_err_and(|error| error.exit() == ExitReason::NotFound) {
-            let services = build.services.join(", ");
-            let text = format!(
-                "the image {name} of {services} does not exist. Build it with `swarm stack deploy --build`"
-            );
-            return Err(CommandFailure::new(ExitReason::NotFound, text).into());
-        }
-    }
-    Ok(())
-}
-
-async fn look_up(
+pub async fn look_up(
     client: &ApiClient,
     image: &str,
     queries_registry: bool,
@@ -134,7 +108,7 @@ async fn look_up(
     Ok(ResolvedImage { registry_auth, pinned })
 }
 
-fn image_of(spec: &ServiceSpec) -> &str {
+pub fn image_of(spec: &ServiceSpec) -> &str {
     spec.task_template.container_spec.as_ref().map_or("", |container| &container.image)
 }
 

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 use model::engine_api::service::Service;
+use model::engine_api::stack::{RevisionState, StackRevision};
 use model::object::stack::STACK_LABEL;
 use serde_json::{Value, json};
 
+use super::revisions;
 use crate::client::ApiClient;
 use crate::command::selection::SelectorFlag;
 use crate::output::listing::{ListFlags, Listing};
@@ -16,7 +18,7 @@ use crate::parse::filter::{FilterOption, with_filters};
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Columns for --format:
-  .Name .Services
+  .Name .Services .Revision .Author .Commit
 
 Example:
   swarm stack ls --format '{{.Name}}: {{.Services}}'")]
@@ -28,15 +30,39 @@ pub struct Args {
     pub list: ListFlags,
 }
 
-const LISTING: Listing<'_> =
-    Listing { columns: &[("Name", "NAME"), ("Services", "SERVICES")], table: "{{.Name}}\t{{.Services}}" };
+const LISTING: Listing<'_> = Listing {
+    columns: &[
+        ("Name", "NAME"),
+        ("Services", "SERVICES"),
+        ("Revision", "REVISION"),
+        ("Author", "AUTHOR"),
+        ("Commit", "COMMIT"),
+    ],
+    table: "{{.Name}}\t{{.Services}}\t{{.Revision}}\t{{.Author}}\t{{.Commit}}",
+};
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let filter = FilterOption { key: "label".into(), value: STACK_LABEL.into() };
     let services: Vec<Service> =
         client.get(&with_filters("/services", &args.selector.and(&[filter]))).await?;
-    print(&LISTING.show(&args.list, false, &rows(&services))?)?;
+    let mut rows = rows(&services);
+    for row in &mut rows {
+        let history = revisions(client, row["Name"].as_str().unwrap_or_default()).await?;
+        add_release(row, &history.into_iter().find(|revision| revision.current).unwrap_or_default());
+    }
+    print(&LISTING.show(&args.list, false, &rows)?)?;
     Ok(())
+}
+
+/// The columns are empty for a stack that Docker's client has deployed.
+fn add_release(row: &mut Value, current: &StackRevision) {
+    row["Revision"] = match (current.number, current.state) {
+        (0, _) => "".into(),
+        (number, RevisionState::Succeeded) => number.to_string().into(),
+        (number, _) => format!("{number} ({})", current.state_text()).into(),
+    };
+    row["Author"] = current.release.person_with(&current.author).into();
+    row["Commit"] = current.release.to_string().into();
 }
 
 fn rows(services: &[Service]) -> Vec<Value> {

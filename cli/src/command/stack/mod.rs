@@ -2,16 +2,20 @@
 //!
 //! `files` reads the Compose files, and `crate::stack` converts them to a request. `build` builds images, and `images`
 //! resolves their digests. `changes` displays the response, and `wait` the progress of the services. `project` adds
-//! the files of the project to the request, and `pack` reads them.
+//! the files of the project to the request, and `pack` reads them. `code` decides whether an image is built or kept,
+//! `git` reads the commit, and `failure` reports a failed deployment.
 
 mod build;
+mod build_output;
 mod changes;
+mod code;
 mod config;
 mod confirm;
 mod deploy;
 mod diff;
 mod failure;
 mod files;
+mod git;
 mod grant;
 mod history;
 mod images;

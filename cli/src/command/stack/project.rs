@@ -18,6 +18,7 @@ use model::object::sensitive::Sensitive;
 use model::policy::stack::MountChoice;
 use serde_json::Value;
 
+use super::changes::Remarks;
 use super::member_filter;
 use super::pack::{PackedPath, local_content, pack};
 use crate::client::{ApiClient, escape};
@@ -37,6 +38,7 @@ pub async fn add_files(
     mut project: Project,
     request: &mut StackDeployRequest,
     may_write: bool,
+    remarks: &mut Remarks,
 ) -> anyhow::Result<()> {
     let paths = project.paths(request);
     project.result()?;
@@ -60,7 +62,7 @@ pub async fn add_files(
     let warnings = project.share(request, &deployed, &mut chosen);
     project.check_links(&chosen, |path| std::fs::canonicalize(path).ok());
     project.result()?;
-    warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+    remarks.warnings.extend(warnings);
     // A data folder inside another mounted folder must not travel with that folder.
     let others = chosen.iter().filter(|other| other.choice != MountChoice::Files);
     let hollow: BTreeSet<PathBuf> = others.map(|other| other.path.source.clone().into()).collect();

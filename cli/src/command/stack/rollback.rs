@@ -3,7 +3,7 @@
 use model::engine_api::stack::StackRollbackRequest;
 
 use super::files::stack_name;
-use super::{changes, confirm, path, wait};
+use super::{changes, confirm, git, path, wait};
 use crate::client::ApiClient;
 use crate::command::service::flags::wait::WaitFlags;
 use crate::progress::WaitPurpose;
@@ -41,7 +41,12 @@ pub struct Args {
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let stack = stack_name(args.stack)?;
     let result = confirm::send(&stack, args.yes || args.dry_run, async |ask| {
-        let request = StackRollbackRequest { revision: args.to, dry_run: args.dry_run, ask };
+        let request = StackRollbackRequest {
+            revision: args.to,
+            person: git::person(".".as_ref()),
+            dry_run: args.dry_run,
+            ask,
+        };
         Ok(client.post_for(&format!("{}/rollback", path(&stack)), &request).await?)
     });
     let result = result.await?;

@@ -23,6 +23,19 @@ pub struct ImageBuild {
     pub dockerfile: Option<String>,
 }
 
+impl ImageBuild {
+    /// Returns the name of the image with its tag, as the specs contain it.
+    pub fn tagged(&self) -> String {
+        crate::parse::image::parse(&self.image).map_or(self.image.clone(), |image| image.tagged())
+    }
+
+    /// Returns `true` if one run of `docker build` can create both images.
+    pub fn has_same_source(&self, other: &Self) -> bool {
+        (&self.arguments, &self.variables, &self.dockerfile)
+            == (&other.arguments, &other.variables, &other.dockerfile)
+    }
+}
+
 /// Returns the name of the service's image. If a service with a `build` section has no `image`, returns the name that
 /// Docker Compose would select.
 pub fn image(stack: &StackContext<'_>, key: &str, service: StackValue<'_>) -> String {

@@ -119,6 +119,8 @@ document! {
         pub updated_tasks: u64,
         /// During an update: image of the service before the update.
         pub previous_image: String,
+        /// Short form of the Git commit from which the image was built.
+        pub commit: String,
         pub load: Option<Load>,
         /// New connections per second in each interval of the last ten minutes, oldest first. `failures` contains the
         /// failed connections per second in the same intervals. The intervals are the same for all services.

@@ -186,6 +186,8 @@ document! {
         pub changes: Vec<String>,
         /// The differences in `changes` in structured form.
         pub differences: Vec<SpecDifference>,
+        /// Short form of the Git commit from which the image was built.
+        pub commit: String,
         /// Number of tasks that run, or will run, with this spec.
         pub tasks: u64,
     }

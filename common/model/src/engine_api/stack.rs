@@ -1,11 +1,14 @@
 //! Extension to Docker's API: `/swarm/x/stacks/`, which deploys, compares and restores a stack as a unit.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::document::document;
 use super::network::CreateRequest;
 use super::payload::PayloadSpec;
 use super::service::ServiceSpec;
+use crate::object::release::Release;
 use crate::object::sensitive::Sensitive;
 
 document! {
@@ -28,6 +31,9 @@ document! {
         pub prune: bool,
         /// Lets tasks wait for a suitable node without a limit. Otherwise, the deployment fails.
         pub wait_for_nodes: bool,
+        /// Omits the values of variables from the changes in the response.
+        pub hide_values: bool,
+        pub release: Release,
     }
 
     /// Body and response of `POST /swarm/x/blobs/missing`.
@@ -52,6 +58,8 @@ document! {
         when_set:
         /// Revision to restore. By default, the last one before the current revision that has worked.
         pub revision: Option<u64>,
+        /// See `Release::person`.
+        pub person: String,
         pub dry_run: bool,
         /// Writes nothing if the response has `questions`.
         pub ask: bool,
@@ -115,6 +123,9 @@ document! {
         pub state: RevisionState,
         /// Name of the client that created this revision of the stack.
         pub author: String,
+        pub release: Release,
+        /// The exact image of each service.
+        pub images: BTreeMap<String, String>,
         /// Number of services in this revision.
         pub services: u64,
         /// Differences from the revision before: objects that were created or removed, and members that were changed.

@@ -34,6 +34,7 @@ pub mod project_archive;
 pub mod project_blobs;
 pub mod reboot;
 pub mod registry;
+pub mod release;
 pub mod replica_data;
 pub mod resources;
 pub mod rollout;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::network::NetworkSpec;
+use super::release::Release;
 use super::{ObjectMeta, PayloadKind, ServiceId, ServiceSpec, StackRevisionId, TaskId};
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
@@ -29,6 +30,8 @@ pub struct StackRevision {
     pub number: u64,
     /// Name of the client that deployed the revision.
     pub author: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub release: Release,
     /// Number of the earlier revision that was restored, if a rollback created this revision.
     pub restored: Option<u64>,
     pub networks: Vec<NetworkSpec>,

@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cluster_state::decide::commit_of_image;
 use cluster_state::store::Tables;
 use model::engine_api::overview::{ServiceOverview, StackOverview};
 use model::engine_api::problem::{Problem, ServiceState};
 use model::engine_api::service::ServiceStatus;
+use model::object::release::GitCommit;
 use model::object::stack::STACK_LABEL;
 use model::object::{Service, ServiceId, ServiceMode, StackRevision};
 
@@ -122,6 +124,7 @@ pub fn describe(tables: &Tables, row: &ServiceRow, state: ServiceState) -> Servi
         mode: spec.mode.name().into(),
         image: without_digest(&spec.task.container.image).into(),
         spec_number: service.current.number,
+        commit: commit_of_image(tables, spec).map(GitCommit::short).unwrap_or_default(),
         running_tasks: status.running_tasks,
         desired_tasks: status.desired_tasks,
         created_at: service.meta.created_at.to_rfc3339(),
@@ -151,7 +154,7 @@ fn without_digest(image: &str) -> &str {
 /// Returns the stacks of the services, ordered by name.
 pub fn stacks(tables: &Tables, services: &[ServiceRow]) -> Vec<StackOverview> {
     let mut revisions: BTreeMap<&str, &StackRevision> = BTreeMap::new();
-    for revision in tables.stack_revisions.iter() {
+    for revision in tables.stack_revisions.iter().filter(|revision| !revision.result.is_rolled_back()) {
         let newest = revisions.entry(&revision.stack).or_insert(revision);
         if revision.number > newest.number {
             *newest = revision;

@@ -10,6 +10,7 @@ use model::engine_api::stack::{StackDeployRequest, StackService};
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::network::NETWORK_DRIVER;
 use model::object::payload::PayloadSpec;
+use model::object::release::Release;
 use model::object::sensitive::SensitiveBytes;
 use model::object::stack::STACK_LABEL;
 use model::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
@@ -37,6 +38,7 @@ pub struct StackContent {
     pub problems: StackProblems,
     /// Texts for the user about the host paths of the services.
     pub notes: Vec<String>,
+    pub release: Release,
 }
 
 #[derive(Clone, Debug)]
@@ -50,7 +52,7 @@ impl StackContent {
     /// Converts a request. Returns an error only if the whole request is invalid. Errors in single objects are stored
     /// in `problems`.
     pub fn from_request(stack: &str, request: StackDeployRequest) -> Result<Self, ApiError> {
-        let StackDeployRequest { networks, secrets, configs, services, .. } = request;
+        let StackDeployRequest { networks, secrets, configs, services, release, .. } = request;
         check_name(stack).map_err(|error| {
             ApiError::invalid(format!("invalid stack name {:?}: {error}", shortened(stack)))
         })?;
@@ -58,7 +60,8 @@ impl StackContent {
         if objects > PROPOSAL_CHANGES_MAX {
             return Err(too_large(stack, "objects", objects, PROPOSAL_CHANGES_MAX));
         }
-        let mut reader = ContentReader { stack, content: Self::default(), names: BTreeSet::new() };
+        let mut reader =
+            ContentReader { stack, content: Self { release, ..Self::default() }, names: BTreeSet::new() };
         networks.into_iter().for_each(|network| reader.network(network));
         secrets.into_iter().for_each(|secret| reader.payload(PayloadKind::Secret, secret));
         configs.into_iter().for_each(|config| reader.payload(PayloadKind::Config, config));
@@ -81,14 +84,15 @@ impl StackContent {
     /// Returns the content that a rollback to `revision` restores. Removes the registry credentials of existing
     /// services, because they may have expired. `keep_settings` then copies the service's current credentials if the
     /// image is in the same registry.
-    pub fn from_revision(tables: &Tables, revision: &StackRevision) -> Self {
+    pub fn from_revision(tables: &Tables, revision: &StackRevision, person: &str) -> Self {
         let mut services: Vec<ServiceSpec> = revision.services.iter().map(|spec| (**spec).clone()).collect();
         for spec in &mut services {
             if tables.service_by_name(&spec.name).is_some() {
                 spec.task.registry_auth = None;
             }
         }
-        Self { networks: revision.networks.clone(), services, ..Self::default() }
+        let release = Release { person: person.into(), ..revision.release.clone() };
+        Self { networks: revision.networks.clone(), services, release, ..Self::default() }
     }
 }
 

@@ -29,6 +29,8 @@ pub struct PlanContext<'a> {
 pub struct StackDraft<'a> {
     pub stack: &'a str,
     pub context: PlanContext<'a>,
+    /// The response only contains the values that this role may see.
+    pub reader: AccessRole,
     /// The tables without the changes of this draft, as they are in the store.
     pub before: &'a Tables,
     /// A copy of the tables, to which all changes of this draft are applied.
@@ -49,6 +51,7 @@ impl<'a> StackDraft<'a> {
     pub fn new(tables: &'a Tables, stack: &'a str, context: PlanContext<'a>) -> Self {
         Self {
             stack,
+            reader: context.role,
             context,
             before: tables,
             after: tables.clone(),

@@ -7,7 +7,8 @@ use hyper::StatusCode;
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::limits::IMAGE_LOOK_UPS_MAX;
 use model::object::ServiceSpec;
-use model::object::image::ImageContent;
+use model::object::image::{ImageContent, digest_of};
+use model::object::stack::STACK_LABEL;
 use model::random::SystemRandom;
 
 use super::content::StackContent;
@@ -51,7 +52,19 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
 /// Returns the content of a service's image if the current spec of the service has another image.
 async fn new_image(context: &ApiContext, tables: &Tables, spec: &ServiceSpec) -> Option<ImageContent> {
     let current = tables.service_by_name(&spec.name).map(|service| &service.spec().task.container.image);
-    if current == Some(&spec.task.container.image) { None } else { find_content(context, &spec.task).await }
+    if current == Some(&spec.task.container.image) {
+        return None;
+    }
+    // A new service can share an image that another manager has built.
+    let of_other_service = || {
+        let digest = digest_of(&spec.task.container.image)?;
+        let others = tables
+            .services
+            .iter()
+            .filter(|other| other.spec().labels.get(STACK_LABEL) == spec.labels.get(STACK_LABEL));
+        others.filter_map(|other| other.spec().task.image_content).find(|content| content.id() == digest)
+    };
+    find_content(context, &spec.task).await.or_else(of_other_service)
 }
 
 pub(crate) async fn roll_back(context: &ApiContext, mut call: ApiCall) -> ApiResult {

@@ -39,6 +39,12 @@ pub fn brief_rows(tables: &Tables, stack: &str) -> Result<Vec<Row>, ApiError> {
         current: current.is_some_and(|current| current.id == revision.id),
         state: state(tables, revision, age == 0),
         author: revision.author.clone(),
+        release: revision.release.clone(),
+        images: revision
+            .services
+            .iter()
+            .map(|spec| (spec.name.clone(), spec.task.image_reference().into()))
+            .collect(),
         services: revision.services.len() as u64,
         changes: Vec::new(),
         restored: revision.restored,

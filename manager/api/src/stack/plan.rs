@@ -11,8 +11,9 @@ use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::limits::STACK_REVISIONS_MAX;
+use model::object::release::Release;
 use model::object::stack::{DeployedSpec, DeploymentResult};
-use model::object::{ObjectMeta, StackRevision, StackRevisionId, Version};
+use model::object::{AccessRole, ObjectMeta, StackRevision, StackRevisionId, Version};
 
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;
@@ -39,12 +40,22 @@ pub struct DeployOptions {
     /// If this deployment is a rollback, the number of the revision that it restores.
     pub restored: Option<u64>,
     pub waits_for_nodes: bool,
+    pub hides_values: bool,
 }
 
 impl From<&StackDeployRequest> for DeployOptions {
     fn from(request: &StackDeployRequest) -> Self {
-        let StackDeployRequest { base_revision, prune, dry_run, ask, wait_for_nodes, .. } = *request;
-        Self { base_revision, prune, dry_run, ask, restored: None, waits_for_nodes: wait_for_nodes }
+        let StackDeployRequest { base_revision, prune, dry_run, ask, wait_for_nodes, hide_values, .. } =
+            *request;
+        Self {
+            base_revision,
+            prune,
+            dry_run,
+            ask,
+            restored: None,
+            waits_for_nodes: wait_for_nodes,
+            hides_values: hide_values,
+        }
     }
 }
 
@@ -64,6 +75,9 @@ pub fn deploy(
         revisions.find(|revision| Some(revision.number) == options.restored).map(|found| &**found);
     if let Some(restored) = draft.restored.filter(|restored| !has_worked(tables, restored)) {
         draft.result.questions.push(format!("revision {} has never worked completely", restored.number));
+    }
+    if options.hides_values {
+        draft.reader = AccessRole::Viewer;
     }
     draft.problems = content.problems.clone();
     draft.result.notes.clone_from(&content.notes);
@@ -88,7 +102,7 @@ pub fn deploy(
     draft.warn_about_unused_data();
     draft.result.changes.rotate_left(removed);
     draft.forecast();
-    draft.finish(options)
+    draft.finish(options, &content.release)
 }
 
 /// Returns the changes that restore a revision of a stack. Without a number, restores the last revision
@@ -100,10 +114,11 @@ pub fn roll_back(
     context: PlanContext,
 ) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
     let revision = revision_to_restore(tables, stack, request.revision)?;
-    let content = StackContent::from_revision(tables, revision);
+    let content = StackContent::from_revision(tables, revision, &request.person);
     let restored = Some(revision.number);
     let StackRollbackRequest { dry_run, ask, .. } = *request;
-    let options = DeployOptions { prune: true, dry_run, ask, restored, ..DeployOptions::default() };
+    let options =
+        DeployOptions { prune: true, hides_values: true, dry_run, ask, restored, ..DeployOptions::default() };
     deploy(tables, stack, &content, options, context)
 }
 
@@ -178,7 +193,11 @@ impl StackDraft<'_> {
 
     /// Returns all changes and the response, or an error if any object has a problem. If the stack changes, also adds
     /// its new revision.
-    fn finish(mut self, options: DeployOptions) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
+    fn finish(
+        mut self,
+        options: DeployOptions,
+        release: &Release,
+    ) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
         std::mem::take(&mut self.problems).into_result()?;
         if let Some(revision) = self.restored {
             record_restored(revision, &mut self.changes);
@@ -196,7 +215,7 @@ impl StackDraft<'_> {
         });
         if has_new_content || is_repeated || (revisions.is_empty() && !members.is_empty()) {
             self.result.revision = newest.saturating_add(1);
-            let revision = self.revision(&members, options);
+            let revision = self.revision(&members, options, release);
             // `access::control::record_revision` expects the revision as the first change.
             self.changes.insert(0, ProposedChange::StackRevision(ObjectWrite::create(revision)));
             self.changes.extend(remove_surplus(self.before, &revisions));
@@ -228,7 +247,12 @@ impl StackDraft<'_> {
 
     /// Returns a revision with the objects that the stack has after all changes. This includes services that the
     /// request does not contain but that keep running, so that a later rollback to this revision does not remove them.
-    fn revision(&mut self, members: &StackMembers, options: DeployOptions) -> StackRevision {
+    fn revision(
+        &mut self,
+        members: &StackMembers,
+        options: DeployOptions,
+        release: &Release,
+    ) -> StackRevision {
         let specs = members.services.iter().map(|service| portable(&self.after, service.spec()).into());
         let is_changed = |name: &str| {
             let mut changes = self.result.changes.iter().filter(|change| change.fields != [AUTH_CHANGED]);
@@ -238,6 +262,9 @@ impl StackDraft<'_> {
             DeployedSpec { service: service.id, number: service.current.number, at: service.current.at }
         });
         let deployed: Vec<_> = deployed.collect();
+        let mut release = release.clone().cleaned();
+        let images = members.services.iter().map(|service| service.spec().task.container.image.clone());
+        release.built_images = images.filter(|image| release.built_images.contains(image)).collect();
         StackRevision {
             awaited: deployed
                 .iter()
@@ -254,6 +281,7 @@ impl StackDraft<'_> {
             number: self.result.revision,
             author: self.context.author.into(),
             restored: options.restored,
+            release,
             networks: members.networks.iter().map(|network| network.spec.clone()).collect(),
             payloads: members.stored_payloads(),
             services: specs.collect(),

@@ -118,11 +118,8 @@ impl StackDraft<'_> {
     }
 
     fn update_service(&mut self, current: &Service, mut spec: ServiceSpec) -> Result<(), ApiError> {
-        let mut fields = spec_changes(
-            &portable(&self.after, current.spec()),
-            &portable(&self.after, &spec),
-            self.context.role,
-        );
+        let mut fields =
+            spec_changes(&portable(&self.after, current.spec()), &portable(&self.after, &spec), self.reader);
         fields.extend(project::known_file_changes(self.before, current.spec(), &spec));
         self.ask_about_labels(current.spec(), &spec);
         let mut same = spec.clone();

@@ -96,7 +96,9 @@ pub use phase::ServicePhase;
 pub use planner::{Decision, Planner};
 pub use proof::{is_other_version, lacks_listener};
 pub use retired_secrets::{keep_rotated_secrets, used_version};
-pub use revisions::{has_program, has_worked, last_working_revision, open_revisions, portable};
+pub use revisions::{
+    commit_of_image, has_program, has_worked, last_working_revision, open_revisions, portable,
+};
 pub use up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use update_order::OrderReason;
 

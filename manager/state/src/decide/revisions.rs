@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
+use model::object::release::GitCommit;
 use model::object::service::ServiceSpecVersion;
-use model::object::stack::{DeployedSpec, DeploymentResult};
+use model::object::stack::{DeployedSpec, DeploymentResult, STACK_LABEL};
 use model::object::{Service, ServiceSpec, StackRevision};
 use model::time::Timestamp;
 
@@ -85,6 +86,14 @@ pub fn has_program(tables: &Tables, revision: &StackRevision, spec: &ServiceSpec
     };
     let stored = revision.services.iter().find(|stored| stored.name == spec.name);
     stored.is_some_and(|stored| has_same_program(&comparable(stored), &comparable(spec)))
+}
+
+/// Returns the commit from which a deployment has built the image of a spec.
+pub fn commit_of_image<'a>(tables: &'a Tables, spec: &ServiceSpec) -> Option<&'a GitCommit> {
+    let revisions = tables.revisions_of_stack(spec.labels.get(STACK_LABEL)?).into_iter();
+    let with_image =
+        revisions.filter(|revision| revision.release.built_images.contains(&spec.task.container.image));
+    with_image.max_by_key(|revision| !revision.result.is_rolled_back())?.release.commit.as_ref()
 }
 
 /// Returns the spec in the form that revisions store. It refers to networks by name, because a network that is created

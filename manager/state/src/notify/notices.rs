@@ -45,12 +45,16 @@ fn deployed(revision: &StackRevision) -> Option<Notice> {
     if revision.result != DeploymentResult::Succeeded {
         return None;
     }
-    let StackRevision { stack, number, author, restored, .. } = revision;
+    let StackRevision { stack, number, author, restored, release, .. } = revision;
+    let author = &release.person_with(author);
     let summary = match restored {
         Some(earlier) => format!("Rolled back to revision {earlier}{}", by(author)),
         None => format!("Revision {number} was deployed{}", by(author)),
     };
-    let item = item("deployed", "stack", stack, summary, format!("swarm stack history {stack}"));
+    let item = NotificationItem {
+        effect: release.to_string(),
+        ..item("deployed", "stack", stack, summary, format!("swarm stack history {stack}"))
+    };
     Some(Notice { key: format!("deployed/{}", revision.id), at: revision.meta.created_at, item })
 }
 

@@ -106,6 +106,7 @@ prop_compose! {
             deployed: Vec::new(),
             awaited: Vec::new(),
             waits_for_nodes: false,
+            release: Default::default(),
             result: Default::default(),
             services_of_operators: Vec::new(),
         }

@@ -219,7 +219,12 @@ impl<'a> StackImport<'a> {
                 .push(format!("node.id=={}", self.node));
         }
         converted.request.services.iter_mut().for_each(|service| keep_folders_in_place(&mut service.spec));
-        let options = SendOptions { dry_run, waits_for_nodes: true, ..SendOptions::default() };
+        let options = SendOptions {
+            dry_run,
+            build: deploy::CodeRequest::Import,
+            waits_for_nodes: true,
+            ..SendOptions::default()
+        };
         Ok(deploy::send_converted(self.client, &self.content, stack, converted, options).await?.1)
     }
 

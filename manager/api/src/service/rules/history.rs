@@ -2,10 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_state::decide::commit_of_image;
 use cluster_state::store::Tables;
 use model::engine_api::convert::service_spec_to_api;
 use model::engine_api::service::{SpecDifference, SpecVersion as Row};
+use model::object::release::GitCommit;
 use model::object::service::ServiceSpecVersion;
+use model::object::stack::DeployedSpec;
 use model::object::{AccessRole, Service, ServiceSpec};
 use serde_json::Value;
 
@@ -27,7 +30,8 @@ pub fn rows(tables: &Tables, service: &Service, role: AccessRole) -> Vec<Row> {
     let row = |(index, version): (usize, &&ServiceSpecVersion)| Row {
         number: version.number,
         at: version.at.to_rfc3339(),
-        author: version.author.clone(),
+        author: author(tables, service, version),
+        commit: commit_of_image(tables, &version.spec).map(GitCommit::short).unwrap_or_default(),
         current: version.number == service.current.number,
         previous: Some(version.number) == service.previous,
         worked: version.worked,
@@ -36,6 +40,13 @@ pub fn rows(tables: &Tables, service: &Service, role: AccessRole) -> Vec<Row> {
         ..differences_from(index.checked_sub(1).map(|before| versions[before]), version, role)
     };
     versions.iter().enumerate().map(row).rev().collect()
+}
+
+/// Adds the person of the deployment that has set the spec.
+fn author(tables: &Tables, service: &Service, version: &ServiceSpecVersion) -> String {
+    let deployed = DeployedSpec { service: service.id, number: version.number, at: version.at };
+    let revision = tables.stack_revisions.iter().find(|revision| revision.deployed.contains(&deployed));
+    revision.map_or_else(|| version.author.clone(), |revision| revision.release.person_with(&version.author))
 }
 
 fn differences_from(

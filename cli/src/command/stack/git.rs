@@ -1,0 +1,69 @@
+//! Reads the commit of a project, and which of its files Git tracks. A project does not need Git.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use model::object::release::GitCommit;
+
+/// Files that only exist because Git cannot store an empty folder.
+const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+
+/// The part of a Git repository that contains a project.
+pub struct GitCheckout {
+    folder: PathBuf,
+    /// Absolute paths of files and submodules.
+    tracked: BTreeSet<PathBuf>,
+}
+
+impl GitCheckout {
+    /// Returns `None` if Git tracks no file of the folder, or is not installed.
+    pub fn open(folder: &Path) -> Option<Self> {
+        let tracked = list_files(folder, &[]);
+        (!tracked.is_empty()).then(|| Self { folder: folder.into(), tracked })
+    }
+
+    pub fn commit(&self) -> Option<GitCommit> {
+        let last = git(&self.folder, &["log", "-1", "--no-show-signature", "--format=%H %s"])?;
+        let (hash, title) = last.split_once(' ')?;
+        // The context of a build can be outside of the project's folder, so the whole repository counts.
+        let status = git(&self.folder, &["status", "--porcelain", "--untracked-files=normal"])?;
+        Some(GitCommit {
+            hash: hash.into(),
+            title: title.trim().into(),
+            has_uncommitted_changes: !status.is_empty(),
+        })
+    }
+
+    /// Returns `true` for a tracked file, a folder that contains one, and the content of a submodule.
+    pub fn tracks(&self, path: &Path) -> bool {
+        let next = self.tracked.range(path.to_owned()..).next();
+        next.is_some_and(|next| next.starts_with(path))
+            || path.ancestors().any(|parent| self.tracked.contains(parent))
+    }
+
+    /// Returns `true` if Git ignores all files of a folder.
+    pub fn ignores(&self, folder: &Path) -> bool {
+        !self.tracks(folder) && list_files(folder, &["--cached", "--others", "--exclude-standard"]).is_empty()
+    }
+}
+
+/// Returns the name of the user according to Git, or else the login name.
+pub fn person(folder: &Path) -> String {
+    let login = || ["SUDO_USER", "USER", "USERNAME"].into_iter().find_map(|name| std::env::var(name).ok());
+    git(folder, &["config", "user.name"]).or_else(login).unwrap_or_default().trim().into()
+}
+
+fn list_files(folder: &Path, options: &[&str]) -> BTreeSet<PathBuf> {
+    let listed = git(folder, &[&["ls-files", "-z"], options].concat()).unwrap_or_default();
+    let files = listed.split_terminator('\0').map(|name| folder.join(name));
+    files.filter(|file| !PLACEHOLDERS.iter().any(|name| file.ends_with(name))).collect()
+}
+
+/// The settings of a repository could name a program that watches files, which a deployment must not start.
+fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
+    let mut command = Command::new("git");
+    command.current_dir(folder).args(["--no-optional-locks", "-c", "core.fsmonitor="]).args(arguments);
+    let output = command.stdin(Stdio::null()).output().ok().filter(|output| output.status.success())?;
+    Some(String::from_utf8_lossy(&output.stdout).into())
+}
