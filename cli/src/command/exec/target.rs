@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::client::{ApiClient, ClientError, escape};
 use crate::command::edit::text;
+use crate::command::stack::service_of_project;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::note;
 use crate::parse::filter::{FilterOption, with_filters};
@@ -16,6 +17,7 @@ use crate::parse::filter::{FilterOption, with_filters};
 /// Returns the name or ID with which requests to the daemon identify the container. If `reference` is a service,
 /// selects one of its tasks and prints the name of this task.
 pub async fn find(client: &ApiClient, reference: &str) -> anyhow::Result<String> {
+    let reference = &with_stack_of_project(client, reference).await;
     // Names of services contain no dots, so the reference is the name of a task, such as `web.1`. The daemon itself
     // finds the current task of this slot.
     if reference.contains('.') {
@@ -33,6 +35,16 @@ pub async fn find(client: &ApiClient, reference: &str) -> anyhow::Result<String>
             }
         }
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Completes `web` or `web.2` in the folder of a project. A service with exactly this name has precedence.
+async fn with_stack_of_project(client: &ApiClient, reference: &str) -> String {
+    let (key, slot) = reference.split_at(reference.find('.').unwrap_or(reference.len()));
+    let Some(name) = service_of_project(key) else { return reference.into() };
+    match client.get::<Service>(&format!("/services/{}", escape(key))).await {
+        Ok(service) if service.spec.name == key => reference.into(),
+        _ => format!("{name}{slot}"),
     }
 }
 

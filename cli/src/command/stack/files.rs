@@ -7,8 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 
 use crate::exit::{CommandFailure, ExitReason};
-use crate::stack::StackValueError;
-use crate::stack::{self, ConvertedStack, LoadedStack, StackRequest, Variables};
+use crate::stack::{self, ConvertedStack, LoadedStack, StackRequest, StackValueError, Variables};
 
 /// Maximum number of bytes that are read from a file. The loader and the cluster have lower limits, so a file that is
 /// too large is rejected with their error messages.
@@ -81,6 +80,13 @@ pub fn stack_name(given: Option<String>) -> anyhow::Result<String> {
             Err(CommandFailure::new(ExitReason::Usage, text).into())
         }
     }
+}
+
+/// Returns the name in the cluster, such as `shop_web`, if the Compose file of the current directory has the service `key`.
+pub fn service_of_project(key: &str) -> Option<String> {
+    let loaded = FileFlags { profiles: vec!["*".into()], ..FileFlags::default() }.load(true).ok()?;
+    loaded.file.get("services")?.get(key)?;
+    Some(format!("{}_{}", name_of(&loaded), stack::service_key(key)))
 }
 
 /// Returns the name of a loaded stack. The loader always sets a name.

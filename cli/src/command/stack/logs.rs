@@ -2,9 +2,9 @@
 
 use model::engine_api::service::Service;
 
-use super::files::stack_name;
+use super::files::{service_of_project, stack_name};
 use super::{member_filter, not_found};
-use crate::client::ApiClient;
+use crate::client::{ApiClient, escape};
 use crate::command::service::logs::{LogFlags, print_services};
 use crate::parse::filter::with_filters;
 
@@ -16,9 +16,10 @@ use crate::parse::filter::with_filters;
 #[command(after_help = "\
 Examples:
   swarm stack logs -f --tail 10
+  swarm stack logs web
   swarm stack logs --since 10m --timestamps shop")]
 pub struct Args {
-    /// Name of the stack [default: the stack of the Compose file in this directory]
+    /// Name of the stack, or a service of the Compose file in this directory [default: the stack of this file]
     pub stack: Option<String>,
 
     #[command(flatten)]
@@ -27,7 +28,12 @@ pub struct Args {
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     let stack = stack_name(args.stack)?;
-    let services: Vec<Service> = client.get(&with_filters("/services", &[member_filter(&stack)])).await?;
+    let mut services: Vec<Service> = client.get(&with_filters("/services", &[member_filter(&stack)])).await?;
+    if services.is_empty()
+        && let Some(name) = service_of_project(&stack)
+    {
+        services.push(client.get(&format!("/services/{}", escape(&name))).await?);
+    }
     if services.is_empty() {
         return Err(not_found(&stack));
     }

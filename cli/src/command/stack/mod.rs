@@ -38,6 +38,7 @@ use crate::client::{ApiClient, ClientError, escape};
 use crate::exit::{CommandFailure, ExitReason};
 use crate::parse::filter::FilterOption;
 pub use config::run as run_config;
+pub use files::service_of_project;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
