@@ -91,6 +91,7 @@ impl<'a> Loader<'a> {
         }
         // After an error, these checks would mostly report consequences of the same error.
         if !self.problems.has(Severity::Error) {
+            resolve::refer_to_services(&mut merged);
             check::check(&merged, &mut self.problems);
             super::volumes_from::copy_mounts(&mut merged, &mut self.problems);
         }

@@ -46,6 +46,24 @@ pub fn copy_environment(file: &mut YamlMap, variables: &Variables) {
     }
 }
 
+/// Replaces `container:NAME` with `service:`, if a service of the file has this `container_name` or this name.
+pub fn refer_to_services(file: &mut YamlMap) {
+    let Some(services) = file.get_mut("services").and_then(YamlNode::as_map_mut) else { return };
+    let original = services.clone();
+    let service_of = |name: &str| {
+        let named = original.iter().find(|(_, service)| service.text_of("container_name") == Some(name));
+        named
+            .or_else(|| original.iter().find(|(key, _)| *key == name))
+            .map(|(key, _)| format!("service:{key}"))
+    };
+    let settings = services.values_mut().filter_map(YamlNode::as_map_mut).flatten();
+    for (_, node) in settings.filter(|(key, _)| ["network_mode", "pid", "ipc"].contains(&key.as_str())) {
+        if let Some(service) = node.as_text().and_then(|text| service_of(text.strip_prefix("container:")?)) {
+            node.value = YamlValue::Text(service);
+        }
+    }
+}
+
 /// Removes the keys that Swarm ignores without a warning. Docker rejects some of them, for example `develop`, and must
 /// be able to read the output of `swarm stack config`.
 pub fn remove_ignored(map: &mut YamlMap, rules: &[KeyRule]) {
