@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::container::{ContainerSpec, Mount};
-use super::volume::{local_data, names_in_slot};
+use super::volume::{is_temporary_folder, local_data, names_in_slot};
 use super::{LocalData, Service, ServiceMode, ServiceSpec};
 use crate::policy::data::{WRITERS_LABEL, Writers, setting_of_mount};
 
@@ -31,7 +31,7 @@ pub fn exclusive_data(service: &Service, spec: &ServiceSpec, slot: u64) -> BTree
     let shared = declared_as_shared(spec);
     let mut data = writable_local_data(&spec.task.container);
     // Project files only become data when a task changes them.
-    data.retain(|data| !data.is_project() && !shared.contains(data));
+    data.retain(|data| !data.is_project() && !is_temporary_folder(data.name()) && !shared.contains(data));
     names_in_slot(data, spec, service.id, slot)
 }
 

@@ -181,7 +181,12 @@ impl LocalData {
                 driver.is_none_or(stores_locally).then(|| LocalData::Volume(mount.source.clone()))
             }
             MountKind::Bind => {
-                let own = folder(&mount.source)?;
+                let Some(own) = folder(&mount.source) else {
+                    let shared = shared_folder(mount).filter(|shared| {
+                        is_temporary_folder(shared) && Path::new(&mount.source).starts_with(shared)
+                    });
+                    return shared.map(|shared| LocalData::Folder(shared.into()));
+                };
                 shared_folder(mount).and_then(folder).or((!mount.read_only).then_some(own))
             }
             MountKind::Project if !mount.read_only => Some(LocalData::Project(mount.source.clone())),
@@ -213,6 +218,20 @@ pub fn stores_locally(driver: &DriverConfig) -> bool {
     let kind = driver.options.get("type").map_or("", |kind| kind.as_str());
     let is_shared = kind.starts_with("nfs") || matches!(kind, "cifs" | "smb3" | "ceph" | "glusterfs" | "9p");
     matches!(driver.name.as_str(), "" | "local") && !is_shared && kind != "tmpfs"
+}
+
+/// Returns `true` for a folder such as `/run/shop`, in which services can meet through sockets. A reboot deletes it.
+pub fn is_temporary_folder(path: &str) -> bool {
+    const OF_SYSTEM: [&str; 8] =
+        [".X11-unix", "containerd", "dbus", "docker", "swarm", "swarm-api", "systemd", "udev"];
+    let below = ["/dev/shm", "/run", "/tmp", "/var/run"]
+        .iter()
+        .find_map(|top| Path::new(path).strip_prefix(top).ok());
+    let is_plain = !path.ends_with(".sock") && !path.contains("..") && !path.contains("{{");
+    is_plain
+        && below
+            .and_then(|below| below.iter().next())
+            .is_some_and(|name| OF_SYSTEM.iter().all(|system| name != *system))
 }
 
 fn folder(path: &str) -> Option<LocalData> {

@@ -8,7 +8,7 @@ use super::backup::{BACKUP_LABEL, RESTORE_COMMAND_LABEL};
 use super::table::{Label, LabelReader, LabelledObject, set};
 use super::{Labels, Policy};
 use crate::object::container::Mount;
-use crate::object::volume::can_expand_to;
+use crate::object::volume::{can_expand_to, is_temporary_folder};
 use crate::object::words::words;
 use crate::object::{AccessRole, FeatureLevel, LocalData, ServiceSpec};
 use crate::time::parse_duration;
@@ -123,7 +123,9 @@ pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy 
         return spec.policy().data.lost.unwrap_or(LostDataPolicy::Empty);
     }
     let mut mounts = spec.task.container.mounts.iter();
-    match mounts.any(|mount| may_be_lost(mount) && can_expand_to(spec, &mount.source, data.name())) {
+    match is_temporary_folder(data.name())
+        || mounts.any(|mount| may_be_lost(mount) && can_expand_to(spec, &mount.source, data.name()))
+    {
         true => LostDataPolicy::Empty,
         false => LostDataPolicy::Wait,
     }

@@ -11,7 +11,7 @@
 //!   the nodes run. `find_paths`: which nodes have these paths. `shared_folders`: which services share them.
 //!   `find_volumes`: which nodes already have files in a new volume.
 //! - `writers`: checks what a deployment does to existing data, such as starting a second writer. `manual_changes`: what it
-//!   does to the changes of commands.
+//!   does to the changes of commands. `shared_data`: whether services can use the same copy.
 //! - `offline`: checks a stack without a cluster. `failure`: describes what runs after a failed deployment.
 //! - `remove`: removes a stack. `history`: lists its revisions. `members`: the objects that belong to a stack.
 
@@ -32,6 +32,7 @@ mod problems;
 mod project;
 mod remove;
 mod services;
+mod shared_data;
 mod shared_folders;
 #[cfg(test)]
 mod tests;

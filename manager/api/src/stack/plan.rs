@@ -20,6 +20,7 @@ pub use super::draft::PlanContext;
 use super::draft::{StackDraft, stack_change};
 use super::members::{StackMembers, not_found};
 use super::services::AUTH_CHANGED;
+use super::shared_data;
 use crate::access::control::record_restored;
 use crate::access::proposal::{Proposer, admit};
 use crate::host::ControlError;
@@ -99,6 +100,7 @@ pub fn deploy(
         draft.note("service", &spec.name, planned);
     }
     draft.check_groups(&content.services);
+    draft.note("stack", stack, shared_data::check(&draft.after, &content.services));
     draft.warn_about_unused_data();
     draft.result.changes.rotate_left(removed);
     draft.forecast();

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use cluster_state::store::Tables;
 use model::object::container::{Mount, MountKind};
 use model::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
+use model::object::volume::is_temporary_folder;
 use model::object::{LocalData, NodeId, ServiceSpec};
 use model::policy::stack::set_shared_folder;
 
@@ -92,7 +93,7 @@ fn folders_of_mounts(
     let mut joined: BTreeMap<&Path, BTreeMap<usize, &Path>> = BTreeMap::new();
     for (index, mount) in mounts.iter().enumerate() {
         let Some(path) = mount.source.as_deref() else { continue };
-        if shared.contains(&index) || !mount.read_only {
+        if shared.contains(&index) || !mount.read_only && !is_temporary_folder(&path.to_string_lossy()) {
             let outermost = path.ancestors().filter(|folder| shared_paths.contains(folder)).last();
             joined.entry(outermost.unwrap_or(path)).or_default().insert(index, path);
         }
@@ -110,6 +111,9 @@ fn folders_of_mounts(
 fn local_path(tables: &Tables, mount: &Mount) -> Option<PathBuf> {
     if mount.kind != MountKind::Bind || mount.source.contains("{{") {
         return None;
+    }
+    if is_temporary_folder(&mount.source) {
+        return Some(Path::new(&mount.source).components().collect());
     }
     let data = host_folder(&mount.source)?;
     let mut nodes = tables.nodes.iter().filter_map(|node| node.description.as_ref());

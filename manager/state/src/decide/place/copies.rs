@@ -56,7 +56,17 @@ struct KnownCopy<'a> {
 impl KnownCopy<'_> {
     /// A clone, a restored volume and the volume of a global service count like the data of a first replica.
     fn lowest_slot(&self) -> u64 {
-        self.users.iter().map(|(_, slot)| *slot).min().unwrap_or_default().max(1)
+        self.users.iter().map(|(_, slot)| *slot).filter(|slot| *slot > 0).min().unwrap_or(1)
+    }
+
+    /// A global service creates an empty volume on each node. The data is where a replica or a job has run.
+    fn importance(&self, tables: &Tables) -> (bool, bool) {
+        let is_job =
+            |name| tables.service_by_name(name).is_some_and(|service| !service.spec().mode.is_global());
+        (
+            self.users.iter().any(|(_, slot)| *slot > 0),
+            self.users.is_empty() || self.users.iter().any(|(name, _)| is_job(name)),
+        )
     }
 }
 
@@ -72,8 +82,8 @@ impl<'a> CopySearch<'a> {
         };
         let mut sorted =
             SortedCopies { nodes: current(&|copy| copy.users.contains(&own)), ..Default::default() };
-        // A renamed service continues with the copies of the same slots.
-        if sorted.nodes.is_empty() {
+        // A renamed service continues with the copies of the same slots. Jobs and global services all have the slot 0.
+        if sorted.nodes.is_empty() && self.slot > 0 {
             sorted.nodes = current(&|copy| copy.users.iter().any(|(_, slot)| *slot == self.slot));
         }
         // After the restore of a cluster backup, only the stamps show which replica has used which copy.
@@ -85,7 +95,10 @@ impl<'a> CopySearch<'a> {
         // The copy of a higher slot never replaces the data of the first slot, even after `volume release`.
         let lowest = copies.values().map(KnownCopy::lowest_slot).min();
         if sorted.nodes.is_empty() && self.joins_others {
-            sorted.nodes = current(&|copy| Some(copy.lowest_slot()) == lowest);
+            let is_first = |copy: &KnownCopy<'_>| !copy.is_outdated && Some(copy.lowest_slot()) == lowest;
+            let best =
+                copies.values().filter(|copy| is_first(copy)).map(|copy| copy.importance(self.tables)).max();
+            sorted.nodes = current(&|copy| is_first(copy) && Some(copy.importance(self.tables)) == best);
         }
         if sorted.nodes.is_empty() && copies.is_empty() && (self.joins_others || self.slot == 1) {
             let slots = unrecorded.values().filter(|stamp| !stamp.is_retired).map(|stamp| stamp.slot);
