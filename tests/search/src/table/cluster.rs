@@ -47,6 +47,14 @@ pub struct ListedContainer {
 
 impl TableCluster {
     pub fn start(shape: ClusterShape, log: &Path) -> anyhow::Result<Self> {
+        let cluster = Self::without_kinds(shape, log)?;
+        let processors = std::thread::available_parallelism()?.get();
+        fs::write(cluster.project().join("compose.yaml"), kinds::compose_file(processors))?;
+        cluster.run(&format!("deploy_kinds {}", kinds::port_of("process")))?;
+        Ok(cluster)
+    }
+
+    pub fn without_kinds(shape: ClusterShape, log: &Path) -> anyhow::Result<Self> {
         let (nodes, managers, target, admin) = match shape {
             ClusterShape::Single => (1, 1, 1, 1),
             ClusterShape::Workers => (3, 1, 2, 1),
@@ -54,12 +62,10 @@ impl TableCluster {
         };
         let cluster =
             Self { shape, nodes, managers, target, admin, root: run::folder(), log: File::create(log)? };
-        let processors = std::thread::available_parallelism()?.get();
         fs::create_dir(cluster.project())?;
-        fs::write(cluster.project().join("compose.yaml"), kinds::compose_file(processors))?;
         fs::write(cluster.root.join("program"), include_str!("program.sh"))?;
         fs::write(cluster.root.join("functions"), FUNCTIONS)?;
-        cluster.run(&format!("create_cluster; deploy_kinds {}", kinds::port_of("process")))?;
+        cluster.run("create_cluster")?;
         Ok(cluster)
     }
 

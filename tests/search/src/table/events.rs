@@ -71,6 +71,11 @@ pub const EVENTS: &[TableEvent] = &[
     event("rotated-secret",     &[Single, Managers], "rotate_secret",                  Kind("secret"), &[Planned]),
     event("new-version",        &[Single, Workers], "deploy_new_version",              Everything, &[Planned]),
     event("another-manager",    &[Managers],        "deploy_through_another_manager",  Everything, &[Planned, Lasting, Slow]),
+    event("missing-image",      &[Workers],         "deploy_missing_image",            Everything, &[Planned, Lasting, Slow]),
+    event("early-crash",        &[Workers],         "deploy_fault early-crash",        Everything, &[Planned, Lasting, Slow]),
+    event("late-crash",         &[Workers],         "deploy_fault late-crash",         Everything, &[Planned, Lasting, Slow]),
+    event("wrong-port",         &[Workers],         "deploy_fault wrong-port",         Everything, &[Planned, Lasting, Slow]),
+    event("failing-migration",  &[Workers],         "deploy_failing_migration",        Everything, &[Planned, Lasting, Slow]),
     event("scaled-to-zero",     &[Single, Managers], "scale_to_zero_and_back",         Everything, &[Lasting, Slow]),
     event("rollback",           &[Single, Managers], "roll_back",                      Everything, &[Planned, Lasting, Slow]),
     event("foreign-writers",    &[Single],          "start_foreign_writers",           WithData,   &[Lasting]),
@@ -88,13 +93,6 @@ pub const EVENTS: &[TableEvent] = &[
     event("release",            &[Managers],        "release_volumes",                 Target,     &[Lasting]),
     event("new-join",           &[Workers],         "join_without_state",              Target,     &[Lasting, Slow]),
 ];
-
-/// Pairs of an event and a kind that still fail, with the reason.
-const KNOWN_FAILURES: &[(&str, &str, &str)] = &[(
-    "another-manager",
-    "built",
-    "a built image is `latest` in the engine of the manager that the client reaches",
-)];
 
 impl TableEvent {
     pub fn has(&self, wanted: EventTrait) -> bool {
@@ -129,7 +127,9 @@ impl TableEvent {
             "drain" => shape == Single || kind.has(KindTrait::Bound),
             _ => shape == Single && kind.name == "reservation",
         };
-        !self.has(Planned) || self.may_end(kind, true, shape) && (stops_first || lacks_room)
+        // These deployments fail before any old task stops.
+        let stops_nothing = matches!(self.name, "missing-image" | "failing-migration");
+        !self.has(Planned) || self.may_end(kind, true, shape) && (stops_first || lacks_room) && !stops_nothing
     }
 
     /// Returns `true` if the service may start without its rows. These are the conditions of G2.
@@ -151,9 +151,5 @@ impl TableEvent {
             }
             _ => None,
         }
-    }
-
-    pub fn known_failure(&self, kind: &str) -> Option<&'static str> {
-        KNOWN_FAILURES.iter().find(|known| (known.0, known.1) == (self.name, kind)).map(|known| known.2)
     }
 }

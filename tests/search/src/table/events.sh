@@ -185,6 +185,49 @@ roll_back() {
   set_version $(($(cat version) - 1))
 }
 
+# Prints the Compose file with a sed expression applied to all kinds, except for the waiting rollouts.
+changed_kinds() { sed "/^  \(canary\|blue-green\):/! { s/environment: {/labels: {bad: 'yes'}, &/; $1; }" compose.yaml; }
+containers_by_version() {
+  for node in $(all_nodes); do on "$node" docker ps --format '{{.Names}} bad={{.Label "bad"}}'; done | sort
+}
+old_servers() { containers_by_version | grep 'bad=$' | grep -v '_job\|_idle'; }
+job_tasks() { swarm stack ps --quiet --filter name=table_migration table || true; }
+deployment_state() { swarm stack history --format '{{.Number}} {{.State}}' table && old_servers && job_tasks; }
+
+# deploy_bad_version [COMMAND…]: deploys bad.yaml, which must fail. Its result must still be true after five minutes, even
+# if the command has removed the cause (G18). The user then follows the advice.
+deploy_bad_version() {
+  local code=0 before
+  deploy
+  deploy -c bad.yaml || code=$?
+  [ "$code" = 1 ] || [ "$code" = 2 ]
+  "$@"
+  sleep 15 # tasks that were already stopping
+  before=$(deployment_state)
+  sleep 285
+  diff <(echo "$before") <(deployment_state)
+  if [ "$code" = 1 ]; then swarm stack rollback table; fi
+  [ "$(containers_by_version | grep -v _job | grep -c bad=yes)" = 0 ]
+}
+
+deploy_fault() {
+  changed_kinds "s/environment: {/&FAULT: $1, /" >bad.yaml
+  deploy_bad_version
+}
+
+add_missing_image() { on "$1" docker tag app missing; }
+deploy_missing_image() {
+  changed_kinds 's/image: [a-z]*/image: missing/; s/build: built//' >bad.yaml
+  deploy_bad_version at_once add_missing_image $(all_nodes)
+}
+
+repair_migration() { on "$1" mkdir -p /srv/repaired; }
+deploy_failing_migration() {
+  changed_kinds 's/environment: {/depends_on: {migration: {condition: service_completed_successfully}}, &/' |
+    sed "/^services:/a\\  migration: {image: app, command: busybox ls /srv/repaired, volumes: ['/srv:/srv:ro']}" >bad.yaml
+  deploy_bad_version at_once repair_migration $(all_nodes)
+}
+
 rotate_secret() {
   echo second >secret
   swarm secret rotate table_key secret

@@ -4,7 +4,7 @@
 //! - `cluster`: the machines. `clients`: their users.
 
 mod clients;
-mod cluster;
+pub mod cluster;
 mod events;
 mod kinds;
 mod row;
@@ -44,7 +44,7 @@ pub fn run(options: &TableOptions, out: &Path) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(out)?;
 
     let rows = select_rows(options);
-    let (mut failed_pairs, mut known_pairs, mut broken_rows) = (0, 0, 0);
+    let (mut failed_pairs, mut broken_rows) = (0, 0);
     let mut deployed = None;
     for (shape, event) in &rows {
         let name = format!("{shape:?}-{}", event.name).to_lowercase();
@@ -59,19 +59,14 @@ pub fn run(options: &TableOptions, out: &Path) -> anyhow::Result<ExitCode> {
             broken_rows += 1;
         }
         for (kind, violation) in result.unwrap_or_default() {
-            if let Some(reason) = event.known_failure(kind) {
-                println!("  known  {kind}: {violation} ({reason})");
-                known_pairs += 1;
-            } else {
-                println!("  FAILED {kind}: {violation}");
-                failed_pairs += 1;
-            }
+            println!("  FAILED {kind}: {violation}");
+            failed_pairs += 1;
         }
         deployed.take_if(|_| event.has(EventTrait::Lasting));
     }
 
     println!(
-        "{} kinds, {} rows: {failed_pairs} failed pairs, {known_pairs} known failures, {broken_rows} incomplete rows. The logs are in {}.",
+        "{} kinds, {} rows: {failed_pairs} failed pairs, {broken_rows} incomplete rows. The logs are in {}.",
         KINDS.len(),
         rows.len(),
         out.display()

@@ -18,6 +18,12 @@ exec wget -q -O - http://name/cgi-bin/page
 END
 chmod +x www/cgi-bin/*
 
+case $FAULT in
+  early-crash) exit 1 ;;
+  late-crash) busybox httpd -h /tmp -p "${LISTEN:-80}" && sleep 3 && exit 1 ;;
+  wrong-port) LISTEN=$((${LISTEN:-80} + 100)) ;;
+esac
+
 # Like nginx and PostgreSQL, the program exits with 0 after a signal.
 trap 'exit 0' TERM
 busybox httpd -f -h www -p "${LISTEN:-80}" &
