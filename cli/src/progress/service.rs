@@ -10,8 +10,6 @@ use super::show::{ProgressLine, shorten_error};
 
 /// Length of the longest task state, in characters. Shorter states are padded, so that the progress bars are aligned.
 const STATE_CHARS: usize = 9;
-/// Kind of the cause that a service waits for other services before it starts new tasks.
-const WAITING_FOR_SERVICE: &str = "waiting-for-service";
 
 /// Returns the lines that display the progress of a service: the number of running tasks, and one line for each slot
 /// unless there are too many.
@@ -149,11 +147,6 @@ pub fn result_lines(seen: &Explanation) -> Vec<ProgressLine> {
         Some(cause) => vec![ProgressLine::new("waiting", shorten_error(&cause.summary))],
         None => Vec::new(),
     }
-}
-
-/// Returns `true` if the service waits for other services before its first start.
-pub fn waits_for_service(seen: &Explanation) -> bool {
-    seen.verdict.causes.first().is_some_and(|cause| cause.kind == WAITING_FOR_SERVICE)
 }
 
 /// Returns the most important reason why a service has not converged yet.

@@ -8,7 +8,7 @@ use std::path::Path;
 use model::engine_api::container::Mount;
 use model::engine_api::service::ServiceSpec;
 use model::object::project::ProjectFolderName;
-use model::policy::stack::{MountChoice, PROJECT_LABEL, SEED_LABEL};
+use model::policy::stack::{MountChoice, PROJECT_LABEL, VERSION_LABEL};
 
 use super::ProjectPath;
 
@@ -21,9 +21,21 @@ pub struct DeployedStack {
 }
 
 impl DeployedStack {
-    /// Returns `true` if a service mounts the volume of a path, so that the content of the project no longer matters.
+    /// Returns the existing volume of a path, and the choice with which it was created. A new label keeps the volume.
+    pub fn volume(&self, path: &ProjectPath) -> Option<(String, MountChoice)> {
+        let mut named = [MountChoice::Data, MountChoice::Shared]
+            .into_iter()
+            .map(|choice| (path.volume_name(choice), choice));
+        named.find(|(name, _)| self.volumes().contains(name.as_str()))
+    }
+
     pub fn mounts_volume(&self, path: &ProjectPath) -> bool {
-        self.services.iter().flat_map(mounts).any(|mount| mount.kind == "volume" && mount.source == path.name)
+        self.volume_mount(path).is_some()
+    }
+
+    fn volume_mount(&self, path: &ProjectPath) -> Option<&Mount> {
+        let (name, _) = self.volume(path)?;
+        self.services.iter().flat_map(mounts).find(|mount| mount.kind == "volume" && mount.source == name)
     }
 
     /// Returns `true` if a service fills the volume of a path with a config.
@@ -39,16 +51,15 @@ impl DeployedStack {
         mounted.map(|mount| &mount.source).chain(&self.data).map(String::as_str).collect()
     }
 
-    /// Returns the value of `SEED_LABEL` with which the volume of a path is mounted.
-    pub fn seed_digest(&self, path: &ProjectPath) -> Option<&str> {
-        let mut own = self.services.iter().flat_map(mounts).filter(|mount| mount.source == path.name);
-        own.find_map(|mount| label(mount, SEED_LABEL))
+    /// Returns a label with which the volume of a path is mounted.
+    pub fn volume_label(&self, path: &ProjectPath, name: &str) -> Option<&str> {
+        label(self.volume_mount(path)?, name)
     }
 
     /// Returns `true` if a path is deployed as project files that differ from `archive`.
     pub fn has_other_files(&self, path: &ProjectPath, archive: &[u8]) -> bool {
         self.project_mounts(path).next().is_some_and(|mount| {
-            ProjectFolderName::parse(&mount.source)
+            ProjectFolderName::parse(label(mount, VERSION_LABEL).unwrap_or(&mount.source))
                 .is_some_and(|name| !name.has_content(mount.read_only, archive))
         })
     }
@@ -68,12 +79,13 @@ impl DeployedStack {
     }
 
     /// Returns the choice of an earlier deployment. A bind mount stays one, because the nodes may have data there.
-    pub(super) fn choice(&self, path: &ProjectPath) -> Option<MountChoice> {
+    pub fn choice(&self, path: &ProjectPath) -> Option<MountChoice> {
+        let of_volume = self.volume(path).map_or(MountChoice::Data, |(_, choice)| choice);
         let traces = [
             (self.project_mounts(path).next().is_some(), MountChoice::Files),
-            (self.mounts_volume(path), MountChoice::Data),
+            (self.mounts_volume(path), of_volume),
             (self.host_source(path).is_some(), MountChoice::Host),
-            (self.data.contains(&path.name), MountChoice::Data),
+            (self.volume(path).is_some(), of_volume),
             (self.data.contains(&path.source), MountChoice::Host),
         ];
         traces.into_iter().find(|(exists, _)| *exists).map(|(_, choice)| choice)

@@ -11,13 +11,14 @@
 //!
 //! `print` writes the result as YAML, and `convert` converts it to the request that deploys the stack. `project` then
 //! replaces the bind mounts of this request with project files and data volumes, according to earlier deployments
-//! (`deployed`) and to the paths that services share (`sharing`).
+//! (`deployed`) and to the paths that services share (`sharing`, `generated`).
 
 mod check;
 mod convert;
 mod deployed;
 mod env_file;
 mod external;
+mod generated;
 mod interpolate;
 mod keys;
 mod load;
@@ -48,7 +49,7 @@ pub use external::ExternalObjects;
 pub use interpolate::Variables;
 pub use print::to_yaml;
 pub use problem::StackValueError;
-pub use project::{LocalContent, Project, ProjectPath};
+pub use project::{LocalContent, PathVolume, Project, ProjectPath};
 pub use sharing::ChosenPath;
 
 use load::Loader;

@@ -17,9 +17,10 @@ use model::object::project::{ProjectFolderName, short_digest};
 use model::object::sensitive::Sensitive;
 use model::object::stack::STACK_LABEL;
 use model::policy::Labels;
-use model::policy::stack::{MOUNTS_LABEL, MountChoice, PROJECT_LABEL, SEED_LABEL};
+use model::policy::stack::{COPIED_FILE_LABEL, MOUNTS_LABEL, MountChoice, PROJECT_LABEL};
 
 use super::deployed::{DeployedStack, mounts};
+use super::generated::{PayloadFile, payload_files};
 use super::load::NOWHERE;
 use super::node::{SourcePosition, YamlNode};
 use super::problem::Problems;
@@ -37,6 +38,7 @@ pub struct Project {
     positions: BTreeMap<String, SourcePosition>,
     /// Sources of the mounts with `create_host_path: false`.
     never_created: BTreeSet<String>,
+    pub(super) payload_files: Vec<PayloadFile>,
     problems: Problems,
 }
 
@@ -47,7 +49,7 @@ pub struct ProjectPath {
     pub source: String,
     /// Path that does not depend on the place of the project, such as `./conf`. Absolute if it is outside.
     pub shown: String,
-    /// Name of the config with the content, and of the volume if the path is data.
+    /// Name of the config with the content.
     pub name: String,
     /// Names of the services that mount the path, with their mounts.
     pub users: Vec<(String, Mount)>,
@@ -57,15 +59,34 @@ pub struct ProjectPath {
     pub outer_mounts: Vec<OuterMount>,
 }
 
+/// The volume of a shared folder or a data folder.
+#[derive(Default)]
+pub struct PathVolume {
+    pub name: String,
+    /// `true` if the config of the path fills and updates the volume.
+    pub has_config: bool,
+    pub labels: BTreeMap<String, String>,
+}
+
 /// What this machine has at a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LocalContent {
     Missing,
     EmptyFolder,
     Folder,
+    /// A folder whose files Git ignores, or the folder of a database.
+    DataFolder,
     File,
+    /// A database, or an empty file that Git does not track.
+    DataFile,
     /// A socket, a pipe or a device.
     Special,
+}
+
+impl LocalContent {
+    pub fn is_file(self) -> bool {
+        matches!(self, Self::File | Self::DataFile)
+    }
 }
 
 impl Project {
@@ -85,6 +106,7 @@ impl Project {
             folder: loaded.folder.clone(),
             positions,
             never_created,
+            payload_files: payload_files(loaded, stack),
             problems: loaded.sources.clone(),
         }
     }
@@ -137,30 +159,27 @@ impl Project {
     /// Replaces the bind mounts of a path with project mounts, and adds the config with the archive.
     pub fn mount_files(&self, request: &mut StackDeployRequest, path: &ProjectPath, archive: &[u8]) {
         self.add_config(request, path, archive);
+        let mut labels = self.labels(path);
+        labels.extend(
+            (path.is_shared && path.labelled.is_none()).then(|| (COPIED_FILE_LABEL.into(), "true".into())),
+        );
         replace_mounts(request, path, true, |service, mount| Mount {
             kind: "project".into(),
             source: ProjectFolderName::new(service, &mount.target, mount.read_only, archive).to_string(),
-            volume_options: Some(VolumeOptions { labels: self.labels(path), ..VolumeOptions::default() }),
+            volume_options: Some(VolumeOptions { labels: labels.clone(), ..VolumeOptions::default() }),
             ..Mount::default()
         });
     }
 
-    /// Replaces the bind mounts of a path with a volume. With `has_config`, the config of the path fills the new volume.
-    /// `seed_digest` is the value of `SEED_LABEL`.
-    pub fn mount_data(
-        &self,
-        request: &mut StackDeployRequest,
-        path: &ProjectPath,
-        has_config: bool,
-        seed_digest: Option<&str>,
-    ) {
-        let mut labels = self.labels(path);
-        labels.extend(seed_digest.map(|digest| (SEED_LABEL.into(), digest.into())));
+    /// Replaces the bind mounts of a path with a volume.
+    pub fn mount_volume(&self, request: &mut StackDeployRequest, path: &ProjectPath, volume: PathVolume) {
+        let PathVolume { name, has_config, mut labels } = volume;
+        labels.extend(self.labels(path));
         // Like a bind mount, the volume hides the files of the image.
         let options = VolumeOptions { labels, no_copy: true, ..VolumeOptions::default() };
         replace_mounts(request, path, has_config, |_, _| Mount {
             kind: "volume".into(),
-            source: path.name.clone(),
+            source: name.clone(),
             volume_options: Some(options.clone()),
             ..Mount::default()
         });
@@ -240,23 +259,35 @@ impl ProjectPath {
     }
 
     /// Returns how the stack treats this path. Returns `None` if this depends on the images: the path is data if one of
-    /// them declares a volume at a writable mount point, and project files otherwise.
+    /// them declares a volume at a writable mount point, and otherwise code.
     pub fn choice(&self, deployed: &DeployedStack, content: LocalContent) -> Option<MountChoice> {
-        let is_shared_folder = self.is_shared && content != LocalContent::File;
-        // Services cannot share project files. The manager refuses the change to data if tasks have changed the files.
+        let is_shared_folder = self.is_shared && !content.is_file();
+        // Services cannot share project files. The manager refuses the change to a volume if tasks have changed the files.
         let earlier =
             deployed.choice(self).filter(|choice| *choice != MountChoice::Files || !is_shared_folder);
         let is_writable = self.users.iter().any(|(_, mount)| !mount.read_only);
         self.labelled.or(earlier).or(match content {
             _ if !self.is_in_project() => Some(MountChoice::Host),
             LocalContent::Special => Some(MountChoice::Host),
-            _ if is_shared_folder => Some(MountChoice::Data),
-            LocalContent::Missing | LocalContent::EmptyFolder if is_writable => Some(MountChoice::Data),
-            LocalContent::Folder if is_writable => None,
-            LocalContent::Missing | LocalContent::EmptyFolder | LocalContent::Folder | LocalContent::File => {
-                Some(MountChoice::Files)
+            LocalContent::Missing | LocalContent::EmptyFolder | LocalContent::DataFolder
+                if is_shared_folder =>
+            {
+                Some(MountChoice::Data)
             }
+            LocalContent::Missing | LocalContent::EmptyFolder if is_writable => Some(MountChoice::Data),
+            LocalContent::Folder | LocalContent::DataFolder if is_writable || is_shared_folder => None,
+            _ => Some(MountChoice::Files),
         })
+    }
+
+    /// Returns the choice for a folder with code or settings.
+    pub fn choice_for_code(&self) -> MountChoice {
+        if self.is_shared { MountChoice::Shared } else { MountChoice::Files }
+    }
+
+    /// Returns the name of a new volume. It shows the choice, because only this name remains after `stack rm`.
+    pub fn volume_name(&self, choice: MountChoice) -> String {
+        if choice == MountChoice::Shared { format!("{}.shared", self.name) } else { self.name.clone() }
     }
 
     /// Returns the label that selects this choice for the path.

@@ -1,6 +1,6 @@
 //! Tests of the choice between project files, data and paths of the nodes.
 
-use model::policy::stack::MountChoice::{Data, Files, Host};
+use model::policy::stack::MountChoice::{Data, Files, Host, Shared};
 
 use super::LocalContent::{EmptyFolder, File, Folder, Missing, Special};
 use super::*;
@@ -32,7 +32,11 @@ fn deployed(folder: &str, choice: MountChoice) -> DeployedStack {
     let (ConvertedStack { mut request, project, .. }, paths) = convert(folder, "./a:/x", "");
     match choice {
         Files => project.mount_files(&mut request, &paths[0], b"archive"),
-        Data => project.mount_data(&mut request, &paths[0], true, None),
+        Data | Shared => {
+            let volume =
+                PathVolume { name: paths[0].volume_name(choice), has_config: true, ..PathVolume::default() };
+            project.mount_volume(&mut request, &paths[0], volume)
+        }
         Host => {}
     }
     DeployedStack { services: vec![request.services.remove(0).spec], data: BTreeSet::new() }
@@ -66,7 +70,7 @@ fn first_deployment_chooses_by_the_content() {
 fn only_a_label_changes_an_earlier_choice() {
     let path = |label| convert("/p", "./a:/x", label).1.remove(0);
     for (earlier, folder) in
-        [Files, Data, Host].into_iter().flat_map(|choice| [(choice, "/p"), (choice, "/other")])
+        [Files, Shared, Data, Host].into_iter().flat_map(|choice| [(choice, "/p"), (choice, "/other")])
     {
         let deployed = deployed(folder, earlier);
         for content in [Missing, EmptyFolder, Folder] {
@@ -74,18 +78,22 @@ fn only_a_label_changes_an_earlier_choice() {
         }
         assert_eq!(path("/x=files").choice(&deployed, Folder), Some(Files));
         assert_eq!(deployed.host_source(&path("")), (earlier == Host).then_some(&*format!("{folder}/a")));
-        assert_eq!(deployed.has_seed(&path("")), earlier == Data);
+        assert_eq!(deployed.has_seed(&path("")), matches!(earlier, Data | Shared));
     }
-    for (data, expected) in [(path("").name, Data), ("/p/a".into(), Host)] {
+    for (data, expected) in
+        [(path("").name, Data), (path("").volume_name(Shared), Shared), ("/p/a".into(), Host)]
+    {
         let removed = DeployedStack { data: [data].into(), ..DeployedStack::default() };
         assert_eq!(path("").choice(&removed, Folder), Some(expected), "the data outlives the stack");
     }
 }
 
 #[test]
-fn project_files_become_data_when_services_share_them() {
+fn project_files_become_a_volume_when_services_share_them() {
     let path = ProjectPath { is_shared: true, ..convert("/p", "./a:/x", "").1.remove(0) };
-    assert_eq!(path.choice(&deployed("/p", Files), Folder), Some(Data));
+    assert_eq!(path.choice(&deployed("/p", Files), Folder), None);
+    assert_eq!(path.choice_for_code(), Shared);
+    assert_eq!(path.choice(&DeployedStack::default(), LocalContent::DataFolder), Some(Data));
     assert_eq!(path.choice(&deployed("/p", Host), Folder), Some(Host));
 }
 

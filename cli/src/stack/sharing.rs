@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use model::engine_api::container::Mount;
 use model::engine_api::stack::StackDeployRequest;
 use model::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
-use model::policy::stack::MountChoice::{self, Data, Files, Host};
+use model::policy::stack::MountChoice::{self, Data, Files, Host, Shared};
 
 use super::deployed::mounts;
 use super::{DeployedStack, LocalContent, Project, ProjectPath};
@@ -39,8 +39,8 @@ pub struct OuterMount {
 #[derive(Debug, thiserror::Error)]
 enum SharingError {
     #[error(
-        "is a file that one service can change and another service mounts, but services can only share folders. Add \
-         `:ro` to the mounts that contain it, or give each service its own copy with {label}"
+        "is a database or an empty file, which a service will probably change, but services can only share changes in \
+         folders. Mount its folder instead, add `:ro`, or give each service its own copy with {label}"
     )]
     SharedFile { label: String },
     #[error(
@@ -118,7 +118,7 @@ impl Project {
         deployed: &DeployedStack,
         chosen: &mut [ChosenPath],
     ) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let mut warnings = self.check_generated_files(request, deployed, chosen);
         for index in 0..chosen.len() {
             let (earlier, rest) = chosen.split_at_mut(index);
             let current = &mut rest[0];
@@ -135,6 +135,12 @@ impl Project {
                 current.path.outer_mounts.iter().partition(|outer| host_path(outer).is_some());
             if current.choice != Files && current.content != LocalContent::Special {
                 in_others.into_iter().for_each(|outer| add_mount(request, outer));
+            } else if current.content.is_file() && current.path.is_shared && current.path.labelled.is_none() {
+                // With a mount of its own, the node notices a change that the other services would miss.
+                in_others
+                    .into_iter()
+                    .filter(|outer| !outer.nested.read_only)
+                    .for_each(|outer| add_mount(request, outer));
             }
             let refused = check_sharing(current, in_hosts.into_iter().find(|outer| !outer.is_global));
             if let Err(error) = refused {
@@ -151,7 +157,7 @@ impl Project {
                 Err(error) => self.error(&current.path, &error.to_string()),
                 Ok(()) => {}
             }
-            if current.choice == Files && current.path.is_shared {
+            if current.choice == Files && current.path.is_shared && !current.content.is_file() {
                 warnings.push(format!("each service gets its own copy of {shown}, because of its label"));
             }
         }
@@ -163,7 +169,7 @@ impl Project {
     pub fn check_links(&mut self, chosen: &[ChosenPath], resolve: impl Fn(&str) -> Option<PathBuf>) {
         let existing: Vec<_> =
             chosen.iter().filter_map(|one| Some((one, resolve(&one.path.source)?))).collect();
-        for (data, real_data) in existing.iter().filter(|(one, _)| one.choice == Data) {
+        for (data, real_data) in existing.iter().filter(|(one, _)| matches!(one.choice, Data | Shared)) {
             for (other, _) in existing.iter().filter(|(_, real)| paths_overlap(real, real_data)) {
                 if !paths_overlap(&data.path.source, &other.path.source) {
                     self.error(
@@ -182,20 +188,21 @@ impl Project {
         chosen: &[ChosenPath],
         ChosenPath { path, content, choice }: &ChosenPath,
     ) -> Result<(), SharingError> {
-        if *content == LocalContent::File {
+        if content.is_file() {
             return Ok(());
         }
         let volumes = deployed.volumes();
-        let is_unmounted = |volume: &str| !chosen.iter().any(|other| other.path.name == volume);
+        let is_unmounted = |volume: &str| !chosen.iter().any(|other| volume.starts_with(&other.path.name));
         if let Some(volume) =
             volumes.iter().find(|volume| is_unmounted(volume) && self.is_below(volume, path))
         {
             return Err(SharingError::UnmountedVolume { volume: volume.to_string() });
         }
-        let folders = Path::new(&path.source).ancestors().skip(1);
-        let mut names = folders.map(|folder| self.path(&folder.to_string_lossy()).name);
-        match names.find(|name| volumes.contains(name.as_str())) {
-            Some(volume) if deployed.choice(path) != Some(*choice) => {
+        let mut folders = Path::new(&path.source).ancestors().skip(1);
+        match folders.find_map(|folder| deployed.volume(&self.path(&folder.to_string_lossy()))) {
+            Some((volume, _))
+                if deployed.volume(path).is_none() && deployed.choice(path) != Some(*choice) =>
+            {
                 Err(SharingError::InsideVolume { volume, label: path.label(*choice) })
             }
             _ => Ok(()),
@@ -210,9 +217,11 @@ fn check_sharing(current: &ChosenPath, in_host_path: Option<&OuterMount>) -> Res
         return Ok(());
     }
     match (choice, in_host_path) {
-        (Host, _) | (Data, None) => Ok(()),
-        (Files, None) => Err(SharingError::SharedFile { label: path.label(Files) }),
-        (Files | Data, Some(outer)) => Err(SharingError::InsideHostPath {
+        (Files, None) if current.content == LocalContent::DataFile => {
+            Err(SharingError::SharedFile { label: path.label(Files) })
+        }
+        (Host, _) | (Files | Shared | Data, None) => Ok(()),
+        (Files | Shared | Data, Some(outer)) => Err(SharingError::InsideHostPath {
             folder: outer.folder.clone(),
             service: outer.service.clone(),
             label: path.label(Host),

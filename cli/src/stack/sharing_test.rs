@@ -8,10 +8,10 @@ use model::policy::stack::PROJECT_LABEL;
 use proptest::prelude::*;
 
 use super::*;
-use crate::stack::{ConvertedStack, StackRequest, Variables, load, to_request};
+use crate::stack::{ConvertedStack, PathVolume, StackRequest, Variables, load, to_request};
 
-/// Deploys one service for each list of mounts. Paths that end with `.ini` are files, and all other paths have
-/// `content`. A word without a colon is the value of the label `swarm.mounts`.
+/// Deploys one service for each list of mounts. Paths that end with `.ini` are files, `.db` databases, and `.new`
+/// missing. All other paths have `content`. A word without a colon is the value of the label `swarm.mounts`.
 fn deploy(
     services: &[&str],
     content: LocalContent,
@@ -36,8 +36,13 @@ fn deploy(
     let ConvertedStack { mut request, mut project, .. } =
         to_request(&load(&request).unwrap(), "shop", &|_| Ok(None)).unwrap();
     let choose = |path: ProjectPath| {
-        let content = if path.source.ends_with(".ini") { LocalContent::File } else { content };
-        ChosenPath { choice: path.choice(deployed, content).unwrap_or(Files), path, content }
+        let content = match path.source.rsplit('.').next() {
+            Some("ini") => LocalContent::File,
+            Some("db") => LocalContent::DataFile,
+            Some("new") => LocalContent::Missing,
+            _ => content,
+        };
+        ChosenPath { choice: path.choice(deployed, content).unwrap_or(path.choice_for_code()), path, content }
     };
     let mut chosen: Vec<_> = project.paths(&request).into_iter().map(choose).collect();
     project.share(&mut request, deployed, &mut chosen);
@@ -46,7 +51,11 @@ fn deploy(
     // Project files stay bind mounts with another kind, because the names of their folders are slow to compute.
     for ChosenPath { path, choice, .. } in &chosen {
         match choice {
-            Data => project.mount_data(&mut request, path, false, None),
+            Data | Shared => project.mount_volume(
+                &mut request,
+                path,
+                PathVolume { name: path.volume_name(*choice), ..PathVolume::default() },
+            ),
             Files => mark_as_files(&mut request, path),
             Host => {}
         }
@@ -88,7 +97,7 @@ fn check(result: Result<DeployedStack, String>, expected: Result<&str, &str>) {
 }
 
 #[test]
-fn shared_folders_become_data_and_shared_files_are_refused() {
+fn shared_folders_become_volumes_and_single_files_are_copied_or_refused() {
     #[rustfmt::skip]
     let cases = [
         (["./d:/x", "./d/:/y"],                     Ok("/x=d | /y=d")),
@@ -98,7 +107,10 @@ fn shared_folders_become_data_and_shared_files_are_refused() {
         (["./d:/x", "./d/m:/y /y=host"],            Ok("/x=project /x/m=bind | /y=bind")),
         (["/:/x:ro", "./d:/y"],                     Ok("/x=bind | /y=project")),
         (["/p:/x:ro", "./d:/y"],                    Err("./d is inside the host path /p, but shop_s0")),
-        (["./a.ini:/x", "./a.ini:/y:ro"],           Err("./a.ini is a file that one service can change")),
+        (["./a.ini:/x", "./a.ini:/y:ro"],           Ok("/x=project | /y=project")),
+        ([".:/x", "./a.ini:/y:ro"],                 Ok("/x=project /x/a.ini=project | /y=project")),
+        (["./a.db:/x", "./a.db:/y:ro"],             Err("./a.db is a database")),
+        (["./d:/x", "./d/a.new:/y"],                Err("./d/a.new does not exist yet, and shop_s0 may create it")),
         ([".:/x", "./a.ini:/y:ro /y=files"],        Ok("/x=project | /y=project")),
     ];
     for (services, expected) in cases {

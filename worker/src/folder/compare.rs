@@ -100,7 +100,7 @@ impl FolderComparison<'_> {
     }
 }
 
-fn file_size(content: &ProjectContent) -> Option<u64> {
+pub fn file_size(content: &ProjectContent) -> Option<u64> {
     match content {
         ProjectContent::File(bytes) => Some(bytes.len() as u64),
         ProjectContent::StoredFile { bytes, .. } => Some(*bytes),
@@ -109,7 +109,7 @@ fn file_size(content: &ProjectContent) -> Option<u64> {
 }
 
 /// Returns the size and the digest of a file, without keeping it in memory.
-fn summarize(mut file: impl Read) -> io::Result<ProjectContent> {
+pub fn summarize(mut file: impl Read) -> io::Result<ProjectContent> {
     let (mut digest, mut bytes, mut buffer) = (Context::new(&SHA256), 0, vec![0; 64 << 10]);
     while let length @ 1.. = file.read(&mut buffer)? {
         digest.update(&buffer[..length]);

@@ -11,31 +11,37 @@
 //! data, which only `swarm volume rm` deletes. Only the user of the daemon can enter the root.
 //!
 //! - `unpack`: writes an archive to the disk. `compare`: finds the files that differ from an archive.
+//! - `merge`: updates a folder in which tasks write. `volume`: fills and updates the volume of a folder.
 //! - `download`: fetches the content of large files from the managers.
 //!
 //! Not here: the mounts of containers (`runtime::docker::project`). All functions that are not `async` block.
 
 mod download;
+mod merge;
 #[cfg(test)]
 mod tests;
 mod unpack;
+mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
+use common::blob::BlobFolder;
 use common::disk;
 use model::object::TaskId;
 use model::object::project::{ChangedFiles, ProjectFolderName};
-use model::object::project_archive::ProjectArchive;
+use model::object::project_archive::{FileRole, ProjectArchive};
 use model::wire::codec;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 pub use self::download::BlobDownload;
+use self::merge::{FolderMerge, file_list};
 use self::unpack::unpack;
-pub use self::unpack::{needs_seed, seed_volume};
+use self::volume::decode;
+pub use self::volume::{needs_seed, seed_volume, update_volume};
 use crate::folder::compare::VerifiedFiles;
 use crate::folder::handle::{invalid, unless_missing};
 use crate::folder::helper::{changed_files, remove};
@@ -49,9 +55,23 @@ const FORMAT: u32 = 1;
 pub struct FolderClaim {
     /// A valid `ProjectFolderName`.
     pub name: String,
+    /// The name that belongs to the content (`ProjectFolderName::of_content`).
+    pub version: String,
     pub is_writable: bool,
     /// Relative paths at which the container has further mounts. The engine creates empty files there.
     pub mount_points: BTreeSet<String>,
+}
+
+impl FolderClaim {
+    fn decode(&self, archive: &[u8]) -> io::Result<ProjectArchive> {
+        let decoded = decode(archive)?;
+        match ProjectFolderName::parse(&self.version)
+            .is_some_and(|name| name.has_content(!self.is_writable, archive))
+        {
+            true => Ok(decoded),
+            false => Err(invalid("their config was replaced. Run `swarm stack deploy` again")),
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -92,12 +112,7 @@ impl ProjectFolders {
             if folder.try_exists()? {
                 continue;
             }
-            let archive = ProjectArchive::decode(bytes).map_err(|reason| invalid(&reason.to_string()))?;
-            if !ProjectFolderName::parse(&claim.name)
-                .is_some_and(|name| name.has_content(!claim.is_writable, bytes))
-            {
-                return Err(invalid("their config was replaced. Run `swarm stack deploy` again"));
-            }
+            let archive = claim.decode(bytes)?;
             let incomplete = self.root.join(format!("{}.new", claim.name));
             remove(&incomplete)?;
             disk::save(&incomplete.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;
@@ -108,6 +123,25 @@ impl ProjectFolders {
             disk::sync_dir(&self.root).map_err(io::Error::other)?;
         }
         Ok(())
+    }
+
+    /// Applies an archive to a claimed folder. Without `blobs`, changes nothing. Returns `true` if files must be written.
+    pub fn update(&self, claim: &FolderClaim, bytes: &[u8], blobs: Option<&BlobFolder>) -> io::Result<bool> {
+        let _guard = self.changing.lock().expect("no holder panics");
+        let (folder, content, applied) =
+            (self.root.join(&claim.name), self.content(&claim.name), self.applied_archive(claim)?);
+        if applied == bytes {
+            return Ok(false);
+        }
+        let (base, archive) = (file_list(&decode(&applied)?), claim.decode(bytes)?);
+        // A node that unpacks the folder again would not have a removed untracked file either.
+        let merge =
+            FolderMerge::plan(&content, &base, &file_list(&archive), &[FileRole::Code, FileRole::Untracked])?;
+        if let Some(blobs) = blobs {
+            merge.apply(&content, &folder.join("staging"), &archive, blobs)?;
+            disk::save(&folder.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;
+        }
+        Ok(merge.writes_files())
     }
 
     /// Returns the changes in the writable folders of a task, or `None` if it has no folders. While the task is running,
@@ -182,9 +216,12 @@ impl ProjectFolders {
     }
 
     fn compare(&self, claim: &FolderClaim, verified: &mut VerifiedFiles) -> io::Result<Vec<String>> {
+        changed_files(self.applied_archive(claim)?, &self.content(&claim.name), &claim.mount_points, verified)
+    }
+
+    fn applied_archive(&self, claim: &FolderClaim) -> io::Result<Vec<u8>> {
         let stored = disk::load(&self.root.join(&claim.name).join("archive"), ARCHIVE_KIND);
-        let (_, bytes) = stored.map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?;
-        changed_files(bytes, &self.content(&claim.name), &claim.mount_points, verified)
+        Ok(stored.map_err(io::Error::other)?.ok_or(io::ErrorKind::NotFound)?.1)
     }
 
     /// Renames the folder to `renamed` first, so that no task mounts a part of it after a crash.

@@ -7,25 +7,17 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{PermissionsExt, fchown, lchown, symlink};
 use std::path::Path;
-use std::sync::Mutex;
 
 use common::blob::BlobFolder;
 use model::object::project_archive::{ProjectArchive, ProjectContent};
 
 use super::download::BlobContentReader;
-use crate::folder::handle::{invalid, remove};
+use crate::folder::handle::invalid;
 
 /// Files never get the setuid or setgid bit: an operator could otherwise place a program on the node that runs as root.
 const FILE_MODE_MASK: u32 = 0o777;
 /// Folders keep the sticky bit, and the setgid bit, which only selects the group of new files.
 const FOLDER_MODE_MASK: u32 = 0o3777;
-
-/// Marks a volume that was filled. Containers cannot see the files next to the data, and the engine removes them together
-/// with the volume.
-const SEEDED_MARKER: &str = "swarm-seeded";
-
-/// Is held while a volume is filled, because several tasks can mount the same new volume.
-static SEEDING: Mutex<()> = Mutex::new(());
 
 /// Creates the file or folder `top`, which must not exist, and syncs it. Only a daemon that runs as root sets owners.
 pub fn unpack(archive: &ProjectArchive, blobs: &BlobFolder, top: &Path) -> io::Result<()> {
@@ -64,26 +56,4 @@ pub fn unpack(archive: &ProjectArchive, blobs: &BlobFolder, top: &Path) -> io::R
         file.sync_all()?;
     }
     Ok(())
-}
-
-/// Returns `true` if `seed_volume` would unpack its archive.
-pub fn needs_seed(data: &Path) -> io::Result<bool> {
-    Ok(!data.with_file_name(SEEDED_MARKER).try_exists()? && fs::read_dir(data)?.next().is_none())
-}
-
-/// Fills the folder of a volume with the content of an archive, unless the volume has data or was filled before.
-pub fn seed_volume(data: &Path, archive: &[u8], blobs: &BlobFolder) -> io::Result<()> {
-    let _guard = SEEDING.lock().expect("no holder panics");
-    let (marker, incomplete) = (data.with_file_name(SEEDED_MARKER), data.with_file_name("swarm-seed"));
-    if marker.try_exists()? {
-        return Ok(());
-    }
-    if needs_seed(data)? {
-        let archive = ProjectArchive::decode(archive).map_err(|reason| invalid(&reason.to_string()))?;
-        remove(&incomplete)?;
-        unpack(&archive, blobs, &incomplete).inspect_err(|_| drop(remove(&incomplete)))?;
-        // The kernel only replaces an empty folder, and only with another folder.
-        fs::rename(&incomplete, data)?;
-    }
-    File::create(marker)?.sync_all()
 }

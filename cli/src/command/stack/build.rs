@@ -2,7 +2,7 @@
 //!
 //! The builds run in the Docker Engine of the connected manager. Other nodes receive the images from the cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt;
@@ -11,19 +11,17 @@ use std::process::Stdio;
 
 use anyhow::Context;
 use model::engine_api::image::EngineImage;
-use model::engine_api::stack::StackService;
 use model::random::{Random, SystemRandom};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 use tokio::process::Command;
 
-use super::{build_output, images};
+use super::build_output;
 use crate::client::{ApiClient, escape};
 use crate::command::service::lookups::PinnedImage;
 use crate::exit::{CommandFailure, ExitReason};
 use crate::output::note;
-use crate::parse::image;
 use crate::parse::members::member_or_null;
 use crate::stack::ImageBuild;
 

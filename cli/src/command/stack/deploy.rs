@@ -5,7 +5,7 @@ use model::engine_api::stack::{StackDeployRequest, StackResult};
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::AccessRole;
 
-use super::build::{self, BuildMode};
+use super::build::BuildMode;
 use super::changes::Remarks;
 use super::code::CodeSelection;
 use super::files::FileFlags;
@@ -16,7 +16,6 @@ use crate::client::{ApiClient, escape};
 use crate::command::service::flags::wait::WaitFlags;
 use crate::exit::ExitReason;
 use crate::output::note;
-use crate::progress::WaitPurpose;
 use crate::stack::{ConvertedStack, ExternalObjects, ImageBuild};
 
 /// Deploy a new stack or update an existing stack

@@ -11,14 +11,10 @@ use model::object::sensitive::Sensitive;
 use model::object::stack::STACK_IMAGE_LABEL;
 
 use super::member_filter;
-use crate::client::{ApiClient, escape};
+use crate::client::ApiClient;
 use crate::command::service::lookups::{self, PinnedImage};
 use crate::command::service::registry_auth;
-use crate::exit::{CommandFailure, ExitReason};
-use crate::output::note;
 use crate::parse::filter::with_filters;
-use crate::parse::image;
-use crate::stack::ImageBuild;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct StackImageFlags {

@@ -10,7 +10,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use model::object::project_archive::{
-    ARCHIVE_BYTES_MAX, ARCHIVE_ENTRIES_MAX, ProjectArchive, ProjectContent, ProjectEntry, child_path,
+    ARCHIVE_BYTES_MAX, ARCHIVE_ENTRIES_MAX, FileRole, ProjectArchive, ProjectContent, ProjectEntry,
+    child_path,
 };
 use model::object::project_blobs::CONTENT_BYTES_MAX;
 use model::wire::codec;
@@ -18,8 +19,13 @@ use model::wire::codec;
 use crate::stack::LocalContent;
 
 /// A folder that the project does not have, as Docker would create it.
-const NEW_FOLDER: ProjectEntry =
-    ProjectEntry { mode: 0o755, user: 0, group: 0, content: ProjectContent::Folder };
+const NEW_FOLDER: ProjectEntry = ProjectEntry {
+    mode: 0o755,
+    user: 0,
+    group: 0,
+    content: ProjectContent::Folder,
+    role: FileRole::Untracked,
+};
 
 /// Why a path cannot travel with the stack. The texts continue a sentence that starts with the path.
 #[derive(Debug, thiserror::Error)]
@@ -58,15 +64,21 @@ pub fn local_content(path: &Path) -> LocalContent {
 }
 
 /// Reads `top`. Folders in `hollow` are packed without their content. A missing `top` counts as an empty folder.
-pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<PackedPath, PackError> {
+/// Entries for which `role` returns `None` are left out.
+pub fn pack(
+    top: &Path,
+    hollow: &BTreeSet<PathBuf>,
+    role: impl Fn(&Path) -> Option<FileRole>,
+) -> Result<PackedPath, PackError> {
     let (mut archive, mut bytes) = (ProjectArchive::default(), 0);
     let mut left = Vec::new();
     if local_content(top) == LocalContent::Missing {
-        archive.entries.insert(String::new(), NEW_FOLDER);
+        archive.entries.insert(String::new(), ProjectEntry { role: FileRole::Code, ..NEW_FOLDER });
     } else {
         left.push((String::new(), top.to_owned()));
     }
     while let Some((name, path)) = left.pop() {
+        let Some(role) = (if name.is_empty() { Some(FileRole::Code) } else { role(&path) }) else { continue };
         let unreadable = |error| PackError::Unreadable(path.display().to_string(), error);
         let found = if name.is_empty() { fs::metadata(&path) } else { fs::symlink_metadata(&path) };
         let found = found.map_err(unreadable)?;
@@ -85,7 +97,7 @@ pub fn pack(top: &Path, hollow: &BTreeSet<PathBuf>) -> Result<PackedPath, PackEr
             }
         }
         let (mode, user, group) = (found.mode() & 0o7777, found.uid(), found.gid());
-        archive.entries.insert(name, ProjectEntry { mode, user, group, content });
+        archive.entries.insert(name, ProjectEntry { mode, user, group, content, role });
         if bytes > CONTENT_BYTES_MAX {
             return Err(PackError::TooLarge);
         } else if archive.entries.len() + left.len() > ARCHIVE_ENTRIES_MAX {

@@ -1,26 +1,26 @@
 //! Adds the files of the project to the request that deploys a stack, and displays how each path is treated.
 //!
-//! Not here: the rules of the choice (`crate::stack::Project`), and reading the files (`pack`).
+//! Not here: the rules of the choice (`crate::stack::Project`), reading the files (`local_files`), and the content of
+//! volumes (`path_volume`).
 
-use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::io::Cursor;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::Context;
 use model::engine_api::service::Service;
 use model::engine_api::stack::{BlobList, StackDeployRequest, StackService};
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::image::format_digest;
-use model::object::project::files_digest;
-use model::object::project_archive::ProjectArchive;
 use model::object::project_blobs::sha256;
 use model::object::sensitive::Sensitive;
 use model::policy::stack::MountChoice;
 use serde_json::Value;
 
 use super::changes::Remarks;
-use super::member_filter;
-use super::pack::{PackedPath, local_content, pack};
+use super::local_files::LocalFiles;
+use super::pack::PackedPath;
+use super::{member_filter, path_volume};
 use crate::client::{ApiClient, escape};
 use crate::exit::ExitReason;
 use crate::output::note;
@@ -49,13 +49,13 @@ pub async fn add_files(
         Some(client) => deployed_stack(client, stack).await?,
         None => DeployedStack::default(),
     };
-    let mut chosen = Vec::new();
+    let (mut chosen, mut files) = (Vec::new(), LocalFiles::new(project.folder()));
     for path in paths {
-        let content = local_content(Path::new(&path.source));
+        let content = files.content(&path);
         let choice = match (path.choice(&deployed, content), client) {
             (Some(choice), _) => choice,
             (None, Some(client)) => choice_of_images(client, &request.services, &path, may_write).await,
-            (None, None) => MountChoice::Files,
+            (None, None) => path.choice_for_code(),
         };
         chosen.push(ChosenPath { path, content, choice });
     }
@@ -63,31 +63,29 @@ pub async fn add_files(
     project.check_links(&chosen, |path| std::fs::canonicalize(path).ok());
     project.result()?;
     remarks.warnings.extend(warnings);
-    // A data folder inside another mounted folder must not travel with that folder.
     let others = chosen.iter().filter(|other| other.choice != MountChoice::Files);
-    let hollow: BTreeSet<PathBuf> = others.map(|other| other.path.source.clone().into()).collect();
+    files.hollow = others.map(|other| other.path.source.clone().into()).collect();
     let mut bytes = 0;
-    for current in &chosen {
-        let path = &current.path;
-        let mut large = Vec::new();
-        let archive = || {
-            let PackedPath { archive, blobs } = pack(Path::new(&path.source), &hollow)?;
-            if bytes + archive.len() > PROJECT_BYTES_MAX {
-                anyhow::bail!(
-                    "does not fit: the small paths and the lists of files of a stack can have at most {PROJECT_BYTES_MAX} bytes"
-                );
-            }
-            bytes += archive.len();
-            large = blobs;
-            Ok(archive)
-        };
-        match convert(&project, request, &deployed, current, &hollow, archive) {
-            Ok(Some(choice)) if client.is_some() => note(&choice),
-            Ok(_) => {}
-            Err(error) => project.error(path, &error.to_string()),
+    for current @ ChosenPath { path, choice, .. } in &chosen {
+        let converted = convert(&project, request, &deployed, current, &files, remarks);
+        if !may_write || deployed.choice(path) != Some(*choice) {
+            remarks.notes.extend(describe(&deployed, current));
         }
-        if let Some(client) = client.filter(|_| may_write && !large.is_empty() && project.result().is_ok()) {
-            upload(client, &path.shown, large)
+        let Ok(Some(packed)) = converted.inspect_err(|error| project.error(path, &error.to_string())) else {
+            continue;
+        };
+        bytes += packed.archive.len();
+        if bytes > PROJECT_BYTES_MAX {
+            let reason = format!(
+                "does not fit: the small paths and the lists of files of a stack can have at most {PROJECT_BYTES_MAX} bytes"
+            );
+            project.error(path, &with_advice(path, reason).to_string());
+            break;
+        }
+        if let Some(client) =
+            client.filter(|_| may_write && !packed.blobs.is_empty() && project.result().is_ok())
+        {
+            upload(client, &path.shown, packed.blobs)
                 .await
                 .with_context(|| format!("cannot upload {}", path.shown))?;
         }
@@ -111,81 +109,89 @@ async fn upload(client: &ApiClient, shown: &str, blobs: Vec<Vec<u8>>) -> anyhow:
     Ok(())
 }
 
-/// Converts the mounts of one path, and describes the choice. The error continues a sentence that starts with the path.
+/// Converts the mounts of one path, and returns the files that the request sends. The error continues a sentence that
+/// starts with the path.
 fn convert(
     project: &Project,
     request: &mut StackDeployRequest,
     deployed: &DeployedStack,
-    ChosenPath { path, content, choice }: &ChosenPath,
-    hollow: &BTreeSet<PathBuf>,
-    archive: impl FnOnce() -> anyhow::Result<Vec<u8>>,
-) -> anyhow::Result<Option<String>> {
-    let ProjectPath { shown, name, .. } = path;
-    let with_advice = |reason: anyhow::Error| {
-        let label = path.label(MountChoice::Host);
-        anyhow::anyhow!("{reason}. Add the files to the image, or copy them to a node and set {label}")
-    };
+    chosen: &ChosenPath,
+    files: &LocalFiles,
+    remarks: &mut Remarks,
+) -> anyhow::Result<Option<PackedPath>> {
+    let ChosenPath { path, content, choice } = chosen;
+    let is_missing = *content == LocalContent::Missing;
     match choice {
         MountChoice::Host => {
-            let source = deployed.host_source(path).unwrap_or(&path.source);
-            project.mount_host_path(request, path, source);
-            Ok(path.is_in_project().then(|| format!("{shown}: host path {source}, not copied")))
+            project.mount_host_path(request, path, deployed.host_source(path).unwrap_or(&path.source));
+            Ok(None)
         }
         MountChoice::Files => {
-            let archive = archive().map_err(with_advice)?;
-            if *content == LocalContent::Missing && deployed.has_other_files(path, &archive) {
-                anyhow::bail!(
-                    "does not exist, but is deployed with files. Restore it, or create an empty folder"
-                );
-            }
-            project.mount_files(request, path, &archive);
-            Ok(Some(format!("{shown}: project files, copied to the nodes")))
+            let packed = files.pack(chosen).map_err(|error| with_advice(path, error))?;
+            anyhow::ensure!(
+                !is_missing || !deployed.has_other_files(path, &packed.archive),
+                "does not exist, but is deployed with files. Restore it, or create an empty folder"
+            );
+            project.mount_files(request, path, &packed.archive);
+            Ok(Some(packed))
         }
-        MountChoice::Data if matches!(content, LocalContent::File | LocalContent::Special) => {
-            let label = path.label(MountChoice::Files);
-            Err(anyhow::anyhow!("counts as data, but is not a folder. To mount the file, set {label}"))
+        _ if content.is_file() || *content == LocalContent::Special => {
+            anyhow::bail!(
+                "counts as data, but is not a folder. To mount the file, set {}",
+                path.label(MountChoice::Files)
+            )
         }
-        MountChoice::Data => {
-            // The content includes the mount points of the data folders inside this folder.
-            let has_content = *content != LocalContent::Missing
-                || hollow
-                    .iter()
-                    .any(|other| other.starts_with(&path.source) && other != Path::new(&path.source));
-            let is_settled = deployed.mounts_volume(path) || !has_content;
-            let seed = match (!is_settled).then(archive).transpose() {
-                // The volume of an earlier deployment already has its content.
-                Err(_) if deployed.data.contains(name) => None,
-                seed => seed.map_err(with_advice)?,
-            };
-            if let Some(seed) = &seed {
-                project.add_config(request, path, seed);
+        MountChoice::Shared if is_missing && deployed.volume(path).is_some() => {
+            anyhow::bail!(
+                "does not exist, but is deployed with files. Restore it, or keep the files with {}",
+                path.label(MountChoice::Data)
+            )
+        }
+        MountChoice::Shared | MountChoice::Data => {
+            let plan =
+                path_volume::plan(files, deployed, chosen).map_err(|error| with_advice(path, error))?;
+            remarks.warnings.extend(plan.ignores_changes.then(|| ignored_changes(chosen)));
+            if let Some(packed) = &plan.sent {
+                project.add_config(request, path, &packed.archive);
             }
-            let digest = check_ignored_files(deployed, path, hollow);
-            project.mount_data(request, path, seed.is_some() || deployed.has_seed(path), digest.as_deref());
-            Ok(Some(format!("{shown}: data, kept in the volume {name}")))
+            project.mount_volume(request, path, plan.volume);
+            Ok(plan.sent)
         }
     }
 }
 
-/// Displays a warning if a data folder has files in the project that its volume has not received. Returns the digest of
-/// the files with which later deployments compare the folder.
-fn check_ignored_files(
-    deployed: &DeployedStack,
-    path: &ProjectPath,
-    hollow: &BTreeSet<PathBuf>,
-) -> Option<String> {
-    let packed = pack(Path::new(&path.source), hollow).ok();
-    let archive = packed.and_then(|packed| ProjectArchive::decode(&packed.archive).ok());
-    let digest = archive.as_ref().and_then(files_digest);
-    let first = deployed.seed_digest(path);
-    let has_new_files = archive.is_none() || (digest.is_some() && digest.as_deref() != first);
-    if has_new_files && deployed.volumes().contains(path.name.as_str()) {
-        note(&format!(
-            "warning: new and changed files in {} are ignored, because it is data. Copy them with `swarm cp`",
-            path.shown
-        ));
+fn with_advice(path: &ProjectPath, reason: impl Display) -> anyhow::Error {
+    anyhow::anyhow!(
+        "{reason}. Add the files to the image, or copy them to a node and set {}",
+        path.label(MountChoice::Host)
+    )
+}
+
+fn ignored_changes(ChosenPath { path, choice, .. }: &ChosenPath) -> String {
+    let shown = &path.shown;
+    match choice {
+        MountChoice::Shared => {
+            format!("the local database in {shown} has changed, but never replaces that of the cluster")
+        }
+        _ => format!(
+            "new and changed files in {shown} are ignored, because it is data. If they are code, add them to Git, or set {}",
+            path.label(MountChoice::Shared)
+        ),
     }
-    if deployed.mounts_volume(path) { first.map(Into::into) } else { digest }
+}
+
+fn describe(deployed: &DeployedStack, ChosenPath { path, choice, .. }: &ChosenPath) -> Option<String> {
+    let volume = deployed.volume(path).map_or_else(|| path.volume_name(*choice), |(name, _)| name);
+    let text = match choice {
+        MountChoice::Host if !path.is_in_project() => return None,
+        MountChoice::Host => {
+            format!("host path {}, not copied", deployed.host_source(path).unwrap_or(&path.source))
+        }
+        MountChoice::Files => "project files, copied to the nodes".into(),
+        MountChoice::Shared => format!("shared project files, updated in the volume {volume}"),
+        MountChoice::Data => format!("data, kept in the volume {volume}"),
+    };
+    Some(format!("{}: {text}", path.shown))
 }
 
 async fn deployed_stack(client: &ApiClient, stack: &str) -> anyhow::Result<DeployedStack> {
@@ -223,7 +229,7 @@ async fn choice_of_images(
             "warning: cannot read which volumes the image of {service} declares. If {shown} is data, set {label}"
         ));
     }
-    MountChoice::Files
+    path.choice_for_code()
 }
 
 /// Returns the description of a service's image from the engine of the manager, which only admins may use.

@@ -6,7 +6,6 @@ use super::files::stack_name;
 use super::{changes, confirm, git, path, wait};
 use crate::client::ApiClient;
 use crate::command::service::flags::wait::WaitFlags;
-use crate::progress::WaitPurpose;
 
 /// Restore an earlier revision of a stack
 ///

@@ -4,7 +4,9 @@
 //! target as the mount, and the node unpacks the config instead of mounting it:
 //!
 //! - For a mount of the kind `Project`, into the project folder that the source of the mount names.
-//! - For a volume with the label `PROJECT_LABEL`, once into the new volume.
+//! - For a volume with the label `PROJECT_LABEL`, into the volume.
+//!
+//! If a writable folder already exists, the node only applies the differences (`FileRole`).
 //!
 //! The specs only use fields of Docker's API, so that other clients do not drop anything when they update a service.
 
@@ -17,8 +19,9 @@ use aws_lc_rs::pbkdf2;
 use serde::{Deserialize, Serialize};
 
 use super::container::{ContainerSpec, Mount, MountKind};
-use super::project_archive::{ProjectArchive, ProjectContent};
+use super::project_archive::{FileRole, ProjectArchive, ProjectContent};
 use crate::identity::token::to_hex;
+use crate::policy::stack::project_version;
 use crate::wire::codec;
 
 /// Maximum number of writable mounts of the kind `Project` in one service. Specs with more are rejected.
@@ -78,6 +81,12 @@ impl ProjectFolderName {
         Self::parse(&mount.source).filter(|_| mount.kind == MountKind::Project)
     }
 
+    /// Returns the name that belongs to the content of a mount. A writable folder keeps its first name, because tasks can
+    /// have stored files there.
+    pub fn of_content(mount: &Mount) -> Option<Self> {
+        Self::of_mount(mount).and_then(|name| project_version(mount).map_or(Some(name), Self::parse))
+    }
+
     pub fn has_target(&self, target: &str) -> bool {
         self.target == short_digest(target.as_bytes(), TARGET_DIGITS)
     }
@@ -101,9 +110,12 @@ fn content_digest(target: &str, read_only: bool, archive: &[u8]) -> String {
     short_digest(&derived, CONTENT_DIGITS)
 }
 
-/// Returns a digest of the names and contents of the files in an archive, or `None` if it only contains folders.
-pub fn files_digest(archive: &ProjectArchive) -> Option<String> {
-    let files = archive.entries.iter().filter(|(_, entry)| entry.content != ProjectContent::Folder);
+/// Returns a digest of the names and contents of the files with this role, or `None` if the archive has none.
+pub fn files_digest(archive: &ProjectArchive, role: FileRole) -> Option<String> {
+    let files = archive
+        .entries
+        .iter()
+        .filter(|(_, entry)| entry.content != ProjectContent::Folder && entry.role == role);
     let files: Vec<_> = files.map(|(path, entry)| (path, entry.content.without_inline_bytes())).collect();
     (!files.is_empty()).then(|| content_digest("", false, &codec::encode(&files)))
 }

@@ -39,6 +39,20 @@ pub struct ProjectEntry {
     pub user: u32,
     pub group: u32,
     pub content: ProjectContent,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: FileRole,
+}
+
+/// What a later deployment does with an entry of a folder in which tasks can write. It never replaces their changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileRole {
+    /// The entry follows the project. If a task has also changed it, the deployment fails.
+    #[default]
+    Code,
+    /// Like `Code`, but the change of a task wins, and a checkout without the entry does not delete it from a volume.
+    Untracked,
+    /// The entry only belongs to the first content.
+    Data,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,8 +117,11 @@ impl ProjectArchive {
     pub fn differences(&self, next: &Self) -> Vec<String> {
         let paths: BTreeSet<&String> = self.entries.keys().chain(next.entries.keys()).collect();
         // A file is the same if only the size of other files has moved it into the blobs.
-        let comparable =
-            |entry: &ProjectEntry| ProjectEntry { content: entry.content.without_inline_bytes(), ..*entry };
+        let comparable = |entry: &ProjectEntry| ProjectEntry {
+            content: entry.content.without_inline_bytes(),
+            role: FileRole::Code,
+            ..*entry
+        };
         let describe = |path: &String| {
             let change =
                 match (self.entries.get(path).map(comparable), next.entries.get(path).map(comparable)) {

@@ -6,8 +6,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::is_default;
 use crate::foreign_text::clean;
+use crate::wire::codec::is_default;
 
 const TEXT_CHARS_MAX: usize = 72;
 const SHORT_ID_CHARS: usize = 7;

@@ -17,6 +17,11 @@ pub const ROLLBACK_LABEL: &str = "swarm.rollback";
 pub const PROJECT_LABEL: &str = "swarm.project.path";
 /// Label of the mount of a data folder with the `files_digest` of its first deployment.
 pub const SEED_LABEL: &str = "swarm.project.seed";
+/// Label of a writable mount that identifies its current code: the `ProjectFolderName` of this content, or the
+/// `files_digest` of the tracked files in a data folder.
+pub const VERSION_LABEL: &str = "swarm.project.version";
+/// Label of the mount of a single file of which other services have copies, so that no task should change it.
+pub const COPIED_FILE_LABEL: &str = "swarm.project.copied";
 /// Label of a bind mount with the folder whose record determines the node of the mount. Like the labels of project
 /// mounts, it is stored in the volume options, so that Docker's clients keep it.
 pub const SHARED_FOLDER_LABEL: &str = "swarm.shared.folder";
@@ -27,8 +32,8 @@ pub(super) const LABELS: &[Label] = &[
         objects: &[LabelledObject::Service],
         role: AccessRole::Operator,
         level: FeatureLevel::FIRST,
-        values: "targets of bind mounts with files, data or host, such as /etc/app=files,/var/lib/app=data",
-        help: "selects whether a stack treats a bind mount as project files, as data or as a path of the nodes",
+        values: "targets of bind mounts with files, shared, data or host, such as /etc/app=files,/var/lib/app=data",
+        help: "selects whether a stack treats a bind mount as project files, as a shared folder, as data or as a path of the nodes",
         read: LabelReader::Whole(|policy, text| {
             set_list(&mut policy.stack.mounts, parse_mount_choices(text))
         }),
@@ -69,13 +74,23 @@ pub struct StackLabels {
 pub enum MountChoice {
     /// The content travels with the stack, and each deployment updates it.
     Files,
-    /// A volume of the stack, which starts with the content of the project.
+    /// A volume of the stack, in which each deployment updates the files of the project.
+    Shared,
+    /// A volume of the stack, which starts with the content of the project. Deployments only update files that Git tracks.
     Data,
     /// A path of the nodes.
     Host,
 }
 
-words!(MountChoice, "kind of mount", "files, data or host", Files = "files", Data = "data", Host = "host");
+words!(
+    MountChoice,
+    "kind of mount",
+    "files, shared, data or host",
+    Files = "files",
+    Shared = "shared",
+    Data = "data",
+    Host = "host"
+);
 
 /// What a task of a stack reaches at `/var/run/docker.sock`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +109,24 @@ pub fn project_path_of_config(labels: &BTreeMap<String, String>) -> Option<&str>
 /// Returns the path in the project that a mount represents.
 pub fn project_path(mount: &Mount) -> Option<&str> {
     record(mount, PROJECT_LABEL)
+}
+
+pub fn project_version(mount: &Mount) -> Option<&str> {
+    record(mount, VERSION_LABEL)
+}
+
+/// Makes a project mount use the folder `source` for the content with the name `version`.
+pub fn set_project_folder(mount: &mut Mount, source: String, version: String) {
+    if source != version {
+        mount.volume.get_or_insert_default().labels.insert(VERSION_LABEL.into(), version);
+    } else if let Some(options) = &mut mount.volume {
+        options.labels.remove(VERSION_LABEL);
+    }
+    mount.source = source;
+}
+
+pub fn is_copied_file(mount: &Mount) -> bool {
+    record(mount, COPIED_FILE_LABEL).is_some()
 }
 
 pub fn shared_folder(mount: &Mount) -> Option<&str> {

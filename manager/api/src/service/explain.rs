@@ -138,7 +138,9 @@ fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
     let status = service.rollout.as_ref()?;
     // After a change of the spec, the leader has not necessarily ended the rollout yet.
     let is_current = has_same_tasks(service.spec_at(status.split.new_version)?, service.spec());
-    RolloutPolicy::of(service.spec()).filter(|_| is_current)?;
+    if !is_current || RolloutPolicy::of(service.spec()).is_none() {
+        return None;
+    }
     let ready = |is_new: bool| {
         let serving =
             tables.tasks_of_service(service.id).filter(|task| task.should_run() && task.is_serving());

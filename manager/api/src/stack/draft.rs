@@ -38,8 +38,9 @@ pub struct StackDraft<'a> {
     pub changes: Vec<ProposedChange>,
     /// The revision that a rollback restores.
     pub restored: Option<&'a StackRevision>,
-    /// Secrets that keep their value, because the request contains a value that a rotation has replaced.
-    pub rotated_secrets: BTreeSet<PayloadId>,
+    /// Secrets and configs of which services keep their version: the request contains a value that a rotation has replaced,
+    /// or omits the unchanged content of a data folder.
+    pub kept_payloads: BTreeSet<PayloadId>,
     /// Unchanged services of the request whose last deployment has not succeeded.
     pub still_awaited: Vec<ServiceId>,
     pub problems: StackProblems,
@@ -57,7 +58,7 @@ impl<'a> StackDraft<'a> {
             after: tables.clone(),
             changes: Vec::new(),
             restored: None,
-            rotated_secrets: BTreeSet::new(),
+            kept_payloads: BTreeSet::new(),
             still_awaited: Vec::new(),
             problems: StackProblems::default(),
             result: StackResult::default(),

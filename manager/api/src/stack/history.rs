@@ -9,6 +9,7 @@ use model::engine_api::stack::{RevisionState, StackRevision as Row};
 use model::object::container::MountKind;
 use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
 use model::object::{AccessRole, ServiceSpec, StackRevision};
+use model::policy::stack::set_project_folder;
 
 use super::failure;
 use super::members::{StackMembers, not_found};
@@ -116,7 +117,9 @@ pub fn spec_changes(before: &ServiceSpec, after: &ServiceSpec, role: AccessRole)
     after.labels.remove(STACK_IMAGE_LABEL);
     // The name of a project folder changes with the version of its config, which is listed below.
     let mounts = before.task.container.mounts.iter_mut().chain(&mut after.task.container.mounts);
-    mounts.filter(|mount| mount.kind == MountKind::Project).for_each(|mount| mount.source.clear());
+    mounts
+        .filter(|mount| mount.kind == MountKind::Project)
+        .for_each(|mount| set_project_folder(mount, String::new(), String::new()));
     let mut texts = Vec::new();
     for (kind, reference) in after.task.container.references() {
         let mut same = before.task.container.references_mut().filter(|(other_kind, other)| {

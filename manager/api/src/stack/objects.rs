@@ -68,7 +68,7 @@ impl StackDraft<'_> {
             (true, PayloadKind::Secret) => {
                 let warning = "keeps its value, because `swarm secret rotate` has replaced the one in the file. Update the file";
                 self.warn(kind, name, warning);
-                self.rotated_secrets.insert(payload.id);
+                self.kept_payloads.insert(payload.id);
                 Payload {
                     spec: PayloadSpec { labels: spec.labels.clone(), ..payload.spec.clone() },
                     ..Payload::clone(&payload)

@@ -14,6 +14,7 @@ use model::limits::STACK_REVISIONS_MAX;
 use model::object::release::Release;
 use model::object::stack::{DeployedSpec, DeploymentResult};
 use model::object::{AccessRole, ObjectMeta, StackRevision, StackRevisionId, Version};
+use model::policy::stack::project_path_of_config;
 
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;
@@ -93,6 +94,11 @@ pub fn deploy(
         let planned = draft.payload(payload);
         draft.note(payload.kind, &payload.spec.name, planned);
     }
+    let of_project =
+        tables.payloads.iter().filter(|config| project_path_of_config(&config.spec.labels).is_some());
+    let omitted =
+        of_project.filter(|config| content.payloads.iter().all(|sent| sent.spec.name != config.spec.name));
+    draft.kept_payloads.extend(omitted.map(|config| config.id));
     draft.resolve_conflicts(&content.services);
     for spec in &content.services {
         let planned = draft.service(spec.clone(), &content.services).and_then(|()| draft.check_writers(spec));

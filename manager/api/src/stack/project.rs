@@ -2,13 +2,15 @@
 //!
 //! Not here: which mounts are project files. The client decides this, because only it sees the project.
 
+use cluster_state::problems::changed_copy;
 use cluster_state::store::Tables;
+use model::object::container::{ContainerSpec, FileReference, Mount};
 use model::object::payload::PayloadVersion;
 use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
-use model::object::project_archive::ProjectArchive;
+use model::object::project_archive::{ProjectArchive, ProjectContent};
 use model::object::volume::local_data;
 use model::object::{LocalData, Payload, ServiceSpec};
-use model::policy::stack::project_path_of_config;
+use model::policy::stack::{project_path, project_path_of_config, set_project_folder};
 
 use crate::access::groups::is_in_privileged_group;
 use crate::http::error::ApiError;
@@ -28,8 +30,51 @@ pub fn separate_privileged_folders(spec: &mut ServiceSpec, stack: &[ServiceSpec]
     }
 }
 
+/// Lets the writable folders of a service keep their names, so that the nodes update them, and the files of tasks stay.
+pub fn keep_writable_folders(tables: &Tables, spec: &mut ServiceSpec, current: &ServiceSpec) {
+    let ContainerSpec { mounts, configs, .. } = &mut spec.task.container;
+    for mount in mounts.iter_mut().filter(|mount| !mount.read_only) {
+        let is_same = |old: &&Mount| {
+            !old.read_only && old.target == mount.target && project_path(old) == project_path(mount)
+        };
+        let Some(old) = current.task.container.mounts.iter().find(is_same) else { continue };
+        let Some((before, version)) =
+            ProjectFolderName::of_content(old).zip(ProjectFolderName::of_content(mount))
+        else {
+            continue;
+        };
+        let data = LocalData::Project(old.source.clone());
+        let is_released =
+            tables.copies_of(&data).next().is_some() && tables.copies_of(&data).all(|copy| copy.is_outdated);
+        let stays = before == version
+            || !is_released
+                && before.is_privileged == version.is_privileged
+                && is_folder(tables, configs, mount)
+                && is_folder(tables, &current.task.container.configs, old);
+        set_project_folder(
+            mount,
+            if stays { old.source.clone() } else { version.to_string() },
+            version.to_string(),
+        );
+    }
+}
+
+fn is_folder(tables: &Tables, configs: &[FileReference], mount: &Mount) -> bool {
+    let archive = || {
+        let reference = configs.iter().find(|config| config.target.as_ref() == Some(&mount.target))?;
+        ProjectArchive::decode(
+            tables.payloads.get(reference.payload()?)?.version(reference.version)?.data.reveal(),
+        )
+        .ok()
+    };
+    archive().is_some_and(|archive| archive.entries[""].content == ProjectContent::Folder)
+}
+
 /// Returns an error if tasks have changed project files, and this spec no longer mounts their folder.
 pub fn check_changes_are_kept(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
+    if let Some(text) = changed_copy(tables, spec) {
+        return Err(ApiError::conflict(text));
+    }
     let kept = local_data(&spec.task.container);
     for copy in tables.volume_copies.iter().filter(|copy| !copy.is_outdated && !kept.contains(&copy.data)) {
         let LocalData::Project(folder) = &copy.data else { continue };

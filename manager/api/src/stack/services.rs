@@ -40,9 +40,12 @@ impl StackDraft<'_> {
             keep_settings(&mut spec, current.spec());
         }
         project::separate_privileged_folders(&mut spec, stack);
-        project::check_changes_are_kept(self.before, &spec)?;
         let before = current.as_ref().map(|current| &current.spec().task);
         self.set_references(&mut spec.task, before);
+        if let Some(current) = &current {
+            project::keep_writable_folders(&self.after, &mut spec, current.spec());
+        }
+        project::check_changes_are_kept(self.before, &spec)?;
         for secret in keep_rotated_secrets(&self.after, &mut spec.task, before) {
             self.warn(
                 "service",
@@ -232,7 +235,7 @@ impl StackDraft<'_> {
                 reference.name.clone_from(&payload.spec.name);
             }
             if reference.version == 0 && reference.refresh.is_none() {
-                let kept = current.filter(|_| self.rotated_secrets.contains(&payload.id));
+                let kept = current.filter(|_| self.kept_payloads.contains(&payload.id));
                 let kept = kept.and_then(|current| used_version(current, payload.id));
                 reference.version = kept.unwrap_or(payload.newest().number);
             }

@@ -92,7 +92,7 @@ fn check_copies(tables: &Tables, data: &LocalData, services: &[&Service]) -> Res
     }
     Err(ApiError::conflict(format!(
         "the tasks of {} must share the {data}, but it has different files on {}. Merge them into the first replica with \
-         `swarm cp`, and scale the service to 1. Then run `swarm volume release --node NODE {}` for each other node",
+         `swarm cp`, and scale the service to 1. Then delete the other copies with `swarm volume rm --node NODE {}`",
         names(services),
         hostnames(tables, &nodes),
         data.name_in_command()

@@ -12,6 +12,7 @@ use model::object::stack::{DeployedSpec, STACK_LABEL};
 use model::object::task::TaskMilestone;
 use model::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
 use model::policy::data::{LostDataPolicy, lost_data_policy};
+use model::policy::stack::project_path;
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;
@@ -128,7 +129,7 @@ fn is_scaled(service: &Service, version: &ServiceSpecVersion, deployed: &Deploye
 
 /// Returns `true` if the current spec may have migrated data, which the old program could then destroy.
 pub(super) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
-    if service.spec().policy().stack.is_rollback_safe {
+    if service.spec().policy().stack.is_rollback_safe && !has_updated_shared_files(service) {
         return false;
     }
     if let Some(status) = &service.schedule {
@@ -148,6 +149,18 @@ pub(super) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
         let is_newer = number > target.number || number == service.current.number;
         is_newer && service.spec_at(number).is_none_or(|spec| !has_same_program(&target.spec, spec))
     })
+}
+
+/// A job updates the project files in its volumes. It does not run in an automatic rollback, so nothing would restore them.
+fn has_updated_shared_files(service: &Service) -> bool {
+    let container = &service.spec().task.container;
+    let previous = service.previous.and_then(|number| service.spec_at(number));
+    service.job.is_some()
+        && container
+            .mounts
+            .iter()
+            .any(|mount| mount.kind == MountKind::Volume && project_path(mount).is_some())
+        && previous.is_some_and(|previous| previous.task.container.configs != container.configs)
 }
 
 /// A job starts without a further decision, unless it waits for another service or its nodes reject its tasks.

@@ -14,7 +14,7 @@ use super::reachability;
 use crate::decide::place;
 use crate::http;
 use crate::problems::slots::{ServiceSlot, has_failed};
-use crate::problems::{ServiceJudge, task_reason};
+use crate::problems::{ServiceJudge, changed_copy, task_reason};
 use crate::rollout::is_at_rest;
 use crate::store::Tables;
 
@@ -75,6 +75,9 @@ impl<'a> DeploymentJudge<'a> {
         }
         if service.waiting.is_some() && !verdict.needs_action {
             return ServiceProgress::Blocked;
+        }
+        if let Some(summary) = changed_copy(self.tables, service.spec()) {
+            return ServiceProgress::Failed(ServiceFailure { summary, task: None });
         }
         let slots = ServiceSlot::all(self.tables, service);
         if let Some(task) = slots.iter().find_map(|slot| last_attempt(service, slot)) {

@@ -24,6 +24,7 @@ pub(crate) mod backups;
 mod capacity;
 mod causes;
 mod cluster;
+mod copied_files;
 mod copies;
 mod data;
 mod domains;
@@ -55,6 +56,7 @@ use model::object::NodeId;
 use model::time::Timestamp;
 
 use crate::store::Tables;
+pub use copied_files::changed_copy;
 pub(crate) use nodes::node_reference;
 pub use ports::{PortWarnings, closed_ports};
 pub use verdict::ServiceJudge;
@@ -86,6 +88,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         reboot::problems,
         services::problems,
         listeners::problems,
+        copied_files::problems,
         data::failed_standby_copies,
         copies::lost_copies,
         copies::unknown_copies,

@@ -342,8 +342,10 @@ impl TaskRuntime for DockerRuntime {
             let found = self.images.ensure(&image, auth, progress).await?;
             let image = self.exchange.local_image(&setup.spec.container.image, found).await?;
             let (volumes, exchange) = (self.named_volumes(), self.exchange.clone());
-            let provide =
-                async move { project::provide(&volumes, exchange.cluster_nodes(), &original).await };
+            let provide = async move {
+                project::provide(&volumes, exchange.cluster_nodes(), &original).await?;
+                project::check_updates(&volumes, &original).await
+            };
             self.steps.run(setup.task, provide).await?;
             self.create(setup, mounts, image).await
         })
@@ -368,7 +370,10 @@ impl TaskRuntime for DockerRuntime {
     }
 
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
-        Box::pin(self.start_container(setup, ContainerStage::Created))
+        Box::pin(async move {
+            project::apply_updates(&self.named_volumes(), self.exchange.cluster_nodes(), setup).await?;
+            self.start_container(setup, ContainerStage::Created).await
+        })
     }
 
     /// The container keeps its log, its anonymous volumes and its secrets, and needs no image.

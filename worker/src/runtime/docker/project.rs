@@ -2,10 +2,12 @@
 //!
 //! Not here: the folders themselves (`project`), and how specs refer to archives (`model::object::project`).
 
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use common::blob::BlobFolder;
 use model::error_chain::Report;
 use model::object::PayloadKind;
 use model::object::container::{Mount, MountKind};
@@ -16,7 +18,7 @@ use model::policy::stack::project_path;
 
 use super::ImageNodes;
 use super::named_volumes::NamedVolumes;
-use crate::project::{BlobDownload, FolderClaim, ProjectFolders, needs_seed, seed_volume};
+use crate::project::{BlobDownload, FolderClaim, ProjectFolders, needs_seed, seed_volume, update_volume};
 use crate::runtime::{RunError, TaskFile, TaskSetup, blocking};
 
 /// Returns the setup from which the container is created: it has bind mounts instead of project mounts, and no archives.
@@ -76,9 +78,62 @@ pub async fn provide(
     .await
 }
 
+/// Fails if the new files of a task conflict with the changes of earlier tasks. These tasks then keep running.
+pub async fn check_updates(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
+    for (mount, archive) in changeable_mounts(setup) {
+        update_mount(volumes, setup, mount, archive.clone(), None).await?;
+    }
+    Ok(())
+}
+
+/// Applies the files of a task to its existing folders and volumes, directly before the task starts.
+pub async fn apply_updates(
+    volumes: &NamedVolumes,
+    nodes: Option<&ImageNodes>,
+    setup: &TaskSetup,
+) -> Result<(), RunError> {
+    let mut downloader = Downloader { projects: &volumes.projects, nodes, download: None };
+    for (mount, archive) in changeable_mounts(setup) {
+        let writes_files = update_mount(volumes, setup, mount, archive.clone(), None).await?;
+        downloader.fetch(mount, archive, || Ok(writes_files)).await?;
+        update_mount(volumes, setup, mount, archive.clone(), Some(volumes.projects.downloads())).await?;
+    }
+    Ok(())
+}
+
+fn changeable_mounts(setup: &TaskSetup) -> Vec<(&Mount, &SensitiveBytes)> {
+    let mounts = setup
+        .spec
+        .container
+        .mounts
+        .iter()
+        .filter(|mount| has_archive(mount) && (mount.kind == MountKind::Volume || !mount.read_only));
+    mounts
+        .filter_map(|mount| Some((mount, &setup.files.iter().find(|file| is_archive_of(file, mount))?.data)))
+        .collect()
+}
+
+/// Without `blobs`, changes nothing. Returns `true` if files must be written.
+async fn update_mount(
+    volumes: &NamedVolumes,
+    setup: &TaskSetup,
+    mount: &Mount,
+    archive: SensitiveBytes,
+    blobs: Option<BlobFolder>,
+) -> Result<bool, RunError> {
+    let action = format!("update the project files in {}", mount.target);
+    if mount.kind == MountKind::Project {
+        let (projects, claim) = (volumes.projects.clone(), claim(setup, mount, &folder_name(setup, mount)?));
+        return on_disk(action, move || projects.update(&claim, archive.reveal(), blobs.as_ref())).await;
+    }
+    let volume = volumes.find(&mount.source).await?.filter(|volume| volume.is_plain);
+    let (volume, service) = (volume.ok_or_else(|| refused(mount, "its volume was removed"))?, setup.service);
+    on_disk(action, move || update_volume(&volume.folder, service, archive.reveal(), blobs.as_ref())).await
+}
+
 /// Runs work on project files, on a thread where blocking is allowed. `action` describes the work in an error.
 pub async fn on_disk<T: Send + 'static>(
-    action: &'static str,
+    action: impl Display + Send + 'static,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, RunError> {
     let failed = move |error: io::Error| {
@@ -159,7 +214,13 @@ fn claim(setup: &TaskSetup, mount: &Mount, name: &ProjectFolderName) -> FolderCl
     });
     let nested =
         mounts.chain(files).filter_map(|path| Some(path.strip_prefix(&mount.target).ok()?.to_str()?.into()));
-    FolderClaim { name: name.to_string(), is_writable: !mount.read_only, mount_points: nested.collect() }
+    let version = ProjectFolderName::of_content(mount).map(|version| version.to_string()).unwrap_or_default();
+    FolderClaim {
+        name: name.to_string(),
+        version,
+        is_writable: !mount.read_only,
+        mount_points: nested.collect(),
+    }
 }
 
 /// Returns the folder of a project mount. Managers have checked the source too, but it becomes a path on this node.

@@ -30,7 +30,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::compare::{ImportComparison, ImportedService};
 use self::project::ComposeProject;
-use super::build::BuildMode;
 use super::deploy::{self, SendOptions, StackContentFlags};
 use super::files::stack_name;
 use super::{changes, member_filter, path, wait};
@@ -44,7 +43,6 @@ use crate::parse::duration::Nanoseconds;
 use crate::parse::filter::with_filters;
 use crate::parse::members::member_or_null;
 use crate::polling::StatePolling;
-use crate::progress::WaitPurpose;
 
 /// How long the tasks of a failed import can take to end.
 const REMOVAL_TIME_MAX: Duration = Duration::from_secs(10 * 60);

@@ -6,17 +6,21 @@ mod deploy;
 mod manual_changes;
 mod project;
 mod random;
+mod results;
 mod rollback;
+mod shared_data;
 mod shared_folders;
 mod unit;
 mod writers;
 
 use std::sync::Arc;
 
+use cluster_state::decide::open_revisions;
 use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
+use model::object::stack::{DeploymentResult, StackRevision};
 use model::object::{AccessRole, Cluster, ClusterId, ObjectKind, Service, Task, TaskId, TaskSlot, TaskState};
 use model::random::SeededRandom;
 use model::time::Timestamp;
@@ -73,6 +77,15 @@ impl StackFixture {
         admit(&Proposer { role: self.role, author: "alice".into() }, &tables, &mut changes)?;
         if !changes.is_empty() {
             self.write(changes);
+        }
+        // Tests without a node only concern the plans, so their deployments succeed at once.
+        for revision in open_revisions(&self.store.snapshot()).filter(|_| tables.nodes.is_empty()) {
+            let revision = StackRevision {
+                result: DeploymentResult::Succeeded,
+                awaited: Vec::new(),
+                ..StackRevision::clone(revision)
+            };
+            self.write(vec![ProposedChange::StackRevision(ObjectWrite::update(revision))]);
         }
         Ok(result)
     }

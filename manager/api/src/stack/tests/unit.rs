@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::decide::{Ctx, Planner};
+use model::object::route_check::{RouteCheck, RouteResponse};
 use model::object::service::UpdateState;
 use model::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
 
@@ -16,6 +17,14 @@ pub(super) fn stack(tag: &str, other: &Value) -> Value {
     services[1]["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] = other["Mounts"].clone();
     services[1]["Spec"]["Mode"] = other["Mode"].clone();
     request("YQ==", &services)
+}
+
+fn response(image: &str) -> RouteResponse {
+    match image {
+        "web:closed" => RouteResponse::Closed,
+        "web:500" | "web:501" => RouteResponse::ServerError,
+        _ => RouteResponse::Works,
+    }
 }
 
 impl StackFixture {
@@ -32,12 +41,15 @@ impl StackFixture {
     /// Lets the planner and the node work. Tasks of `shop_web` with a new image fail after all others have started.
     pub(super) fn settle(&mut self) {
         for round in 0..30 {
-            self.now = self.now.plus(Duration::from_millis(100));
+            self.now = self.now.plus(Duration::from_millis(500));
             let (tables, mut context) =
                 (self.store.snapshot(), Ctx { now: self.now, random: &mut self.random, tasks_max: 100 });
             for changes in Planner::new(&tables).decide(&tables, &mut context).proposals {
                 self.write(changes);
             }
+            cluster_state::deployments::decide(&self.store.snapshot(), self.now)
+                .into_iter()
+                .for_each(|changes| self.write(changes));
             let tables = self.store.snapshot();
             for task in tables.tasks.iter().filter(|task| task.is_on_node()) {
                 let spec = tables.services.get(task.service).and_then(|service| service.spec_at(task.spec));
@@ -46,11 +58,13 @@ impl StackFixture {
                 let mut next = Task::clone(task);
                 next.status.state = match task.desired {
                     TaskState::Running if fails && round < 10 => TaskState::Starting,
-                    TaskState::Running if fails => TaskState::Failed,
+                    TaskState::Running | TaskState::Complete if fails => TaskState::Failed,
                     desired => desired.min(TaskState::Shutdown),
                 };
                 (next.status.ready, next.status.applied_at) = (true, self.now);
                 next.record_milestones();
+                next.status.route =
+                    spec.map(|spec| RouteCheck { response: response(&spec.task.container.image), port: 80 });
                 if next.status.state != task.status.state {
                     self.write(vec![ProposedChange::Task(ObjectWrite::update(next))]);
                 }
@@ -104,7 +118,7 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
         fixture.deploy(stack("4", &other)).unwrap();
         fixture.settle();
         let rows = history::rows(&fixture.store.snapshot(), "shop", AccessRole::Admin).unwrap();
-        assert_eq!(rows.iter().map(|row| row.failed).collect::<Vec<_>>(), [false, true, false]);
+        assert_eq!(rows.iter().map(|row| row.failure.is_some()).collect::<Vec<_>>(), [false, true, false]);
         fixture.roll_back(None).unwrap();
         assert_eq!(image(&fixture, "shop_web"), "web:1");
     }

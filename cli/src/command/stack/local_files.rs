@@ -1,0 +1,103 @@
+//! Decides which files of the project are code, and which are data.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use model::object::project_archive::FileRole;
+use model::policy::stack::MountChoice;
+
+use super::git::GitCheckout;
+use super::pack::{PackError, PackedPath, local_content, pack};
+use crate::stack::{ChosenPath, LocalContent, ProjectPath};
+
+/// Files that mark the folder of PostgreSQL, MySQL, MongoDB or Redis.
+const DATABASE_MARKERS: [&str; 4] = ["PG_VERSION", "ibdata1", "WiredTiger", "appendonly.aof.manifest"];
+/// The first bytes of the files of SQLite and Redis.
+const DATABASE_HEADERS: [&[u8]; 2] = [b"SQLite format 3\0", b"REDIS00"];
+const SQLITE_SUFFIXES: [&str; 3] = ["-wal", "-shm", "-journal"];
+
+pub struct LocalFiles {
+    git: Option<GitCheckout>,
+    /// Folders that have their own store, and must not travel with a folder that contains them.
+    pub hollow: BTreeSet<PathBuf>,
+    database_folders: RefCell<BTreeMap<PathBuf, bool>>,
+}
+
+impl LocalFiles {
+    pub fn new(project: &Path) -> Self {
+        Self {
+            git: GitCheckout::open(project),
+            hollow: BTreeSet::new(),
+            database_folders: RefCell::default(),
+        }
+    }
+
+    pub fn content(&self, path: &ProjectPath) -> LocalContent {
+        let source = Path::new(&path.source);
+        let is_ignored = || self.git.as_ref().is_some_and(|git| git.ignores(source));
+        let is_placeholder = || {
+            self.is_tracked(source) != Some(true) && fs::metadata(source).is_ok_and(|found| found.len() == 0)
+        };
+        match local_content(source) {
+            other if !path.is_in_project() => other,
+            LocalContent::Folder if self.is_database(source) || is_ignored() => LocalContent::DataFolder,
+            LocalContent::File if self.is_database(source) || is_placeholder() => LocalContent::DataFile,
+            other => other,
+        }
+    }
+
+    /// Reads all files of a path.
+    pub fn pack(&self, ChosenPath { path, choice, .. }: &ChosenPath) -> Result<PackedPath, PackError> {
+        // A read-only copy is replaced as a whole. Without roles, a commit does not change its archive.
+        let is_replaced =
+            *choice == MountChoice::Files && path.users.iter().all(|(_, mount)| mount.read_only);
+        pack(Path::new(&path.source), &self.hollow, |file| {
+            Some(if is_replaced { FileRole::Code } else { self.role(file, *choice) })
+        })
+    }
+
+    /// Reads only the code in a data folder. Returns `None` without Git.
+    pub fn pack_tracked(&self, path: &ProjectPath) -> Result<Option<PackedPath>, PackError> {
+        let Some(git) = &self.git else { return Ok(None) };
+        let role =
+            |file: &Path| Some(self.role(file, MountChoice::Data)).filter(|role| *role == FileRole::Code);
+        match pack(Path::new(&path.source), &self.hollow, role) {
+            // The folder of a local database often belongs to another user.
+            Err(_) if !git.tracks(Path::new(&path.source)) => Ok(None),
+            packed => packed.map(Some),
+        }
+    }
+
+    fn role(&self, file: &Path, choice: MountChoice) -> FileRole {
+        match self.is_tracked(file) {
+            Some(false) | None if choice == MountChoice::Data => FileRole::Data,
+            _ if self.is_database(file) => FileRole::Data,
+            Some(false) => FileRole::Untracked,
+            Some(true) | None => FileRole::Code,
+        }
+    }
+
+    fn is_tracked(&self, file: &Path) -> Option<bool> {
+        self.git.as_ref().map(|git| git.tracks(file))
+    }
+
+    /// The files of a database belong together, so replacing only those that no task has changed would destroy it.
+    fn is_database(&self, path: &Path) -> bool {
+        let name = path.to_string_lossy();
+        let main =
+            SQLITE_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix)).map_or(path, Path::new);
+        let mut header = Vec::new();
+        if main.is_file() {
+            let _ = File::open(main).and_then(|file| file.take(16).read_to_end(&mut header)); // `pack` reports errors
+        }
+        let mut folders = self.database_folders.borrow_mut();
+        let has_marker = |folder: &Path| DATABASE_MARKERS.iter().any(|marker| folder.join(marker).exists());
+        DATABASE_HEADERS.iter().any(|start| header.starts_with(start))
+            || path
+                .ancestors()
+                .any(|folder| *folders.entry(folder.into()).or_insert_with(|| has_marker(folder)))
+    }
+}

@@ -1,0 +1,89 @@
+//! Tests of the update of a volume in which tasks write.
+
+use model::object::project_archive::FileRole::{Code, Data, Untracked};
+use model::object::project_archive::{ProjectContent, ProjectEntry};
+
+use super::*;
+use crate::project::ProjectFolders;
+
+struct VolumeFixture {
+    root: tempfile::TempDir,
+    blobs: BlobFolder,
+    role: FileRole,
+}
+
+impl VolumeFixture {
+    fn new(role: FileRole, content: Option<&str>) -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let fixture = Self { blobs: ProjectFolders::new(root.path().into()).downloads(), root, role };
+        fs::create_dir(fixture.path("data")).unwrap();
+        seed_volume(&fixture.path("data"), &fixture.archive(content), &fixture.blobs).unwrap();
+        fixture
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    /// Returns an archive with the folder `d`, and the file `d/f` if it has content.
+    fn archive(&self, content: Option<&str>) -> Vec<u8> {
+        let file = content.map(|text| ("d/f", ProjectContent::File(text.into())));
+        let entries = [("", ProjectContent::Folder), ("d", ProjectContent::Folder)].into_iter().chain(file);
+        let entry = |content| ProjectEntry { mode: 0o755, user: 0, group: 0, content, role: self.role };
+        codec::encode(&ProjectArchive {
+            entries: entries.map(|(path, content)| (path.into(), entry(content))).collect(),
+            blobs: None,
+        })
+    }
+
+    /// Starts a task of a service. Returns `true` after a success, and the content of the file.
+    fn start(&self, service: u128, content: Option<&str>) -> (bool, Option<String>) {
+        let updated =
+            update_volume(&self.path("data"), ServiceId(service), &self.archive(content), Some(&self.blobs));
+        (updated.is_ok(), fs::read_to_string(self.path("data/d/f")).ok())
+    }
+}
+
+#[test]
+fn edits_arrive_and_never_replace_what_a_task_has_written() {
+    #[rustfmt::skip]
+    let cases = [
+        // role, first version, written by a task, second version, succeeds, result
+        (Code,      Some("1"), None,      Some("2"), true,  Some("2")),
+        (Code,      None,      None,      Some("2"), true,  Some("2")),
+        (Code,      Some("1"), None,      None,      true,  None),
+        (Code,      Some("1"), Some("t"), Some("1"), true,  Some("t")),
+        (Code,      Some("1"), Some("t"), Some("t"), true,  Some("t")),
+        (Code,      Some("1"), Some("t"), None,      true,  Some("t")),
+        (Code,      Some("1"), Some("t"), Some("2"), false, Some("t")),
+        (Code,      None,      Some("t"), Some("2"), false, Some("t")),
+        (Untracked, Some("1"), None,      Some("2"), true,  Some("2")),
+        (Untracked, Some("1"), Some("t"), Some("2"), true,  Some("t")),
+        (Untracked, Some("1"), None,      None,      true,  Some("1")),
+        (Data,      Some("1"), None,      Some("2"), true,  Some("1")),
+        (Data,      None,      None,      Some("2"), true,  None),
+    ];
+    for case @ (role, first, written, second, succeeds, expected) in cases {
+        let volume = VolumeFixture::new(role, first);
+        written.inspect(|text| fs::write(volume.path("data/d/f"), text).unwrap());
+        assert_eq!(volume.start(1, second), (succeeds, expected.map(Into::into)), "{case:?}");
+    }
+}
+
+#[test]
+fn only_a_rollback_restores_old_code_and_not_the_restart_of_an_old_task() {
+    let volume = VolumeFixture::new(Code, Some("1"));
+    for (service, version, expected) in [(1, "1", "1"), (2, "2", "2"), (1, "1", "2"), (2, "1", "1")] {
+        assert_eq!(volume.start(service, Some(version)), (true, Some(expected.into())));
+    }
+}
+
+#[test]
+fn link_of_a_task_is_never_followed() {
+    for second in [Some("2"), None] {
+        let volume = VolumeFixture::new(Code, Some("1"));
+        fs::rename(volume.path("data/d"), volume.path("outside")).unwrap();
+        std::os::unix::fs::symlink(volume.path("outside"), volume.path("data/d")).unwrap();
+        assert_eq!(volume.start(1, second), (second.is_none(), Some("1".into())));
+    }
+}
