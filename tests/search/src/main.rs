@@ -10,6 +10,7 @@ mod application;
 mod campaign;
 mod check;
 mod client;
+mod compose;
 mod generate;
 mod machines;
 mod program;
@@ -58,6 +59,8 @@ pub struct SearchOptions {
 enum SearchMode {
     /// Apply each event to each kind of service, on real machines
     Table(table::TableOptions),
+    /// Compare the files that containers see with Docker Compose and with Swarm (needs root)
+    Compose(compose::ComposeOptions),
 }
 
 fn main() -> anyhow::Result<ExitCode> {
@@ -66,8 +69,10 @@ fn main() -> anyhow::Result<ExitCode> {
         simulated::kernel::sleep_forever();
     }
     let options = SearchOptions::parse();
-    if let Some(SearchMode::Table(table)) = &options.mode {
-        return table::run(table, &options.out);
+    match &options.mode {
+        Some(SearchMode::Table(table)) => return table::run(table, &options.out),
+        Some(SearchMode::Compose(compose)) => return compose::run(compose, &options.out),
+        None => {}
     }
     if !options.play {
         return campaign::run(&options);
