@@ -27,6 +27,7 @@ const PAGE_DEADLINE: Duration = Duration::from_secs(180);
 const PAGES: &[&str] = &[
     "quick-start",
     "stacks",
+    "releases",
     "services",
     "rollouts",
     "jobs",
@@ -148,6 +149,11 @@ async fn quick_start_commands_succeed() {
 #[tokio::test]
 async fn stacks_commands_succeed() {
     run_page("stacks").await;
+}
+
+#[tokio::test]
+async fn releases_commands_succeed() {
+    run_page("releases").await;
 }
 
 #[tokio::test]

@@ -179,7 +179,7 @@ mod tests {
             check(&runtime, &owners, TaskId(1), None, &probe).await
         };
         let no_address = "the task has no address on its node";
-        assert_eq!(checked(ReadyProbe::Tcp { port: good }).await, Err(no_address.into()));
+        assert_eq!(checked(ReadyProbe::Tcp { port: good }).await, Err(no_address.to_owned().into()));
 
         let addresses = vec![Ipv4Addr::LOCALHOST.into()];
         runtime.set_addresses(TaskAddresses { addresses, host_process: None, ..Default::default() });

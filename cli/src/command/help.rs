@@ -38,6 +38,8 @@ pub enum Subject {
     Installing,
     /// Deploy an application
     Stacks,
+    /// Release new versions
+    Releases,
     /// Run, update and scale services
     Services,
     /// Try new versions with canary and blue-green rollouts
@@ -81,6 +83,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Tutorial) => page(include_str!("../../guide/tutorial.md")),
         Some(Subject::Installing) => page(include_str!("../../guide/installing.md")),
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
+        Some(Subject::Releases) => page(include_str!("../../guide/releases.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
         Some(Subject::Rollouts) => page(include_str!("../../guide/rollouts.md")),
         Some(Subject::Jobs) => page(include_str!("../../guide/jobs.md")),

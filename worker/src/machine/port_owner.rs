@@ -377,6 +377,7 @@ pub mod tests {
         let port =
             model::object::ports::PortConfig { target: 80, published: address.port(), ..Default::default() };
         let addresses = TaskAddresses {
+            exposed_port: None,
             addresses: vec![address.ip()],
             host_process: Some(server.pid()),
             host_ports: vec![port],

@@ -17,8 +17,9 @@ fn archive() -> Vec<u8> {
         ("link", 0o777, ProjectContent::Link("conf/site".into())),
         ("tool", 0o6755, ProjectContent::File(b"#!/bin/sh".into())),
     ];
-    let entries =
-        entries.map(|(path, mode, content)| (path.into(), ProjectEntry { mode, user: 7, group: 8, content }));
+    let entries = entries.map(|(path, mode, content)| {
+        (path.into(), ProjectEntry { role: Default::default(), mode, user: 7, group: 8, content })
+    });
     codec::encode(&ProjectArchive { entries: entries.into(), blobs: None })
 }
 
@@ -30,8 +31,12 @@ fn name() -> ProjectFolderName {
 
 /// Provides the folder to a task, and returns the path of its content.
 fn provide(folders: &ProjectFolders, task: u128) -> PathBuf {
-    let claim =
-        FolderClaim { name: name().to_string(), is_writable: true, mount_points: ["nested".into()].into() };
+    let claim = FolderClaim {
+        name: name().to_string(),
+        version: name().to_string(),
+        is_writable: true,
+        mount_points: ["nested".into()].into(),
+    };
     folders.provide(TaskId(task), &[(claim, &archive())]).unwrap();
     folders.content(&name().to_string())
 }
@@ -110,7 +115,8 @@ fn large_files_are_unpacked_from_their_blobs_and_compared_by_digest() {
     let blobs = archive.move_content_to_blobs();
     let archive = codec::encode(&archive);
     let name = ProjectFolderName::new("web", "/app", false, &archive).to_string();
-    let claim = FolderClaim { name: name.clone(), is_writable: true, mount_points: [].into() };
+    let claim =
+        FolderClaim { version: name.clone(), name: name.clone(), is_writable: true, mount_points: [].into() };
     let root = tempfile::tempdir().unwrap();
     let folders = ProjectFolders::new(root.path().into());
     let provide = || folders.provide(TaskId(1), &[(claim.clone(), &archive)]);

@@ -24,7 +24,6 @@ fn service(name: &str, running_tasks: u64, desired_tasks: u64) -> ServiceOvervie
 
 fn revision(number: u64, changes: &[&str]) -> StackRevision {
     StackRevision {
-        unfinished: false,
         number,
         created_at: Timestamp(NOW.0 - (10 - number) * 7_200_000_000_000).to_rfc3339(),
         current: number == 3,
@@ -32,7 +31,7 @@ fn revision(number: u64, changes: &[&str]) -> StackRevision {
         services: 2,
         changes: changes.iter().map(|change| (*change).to_owned()).collect(),
         restored: None,
-        failed: false,
+        ..StackRevision::default()
     }
 }
 

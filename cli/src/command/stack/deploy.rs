@@ -249,7 +249,7 @@ async fn post(
 #[cfg(test)]
 mod tests {
     use common::paths::DaemonSocket;
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixListener;
 
     use super::*;
@@ -263,10 +263,19 @@ mod tests {
         let socket = folder.path().join("swarm.sock");
         let listener = UnixListener::bind(&socket).expect("listen");
         let first_request = async {
-            let (mut stream, _) = listener.accept().await.expect("accept a connection");
-            let mut request = [0; 4096];
-            let length = stream.read(&mut request).await.expect("read the request");
-            String::from_utf8_lossy(&request[..length]).into_owned()
+            loop {
+                let (mut stream, _) = listener.accept().await.expect("accept a connection");
+                let mut request = [0; 4096];
+                let length = stream.read(&mut request).await.expect("read the request");
+                let request = String::from_utf8_lossy(&request[..length]).into_owned();
+                if !request.starts_with("GET /swarm/x/stacks/") && !request.starts_with("GET /services") {
+                    return request;
+                }
+                stream
+                    .write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n[]")
+                    .await
+                    .expect("respond");
+            }
         };
         let content = StackContentFlags {
             files: FileFlags { files: vec![file], ..FileFlags::default() },
@@ -275,7 +284,11 @@ mod tests {
             images: StackImageFlags { resolve_image: ResolveImage::Never, with_registry_auth: false },
         };
         let client = ApiClient::new(DaemonSocket::from_socket(&socket));
-        let options = SendOptions { dry_run: true, is_confirmed: false, build: BuildMode::List };
+        let options = SendOptions {
+            dry_run: true,
+            build: CodeRequest::Build(BuildMode::List),
+            ..SendOptions::default()
+        };
         let request = tokio::select! {
             request = first_request => request,
             sent = send(&client, &content, Some("shop".into()), options) => panic!("no request: {sent:?}"),

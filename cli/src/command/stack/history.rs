@@ -89,7 +89,6 @@ mod tests {
             created_at: Timestamp(number * 60_000_000_000).to_rfc3339(),
             current: number == 3,
             failed: number == 2,
-            unfinished: false,
             author: "ann".into(),
             services: 2,
             changes: changes.iter().map(|change| (*change).to_owned()).collect(),

@@ -162,7 +162,9 @@ mod tests {
         }
         symlink("/etc", at("link")).unwrap();
         let _socket = UnixListener::bind(at("socket")).unwrap();
-        let packed = || pack(folder.path(), &["data", "new/data", "link/data"].map(at).into());
+        let packed = || {
+            pack(folder.path(), &["data", "new/data", "link/data"].map(at).into(), |_| Some(FileRole::Code))
+        };
         let first = packed().unwrap().archive;
         let entries = ProjectArchive::decode(&first).unwrap().entries;
         assert_eq!(

@@ -150,8 +150,13 @@ mod tests {
     use super::*;
 
     fn archive(entries: &[(&str, ProjectContent)]) -> ProjectArchive {
-        let entry =
-            |content: &ProjectContent| ProjectEntry { mode: 0, user: 0, group: 0, content: content.clone() };
+        let entry = |content: &ProjectContent| ProjectEntry {
+            role: Default::default(),
+            mode: 0,
+            user: 0,
+            group: 0,
+            content: content.clone(),
+        };
         ProjectArchive {
             entries: entries.iter().map(|(path, content)| ((*path).into(), entry(content))).collect(),
             blobs: None,

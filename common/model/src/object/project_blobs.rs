@@ -137,8 +137,9 @@ mod tests {
             .enumerate()
             .map(|(name, data)| (name.to_string(), ProjectContent::File(data.clone())));
         let entries = files.chain([(String::new(), ProjectContent::Folder)]);
-        let entries =
-            entries.map(|(path, content)| (path, ProjectEntry { mode: 0, user: 0, group: 0, content }));
+        let entries = entries.map(|(path, content)| {
+            (path, ProjectEntry { role: Default::default(), mode: 0, user: 0, group: 0, content })
+        });
         ProjectArchive { entries: entries.collect(), blobs: None }
     }
 

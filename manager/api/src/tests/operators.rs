@@ -264,7 +264,9 @@ async fn a_service_of_an_operator_stays_one_when_an_admin_restores_it() {
 #[tokio::test]
 async fn a_config_cannot_name_missing_blobs() {
     let content = ProjectContent::File(vec![1; INLINE_BYTES_MAX + 1]);
-    let entries = [(String::new(), ProjectEntry { mode: 0, user: 0, group: 0, content })].into();
+    let entries =
+        [(String::new(), ProjectEntry { role: Default::default(), mode: 0, user: 0, group: 0, content })]
+            .into();
     let mut archive = ProjectArchive { entries, blobs: None };
     assert_eq!(archive.move_content_to_blobs().len(), 1);
     let config = json!({"Name": "large", "Data": BASE64.encode(codec::encode(&archive))});
