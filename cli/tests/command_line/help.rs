@@ -68,7 +68,7 @@ fn help_command_displays_guide_pages_and_command_help() {
     let unknown = ran(&["help", "networks"]);
     assert_eq!((unknown.code, unknown.stdout.as_str()), (125, ""));
     assert!(
-        unknown.stderr.contains("Topics: quick-start, tutorial, installing, stacks, services, "),
+        unknown.stderr.contains("Topics: quick-start, tutorial, installing, stacks, releases, "),
         "{unknown:?}"
     );
     for arguments in [&["help"][..], &["completion", "bash"], &["completion", "zsh"], &["completion", "fish"]]

@@ -149,6 +149,19 @@ fn stack_deploy_sends_one_request() {
     assert_eq!(deployment["Services"][0]["Spec"]["Name"], "shop_web");
 }
 
+/// Returns the history in which the result of the revision matches the state of its service.
+fn history(revision: u64, explained: &Value) -> Value {
+    let failure = json!({
+        "ServiceID": service()["ID"], "Reason": "service shop_web cannot converge", "TaskID": "b000000000000000000000000",
+        "RollbackObstacle": "of data", "WorkingRevision": (revision > 1).then_some(1), "Versions": ["shop_web: no tasks"],
+    });
+    match explained["Verdict"]["State"].as_str() {
+        Some("works") => json!([{"Number": revision, "State": "succeeded"}]),
+        Some("paused") => json!([{"Number": revision, "State": "failed", "Failure": failure}]),
+        _ => json!([{"Number": revision, "State": "deploying"}]),
+    }
+}
+
 #[test]
 fn stack_deploy_waits_for_the_changed_services() {
     let (_folder, shop) = shop_folder(SHOP);
@@ -171,18 +184,18 @@ fn stack_deploy_waits_for_the_changed_services() {
     };
     let waiting =
         with("starting", [("new", ""), ("new", "")], "waiting-for-service", "Waiting for db to start");
-    let failure = |next_step: &str| {
+    let failure = |number: u64, next_step: &str| {
         format!(
-            "shop_web: failed\nLast lines of task b000000000000000000000000:\n    boom\nservice shop_web: Update \
-             paused: too many failures\n  Logs: swarm --host HOST service logs shop_web\n{next_step}\n"
+            "shop_web: failed\nLast lines of task b000000000000000000000000:\n    boom\nservice shop_web cannot \
+             converge\nRevision {number} has failed. Nothing was rolled back, because of data:\n    shop_web: no tasks\n{next_step}\n"
         )
     };
     #[rustfmt::skip]
     let cases = [
         (1, converged(), 0, "shop_web: converged, 2/2 running\n".to_owned()),
-        (2, failed(), 1, failure("Restore the previous state with `swarm stack rollback shop`.")),
-        (1, failed(), 1, failure("Correct the Compose file and deploy it again, or remove the stack with `swarm stack rm shop`.")),
-        (1, waiting, 3, "shop_web: 0/2 running, waiting for db to start\nstack shop did not converge within 100ms\n".into()),
+        (2, failed(), 1, failure(2, "Deploy a correction, or restore revision 1 with `swarm stack rollback shop`.")),
+        (1, failed(), 1, failure(1, "Correct the Compose file and deploy it again, or remove the stack with `swarm stack rm shop`.")),
+        (1, waiting, 3, "shop_web: 0/2 running, waiting for db to start\nstack shop did not converge within 100ms\nThe deployment continues. `swarm stack history shop` shows its result.\n".into()),
     ];
     for (revision, explained, code, expected) in cases {
         let api = cluster(revision, explained).serve();

@@ -78,6 +78,8 @@ fn row(revision: &StackRevision, now: Timestamp) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use model::engine_api::stack::RevisionState;
+
     use super::*;
     use crate::output::listing::ListFormat;
 
@@ -88,10 +90,11 @@ mod tests {
             restored,
             created_at: Timestamp(number * 60_000_000_000).to_rfc3339(),
             current: number == 3,
-            failed: number == 2,
+            state: if number == 2 { RevisionState::Failed } else { RevisionState::Succeeded },
             author: "ann".into(),
             services: 2,
             changes: changes.iter().map(|change| (*change).to_owned()).collect(),
+            ..StackRevision::default()
         };
         let image = "service shop_web: Image nginx:1 -> nginx:2";
         let revisions = [revision(3, Some(1), &["network shop_a removed"]), revision(2, None, &[image])];
@@ -100,9 +103,9 @@ mod tests {
         let flags = ListFlags { format: ListFormat::Table, no_trunc: true };
         let shown = LISTING.show(&flags, false, &rows).expect("format the list");
         let expected = "\
-NUMBER    STATE     SINCE                AUTHOR    SERVICES   CHANGES
-3         current   About a minute ago   ann       2          revision 1 restored; network shop_a removed
-2         failed    2 minutes ago        ann       2          service shop_web: Image nginx:1 -> nginx:2
+NUMBER    STATE     SINCE                AUTHOR    COMMIT    CHANGES
+3         current   About a minute ago   ann                 revision 1 restored; network shop_a removed
+2         failed    2 minutes ago        ann                 service shop_web: Image nginx:1 -> nginx:2
 ";
         assert_eq!(shown, expected);
     }

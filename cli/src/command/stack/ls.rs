@@ -88,7 +88,13 @@ mod tests {
             service
         });
         let flags = ListFlags { format: ListFormat::Table, no_trunc: true };
-        let shown = LISTING.show(&flags, false, &rows(&services)).expect("format the list");
-        assert_eq!(shown, "NAME      SERVICES\napp2      1\napp10     1\nshop      2\n");
+        let mut rows = rows(&services);
+        for (number, row) in (0..).zip(&mut rows) {
+            let state = if number == 2 { RevisionState::Failed } else { RevisionState::Succeeded };
+            add_release(row, &StackRevision { number, state, ..StackRevision::default() });
+        }
+        let shown = LISTING.show(&flags, false, &rows).expect("format the list");
+        let lines = Vec::from_iter(shown.lines().skip(1).map(str::trim_end));
+        assert_eq!(lines, ["app2      1", "app10     1          1", "shop      2          2 (failed)"]);
     }
 }

@@ -60,6 +60,8 @@ struct AwaitedService {
     check: ConvergenceCheck,
     /// The last displayed reason why the service has not converged.
     reported_reason: String,
+    /// The last observed state, which is displayed after a timeout.
+    state: String,
 }
 
 struct StackWait<'a> {
@@ -91,6 +93,7 @@ impl<'a> StackWait<'a> {
                 // The result of the deployment reports a rollback, so this check must accept it.
                 check: ConvergenceCheck::new(WaitPurpose::RollBack),
                 reported_reason: String::new(),
+                state: String::new(),
             })
             .collect();
         let display = match services.len() <= LINES_IN_PLACE_MAX {
@@ -130,6 +133,9 @@ impl<'a> StackWait<'a> {
                 Err(error) => return Err(error),
             }
             if let Err(timeout) = polling.pause(Duration::MAX, &format!("stack {}", self.stack)).await {
+                for awaited in std::mem::take(&mut self.services) {
+                    self.show(&awaited.name, awaited.state);
+                }
                 return Err(self.continues(
                     timeout,
                     if has_failed { "rollback of the failed deployment" } else { "deployment" },
@@ -220,6 +226,7 @@ impl<'a> StackWait<'a> {
     fn keep_waiting(&mut self, mut awaited: AwaitedService, observed: &ServiceObservation) {
         let new_reason =
             wait_reason(&observed.seen).filter(|reason| is_other_reason(reason, &awaited.reported_reason));
+        awaited.state = one_line(&observed.seen);
         if self.display.is_terminal() || new_reason.is_some() {
             self.show(&awaited.name, one_line(&observed.seen));
         }

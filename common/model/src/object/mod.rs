@@ -52,6 +52,7 @@ pub mod task_state;
 pub mod template;
 pub mod time_zone;
 pub mod trial;
+mod update_status;
 pub mod version;
 pub mod volume;
 pub mod volume_job;

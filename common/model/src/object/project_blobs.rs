@@ -14,8 +14,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 use aws_lc_rs::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::project_archive::InvalidProjectArchive;
-use super::project_archive::{ProjectArchive, ProjectContent};
+use super::project_archive::{InvalidProjectArchive, ProjectArchive, ProjectContent};
 use super::sensitive::SensitiveBytes;
 use super::{Payload, PayloadKind};
 use crate::identity::key::derive;

@@ -257,7 +257,7 @@ async fn a_service_of_an_operator_stays_one_when_an_admin_restores_it() {
     let stack = |name: &str| json!({"Services": [{"Spec": service(name, json!({}))}], "Prune": true});
     fixture.send(Operator, "POST swarm/x/stacks/shop", &stack("shop_a")).await.expect("a plain stack");
     fixture.admin("POST swarm/x/stacks/shop", stack("shop_b")).await;
-    fixture.admin("POST swarm/x/stacks/shop/rollback", json!({})).await;
+    fixture.admin("POST swarm/x/stacks/shop/rollback", json!({"Revision": 1})).await;
     assert!(fixture.cluster.service("shop_a").controlled_by_operators);
 }
 

@@ -77,7 +77,7 @@ fn samples() -> Vec<(&'static str, Value, AccessRole)> {
         ("POST swarm/x/networks/front/update",     json!({"LabelAdd": {"a": "b"}}),                    Operator),
         ("POST swarm/x/stacks/shop",               stack("c"),                                         Operator),
         ("DELETE swarm/x/stacks/shop",             none.clone(),                                       Operator),
-        ("POST swarm/x/stacks/shop/rollback",      json!({}),                                          Operator),
+        ("POST swarm/x/stacks/shop/rollback",      json!({"Revision": 1}),                             Operator),
         ("POST swarm/x/volumes/release",           json!({"Name": "data"}),                            Operator),
         ("POST swarm/x/volumes/recover",           data("Node", "host-3"),                             Operator),
         ("POST swarm/x/volumes/accept",            data("Node", "host-3"),                             Operator),

@@ -27,7 +27,7 @@ async fn stack_is_deployed_restored_and_removed() {
     assert_eq!(cluster.store.snapshot().version, version, "an unchanged stack causes no log entry");
 
     api.post("/swarm/x/stacks/shop", &request("nginx:2", false)).await;
-    let restored = api.post("/swarm/x/stacks/shop/rollback", "{}").await.json();
+    let restored = api.post("/swarm/x/stacks/shop/rollback", r#"{"Revision": 1}"#).await.json();
     assert_eq!(restored["Changes"][0]["Fields"], json!(["Image nginx:2 -> nginx:1"]));
     let history = api.get("/swarm/x/stacks/shop/history").await.json();
     let rows: Vec<&Value> = history.as_array().expect("a list").iter().map(|row| &row["Number"]).collect();

@@ -56,10 +56,11 @@ impl FailedDeployment<'_> {
 
     /// Returns the services that change: all are rolled back, unless there is an `obstacle`. New services stay.
     pub fn changed_services(&self, obstacle: Option<&str>) -> Vec<Service> {
-        if self.revision.restored.is_some() {
-            return Vec::new(); // the user needs the old version of all other services
-        }
         let members = deployment::undone_services(self.tables, &self.revision.stack).into_iter();
+        // A user's rollback continues, because the user needs the old version of all other services.
+        let members = members.filter(|member| {
+            self.revision.restored.is_none() || member.id == self.service.id && member.job.is_some()
+        });
         members
             .filter_map(|member| Some(self.end(member, obstacle)).filter(|next| next != &**member))
             .collect()

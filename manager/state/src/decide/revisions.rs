@@ -38,12 +38,22 @@ pub fn has_worked(tables: &Tables, revision: &StackRevision) -> bool {
         })
     };
     match revision.result {
-        DeploymentResult::Succeeded => true,
+        DeploymentResult::Succeeded => {
+            !revision.deployed.iter().any(|deployed| is_withdrawn(tables, deployed))
+        }
         DeploymentResult::Waiting => {
             revision.awaited.iter().all(|id| tables.services.get(*id).is_some_and(is_kept))
         }
         DeploymentResult::InProgress | DeploymentResult::Overridden | DeploymentResult::Failed(_) => false,
     }
+}
+
+/// Returns `true` if `service rollback` has returned from this spec to an earlier one.
+fn is_withdrawn(tables: &Tables, deployed: &DeployedSpec) -> bool {
+    tables.services.get(deployed.service).is_some_and(|service| {
+        let since = service.version_at(deployed.number).map_or(deployed.at, |version| version.at);
+        service.versions().any(|version| version.number < deployed.number && version.at > since)
+    })
 }
 
 /// Returns the last revision before `revision` that has worked.

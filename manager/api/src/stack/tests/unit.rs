@@ -109,7 +109,16 @@ fn failed_deployment_is_rolled_back_unless_it_may_have_changed_data() {
             assert_eq!(image(&fixture, "shop_web"), "web:1", "a user's rollback skips the paused revision");
             continue;
         }
-        assert!(fixture.service("shop_other").update.unwrap().message.contains("failed update of shop_web"));
+        assert!(
+            fixture
+                .service("shop_other")
+                .update
+                .unwrap()
+                .cause
+                .unwrap()
+                .to_string()
+                .contains("failed update of shop_web")
+        );
         // A user can return to the new version of one service.
         fixture.edit_service("shop_other", |service| assert!(service.restore_spec(2, fixture.now)));
         fixture.settle();
