@@ -256,7 +256,13 @@ fn mesh_policy(service: &Service) -> MeshPolicy {
     };
     let split = service.rollout.as_ref().and_then(|status| status.active_split());
     let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_unfinished());
-    MeshPolicy { split, trust, is_updating, ..service.spec().policy().into() }
+    MeshPolicy {
+        split,
+        trust,
+        is_updating,
+        moved_ports: http::moved_ports(service),
+        ..service.spec().policy().into()
+    }
 }
 
 /// Returns the published ports of a service that all nodes listen on.

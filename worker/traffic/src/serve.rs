@@ -179,7 +179,9 @@ async fn dial_tcp(
 ) -> Result<TcpStream, DialRefusal> {
     let owners = &inner.locations;
     let source = source_address(request, addresses);
-    let mut stream = task_port::connect_from(source, owners, request.task, addresses, request.target).await?;
+    let earlier = inner.table.borrow().earlier_port(request.service, request.task, request.target);
+    let port = earlier.filter(|_| request.access == MeshAccess::Published).unwrap_or(request.target);
+    let mut stream = task_port::connect_from(source, owners, request.task, addresses, port).await?;
     let prepared = async {
         stream.set_nodelay(true)?;
         if let Some(version) = proxy {

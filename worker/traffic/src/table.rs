@@ -165,6 +165,15 @@ impl MeshTable {
         Some(MeshRoute { service, task: None, through, target: port.target, protocol })
     }
 
+    /// Returns the port at which a task of an earlier version expects the TCP clients of a route or a published port.
+    pub fn earlier_port(&self, service: ServiceId, task: TaskId, target: u16) -> Option<u16> {
+        let known = self.service(service)?;
+        let mut moved = known.service.policy.moved_ports.iter().filter(|moved| moved.current == target);
+        moved
+            .find(|moved| known.endpoint(task).is_some_and(|endpoint| endpoint.version == moved.version))
+            .map(|moved| moved.earlier)
+    }
+
     /// Returns `true` if the service publishes the port `target` of its tasks in ingress mode.
     pub fn publishes(&self, service: ServiceId, protocol: PortProtocol, target: u16) -> bool {
         let ports = self.service(service).into_iter().flat_map(|known| &known.service.ports);

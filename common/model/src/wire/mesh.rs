@@ -69,6 +69,17 @@ pub struct MeshPolicy {
     /// because the service was scaled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_updating: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub moved_ports: Vec<MovedPort>,
+}
+
+/// A route or a published port that leads to another port of the tasks than in an earlier version of the service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovedPort {
+    pub version: u64,
+    pub current: u16,
+    /// The port on which the tasks of `version` listen.
+    pub earlier: u16,
 }
 
 /// Who controls a service. The names of operators must not replace those that a privileged service uses.

@@ -64,6 +64,7 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         && earlier.policy().health.probe() == current.policy().health.probe()
         && earlier.policy().group == current.policy().group
         && earlier.policy().placement.required_rules().eq(current.policy().placement.required_rules())
+        && has_same_route_port(earlier, current)
         && a.log_driver == b.log_driver
         && leased_data(&a.container, &earlier.labels) == leased_data(&b.container, &current.labels)
         && a.trial == b.trial
@@ -76,6 +77,12 @@ pub(super) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
         }
         true => SpecComparison::Same,
     }
+}
+
+/// Another port of an existing route needs new tasks, which prove that the port is right. A first route needs none.
+fn has_same_route_port(earlier: &ServiceSpec, current: &ServiceSpec) -> bool {
+    let (earlier, current) = (&earlier.policy().http, &current.policy().http);
+    earlier.port == current.port || earlier.hosts.general().is_none() || current.hosts.general().is_none()
 }
 
 /// Compares container specs. Ignores the versions of secrets and configs whose files follow the newest version while

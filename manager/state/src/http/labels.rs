@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::object::Service;
 use model::object::ports::PortProtocol;
+use model::object::{Service, ServiceSpec};
 use model::policy::PerPort;
 use model::policy::http::{TaskScheme, TlsSource};
 use model::wire::http::{HttpRoute, PathMatch, ROUTE_PORT_DEFAULT, RequestRate, RouteSchemes};
@@ -33,7 +33,7 @@ pub fn routes(service: &Service) -> Vec<RequestedRoute> {
 /// Returns the port of a route whose labels select none.
 pub fn default_port(service: &Service) -> u16 {
     let exposed = service.exposed_port.filter(|_| uses_exposed_port(service));
-    only_published_port(service).or(exposed).unwrap_or(ROUTE_PORT_DEFAULT)
+    only_published_port(service.spec()).or(exposed).unwrap_or(ROUTE_PORT_DEFAULT)
 }
 
 /// Returns `true` if only the image can determine the port of the service's route.
@@ -42,11 +42,11 @@ pub fn uses_exposed_port(service: &Service) -> bool {
     policy.requests_routes()
         && policy.http.port.is_none()
         && policy.route_suffixes().next().is_none()
-        && only_published_port(service).is_none()
+        && only_published_port(service.spec()).is_none()
 }
 
-fn only_published_port(service: &Service) -> Option<u16> {
-    let ports = service.spec().endpoint.iter().flat_map(|endpoint| &endpoint.ports);
+pub fn only_published_port(spec: &ServiceSpec) -> Option<u16> {
+    let ports = spec.endpoint.iter().flat_map(|endpoint| &endpoint.ports);
     let ports: BTreeSet<u16> =
         ports.filter(|port| port.protocol == PortProtocol::Tcp).map(|port| port.target).collect();
     ports.first().copied().filter(|_| ports.len() == 1)

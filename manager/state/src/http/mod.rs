@@ -2,12 +2,13 @@
 //!
 //! - `labels`, `traefik`: the routes that one service requests. `traefik_rule`: the syntax of Traefik's rules.
 //! - `claims`: decides which service gets a domain. `table`: adds secrets and certificates, and finds problems.
-//! - `orders`: decides when certificates are ordered.
+//! - `orders`: decides when certificates are ordered. `moved_ports`: the ports of old tasks.
 //!
 //! Not here: sending the table (`dispatch`), ACME (`effects::acme` of the manager), and requests (`traffic::http`).
 
 mod claims;
 mod labels;
+mod moved_ports;
 pub mod orders;
 mod table;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use model::wire::http::HttpRoute;
 
 pub use self::claims::{DomainClaims, secret_names};
 pub use self::labels::uses_exposed_port;
+pub use self::moved_ports::moved_ports;
 pub use self::table::{status, table};
 use crate::store::{AppliedChange, Tables};
 

@@ -103,7 +103,11 @@ impl CheckedTask {
     ) -> BTreeMap<u16, &'a HttpRoute> {
         let exposed = addresses.exposed_port.unwrap_or(ROUTE_PORT_DEFAULT);
         let routes = table.routes.iter().filter(|route| route.service == self.service);
-        routes.map(|route| (if route.uses_exposed_port { exposed } else { route.port }, route)).collect()
+        let port = |route: &HttpRoute| {
+            let earlier = self.agent.table().assigned.mesh().earlier_port(self.service, self.id, route.port);
+            earlier.unwrap_or(if route.uses_exposed_port { exposed } else { route.port })
+        };
+        routes.map(|route| (port(route), route)).collect()
     }
 
     fn needs_check(&self, known: RouteResponse) -> bool {

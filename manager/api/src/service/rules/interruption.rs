@@ -1,12 +1,14 @@
 //! Warns about updates that lose requests in every order. Pure.
 //!
-//! A service has one set of ports and networks for all of its tasks. Old tasks that differ from it get no requests.
+//! A service has one set of ports and networks for all of its tasks. Old tasks that differ from it get no requests,
+//! unless only the target of a route or a published port has changed.
 
 use std::collections::BTreeSet;
 
-use cluster_state::http::routed_ports;
+use cluster_state::http::{moved_ports, routed_ports};
 use cluster_state::store::{ProposedChange, Tables};
 use model::object::Service;
+use model::wire::mesh::MovedPort;
 
 /// Returns a warning if a change replaces a port of the tasks or a network by another one.
 pub fn interruption_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {
@@ -16,7 +18,13 @@ pub fn interruption_warning(tables: &Tables, change: &ProposedChange) -> Option<
 
 fn warning(before: &Service, after: &Service) -> Option<String> {
     let name = after.name();
-    if let Some((old, new)) = replaced(target_ports(before), target_ports(after)) {
+    if let Some((old, new)) = replaced(target_ports(before), target_ports(after))
+        && !moved_ports(after).contains(&MovedPort {
+            version: before.current.number,
+            current: new,
+            earlier: old,
+        })
+    {
         return Some(format!(
             "service {name}: requests now go to port {new} of the tasks instead of {old}, and can fail until the new tasks run"
         ));
@@ -74,15 +82,18 @@ mod tests {
         };
         #[rustfmt::skip]
         let cases = [
-            (ports(&[80]),     ports(&[3000]),   Some("port 3000 of the tasks instead of 80")),
-            (route("80"),      route("3000"),    Some("port 3000 of the tasks instead of 80")),
+            (ports(&[80]),     ports(&[3000]),   None),
+            (route("80"),      route("3000"),    None),
+            (ports(&[80]),     route("3000"),    Some("port 3000 of the tasks instead of 80")),
             (network(1),       network(2),       Some("another network")),
             (ports(&[80]),     ports(&[80, 90]), None),
             (ports(&[80, 90]), ports(&[80]),     None),
             (ports(&[80]),     route("80"),      None),
         ];
         for (before, after, expected) in cases {
-            let found = warning(&service(before), &service(after));
+            let (before, mut updated) = (service(before.clone()), service(before));
+            updated.replace_spec(service(after).current.spec, Timestamp::default());
+            let found = warning(&before, &updated);
             assert_eq!(found.is_some(), expected.is_some(), "{found:?}");
             assert!(found.unwrap_or_default().contains(expected.unwrap_or_default()));
         }
