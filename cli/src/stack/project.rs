@@ -54,7 +54,7 @@ pub struct ProjectPath {
     /// Names of the services that mount the path, with their mounts.
     pub users: Vec<(String, Mount)>,
     pub labelled: Option<MountChoice>,
-    /// `true` if one service can write to the path, and another service sees the changes.
+    /// `true` if one service can write to the path, and another service or another of its mounts sees the changes.
     pub is_shared: bool,
     pub outer_mounts: Vec<OuterMount>,
 }
@@ -269,14 +269,12 @@ impl ProjectPath {
         self.labelled.or(earlier).or(match content {
             _ if !self.is_in_project() => Some(MountChoice::Host),
             LocalContent::Special => Some(MountChoice::Host),
-            LocalContent::Missing | LocalContent::EmptyFolder | LocalContent::DataFolder
-                if is_shared_folder =>
-            {
+            _ if !is_writable && !is_shared_folder => Some(MountChoice::Files),
+            LocalContent::Missing | LocalContent::EmptyFolder | LocalContent::DataFolder => {
                 Some(MountChoice::Data)
             }
-            LocalContent::Missing | LocalContent::EmptyFolder if is_writable => Some(MountChoice::Data),
-            LocalContent::Folder | LocalContent::DataFolder if is_writable || is_shared_folder => None,
-            _ => Some(MountChoice::Files),
+            LocalContent::Folder => None,
+            LocalContent::File | LocalContent::DataFile => Some(MountChoice::Files),
         })
     }
 

@@ -82,6 +82,8 @@ pub(super) fn find_groups(request: &StackDeployRequest, paths: &mut [ProjectPath
             });
         }
     }
+    let in_project: Vec<PathBuf> =
+        paths.iter().filter(|path| path.is_in_project()).map(|path| path.source.clone().into()).collect();
     let groups = mount_groups(&all);
     for path in paths {
         let Some(group) = groups.get(Path::new(&path.source)) else { continue };
@@ -91,6 +93,9 @@ pub(super) fn find_groups(request: &StackDeployRequest, paths: &mut [ProjectPath
             let Some(folder) = source.as_ref().filter(|source| *source != Path::new(&path.source)) else {
                 continue;
             };
+            // A service can also see its own writable folder inside another mount, as with `.:/app` and `./data:/data`.
+            let is_own = path.users.iter().any(|(user, mount)| user == service && !mount.read_only);
+            path.is_shared |= is_own && in_project.contains(folder);
             let nested = Mount {
                 kind: "bind".into(),
                 source: path.source.clone(),

@@ -108,6 +108,7 @@ fn shared_folders_become_volumes_and_single_files_are_copied_or_refused() {
         (["/:/x:ro", "./d:/y"],                     Ok("/x=bind | /y=project")),
         (["/p:/x:ro", "./d:/y"],                    Err("./d is inside the host path /p, but shop_s0")),
         (["./a.ini:/x", "./a.ini:/y:ro"],           Ok("/x=project | /y=project")),
+        ([".:/x ./d:/y", "./e:/y:ro"],              Ok("/x=project /y=d /x/d=d /x/e=e | /y=e")),
         ([".:/x", "./a.ini:/y:ro"],                 Ok("/x=project /x/a.ini=project | /y=project")),
         (["./a.db:/x", "./a.db:/y:ro"],             Err("./a.db is a database")),
         (["./d:/x", "./d/a.new:/y"],                Err("./d/a.new does not exist yet, and shop_s0 may create it")),

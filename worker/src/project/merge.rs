@@ -42,11 +42,11 @@ pub fn file_list(archive: &ProjectArchive) -> FileList {
 }
 
 impl FolderMerge {
-    /// Fails if the project and a task have changed the same code. Only entries with a role in `removable` are deleted.
+    /// Fails if the project and a task have changed the same code.
     pub fn plan(folder: &Path, base: &FileList, next: &FileList, removable: &[FileRole]) -> io::Result<Self> {
         let mut merge = Self::default();
         for (path, old) in
-            base.iter().rev().filter(|(path, old)| !next.contains_key(*path) && removable.contains(&old.role))
+            base.iter().rev().filter(|(path, old)| !next.contains_key(*path) && old.role == FileRole::Code)
         {
             if inspect(folder, path, &[&old.content])? == EntryOnDisk::OfProject {
                 merge.removed.push(path.clone());

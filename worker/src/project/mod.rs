@@ -32,7 +32,7 @@ use common::blob::BlobFolder;
 use common::disk;
 use model::object::TaskId;
 use model::object::project::{ChangedFiles, ProjectFolderName};
-use model::object::project_archive::{FileRole, ProjectArchive};
+use model::object::project_archive::ProjectArchive;
 use model::wire::codec;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
@@ -134,9 +134,7 @@ impl ProjectFolders {
             return Ok(false);
         }
         let (base, archive) = (file_list(&decode(&applied)?), claim.decode(bytes)?);
-        // A node that unpacks the folder again would not have a removed untracked file either.
-        let merge =
-            FolderMerge::plan(&content, &base, &file_list(&archive), &[FileRole::Code, FileRole::Untracked])?;
+        let merge = FolderMerge::plan(&content, &base, &file_list(&archive))?;
         if let Some(blobs) = blobs {
             merge.apply(&content, &folder.join("staging"), &archive, blobs)?;
             disk::save(&folder.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;

@@ -79,7 +79,7 @@ pub fn update_volume(
     if is_known || !has_code(&files) && !has_code(&applied.files) {
         return Ok(false);
     }
-    let merge = FolderMerge::plan(data, &applied.files, &files, &[FileRole::Code])?;
+    let merge = FolderMerge::plan(data, &applied.files, &files)?;
     if let Some(blobs) = blobs {
         merge.apply(data, &staging(data), &archive, blobs)?;
         // An untracked file stays in the volume, and the next checkout can contain it again.

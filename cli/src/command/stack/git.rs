@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use model::object::release::GitCommit;
 
 /// Files that only exist because Git cannot store an empty folder.
-const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
+pub const PLACEHOLDERS: [&str; 3] = [".gitkeep", ".keep", ".gitignore"];
 
 /// The part of a Git repository that contains a project.
 pub struct GitCheckout {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use model::object::project_archive::FileRole;
 use model::policy::stack::MountChoice;
 
-use super::git::GitCheckout;
+use super::git::{GitCheckout, PLACEHOLDERS};
 use super::pack::{PackError, PackedPath, local_content, pack};
 use crate::stack::{ChosenPath, LocalContent, ProjectPath};
 
@@ -37,7 +37,9 @@ impl LocalFiles {
 
     pub fn content(&self, path: &ProjectPath) -> LocalContent {
         let source = Path::new(&path.source);
-        let is_ignored = || self.git.as_ref().is_some_and(|git| git.ignores(source));
+        // Git also ignores the results of builds and certificates, but such folders rarely have a placeholder.
+        let is_for_data = || path.is_shared || PLACEHOLDERS.iter().any(|name| source.join(name).exists());
+        let is_ignored = || self.git.as_ref().is_some_and(|git| is_for_data() && git.ignores(source));
         let is_placeholder = || {
             self.is_tracked(source) != Some(true) && fs::metadata(source).is_ok_and(|found| found.len() == 0)
         };

@@ -49,7 +49,7 @@ pub enum FileRole {
     /// The entry follows the project. If a task has also changed it, the deployment fails.
     #[default]
     Code,
-    /// Like `Code`, but the change of a task wins, and a checkout without the entry does not delete it from a volume.
+    /// Like `Code`, but the change of a task wins, and a checkout without the entry does not delete it.
     Untracked,
     /// The entry only belongs to the first content.
     Data,

@@ -4,7 +4,7 @@
 
 use cluster_state::problems::changed_copy;
 use cluster_state::store::Tables;
-use model::object::container::{ContainerSpec, FileReference, Mount};
+use model::object::container::{ContainerSpec, FileReference, Mount, MountKind};
 use model::object::payload::PayloadVersion;
 use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
 use model::object::project_archive::{ProjectArchive, ProjectContent};
@@ -56,6 +56,52 @@ pub fn keep_writable_folders(tables: &Tables, spec: &mut ServiceSpec, current: &
             if stays { old.source.clone() } else { version.to_string() },
             version.to_string(),
         );
+    }
+}
+
+/// Lets a service find the folders that its tasks have changed before `stack rm`.
+pub fn adopt_changed_folders(tables: &Tables, spec: &mut ServiceSpec) {
+    let ContainerSpec { mounts, configs, .. } = &mut spec.task.container;
+    for mount in mounts.iter_mut().filter(|mount| !mount.read_only) {
+        let Some(version) =
+            ProjectFolderName::of_content(mount).filter(|_| is_folder(tables, configs, mount))
+        else {
+            continue;
+        };
+        // The empty name stands for a single file.
+        let changed = tables
+            .volume_copies
+            .iter()
+            .filter(|copy| !copy.is_outdated && copy.data.is_project() && copy.changed_files != [""]);
+        let is_own = |name: &ProjectFolderName| {
+            (&name.service, name.is_privileged) == (&version.service, version.is_privileged)
+                && name.has_target(&mount.target)
+        };
+        if let Some(name) = changed.filter_map(|copy| ProjectFolderName::parse(copy.data.name())).find(is_own)
+        {
+            set_project_folder(mount, name.to_string(), version.to_string());
+        }
+    }
+}
+
+/// Keeps a volume in a rollback to a revision in which its folder was not shared yet, because tasks can have written to it.
+pub fn keep_volumes(spec: &mut ServiceSpec, current: &ServiceSpec) {
+    for mount in spec
+        .task
+        .container
+        .mounts
+        .iter_mut()
+        .filter(|mount| mount.kind == MountKind::Project && !mount.read_only)
+    {
+        let mut volumes = current
+            .task
+            .container
+            .mounts
+            .iter()
+            .filter(|other| other.kind == MountKind::Volume && project_path(other).is_some());
+        if let Some(volume) = volumes.find(|volume| project_path(volume) == project_path(mount)) {
+            *mount = Mount { target: mount.target.clone(), read_only: false, ..volume.clone() };
+        }
     }
 }
 

@@ -38,12 +38,16 @@ impl StackDraft<'_> {
         if let Some(current) = &current {
             check_member(&object_label("service", &name), &current.spec().labels, self.stack)?;
             keep_settings(&mut spec, current.spec());
+            if self.restored.is_some() {
+                project::keep_volumes(&mut spec, current.spec());
+            }
         }
         project::separate_privileged_folders(&mut spec, stack);
         let before = current.as_ref().map(|current| &current.spec().task);
         self.set_references(&mut spec.task, before);
-        if let Some(current) = &current {
-            project::keep_writable_folders(&self.after, &mut spec, current.spec());
+        match &current {
+            Some(current) => project::keep_writable_folders(&self.after, &mut spec, current.spec()),
+            None => project::adopt_changed_folders(&self.after, &mut spec),
         }
         project::check_changes_are_kept(self.before, &spec)?;
         for secret in keep_rotated_secrets(&self.after, &mut spec.task, before) {
