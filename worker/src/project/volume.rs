@@ -35,8 +35,9 @@ static CHANGING: Mutex<()> = Mutex::new(());
 #[derive(Default, Serialize, Deserialize)]
 struct AppliedVersion {
     files: FileList,
-    /// Digest of the archive that each service has applied last. The restart of an old task must not restore old code.
-    services: BTreeMap<ServiceId, [u8; 32]>,
+    /// The digest of the archive that each service has applied last, and its number of forced updates. A rollback changes
+    /// one of them. The restart of an old task does not, and must not restore old code.
+    services: BTreeMap<ServiceId, ([u8; 32], u64)>,
 }
 
 /// Returns `true` if `seed_volume` would unpack its archive.
@@ -69,13 +70,15 @@ pub fn seed_volume(data: &Path, archive: &[u8], blobs: &BlobFolder) -> io::Resul
 pub fn update_volume(
     data: &Path,
     service: ServiceId,
+    force_update: u64,
     bytes: &[u8],
     blobs: Option<&BlobFolder>,
 ) -> io::Result<bool> {
     let _guard = CHANGING.lock().expect("no holder panics");
     let (archive, mut applied) = (decode(bytes)?, AppliedVersion::load(data)?);
     let files = file_list(&archive);
-    let is_known = applied.services.insert(service, sha256(bytes)) == Some(sha256(bytes));
+    let version = (sha256(bytes), force_update);
+    let is_known = applied.services.insert(service, version) == Some(version);
     if is_known || !has_code(&files) && !has_code(&applied.files) {
         return Ok(false);
     }

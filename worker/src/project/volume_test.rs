@@ -38,8 +38,13 @@ impl VolumeFixture {
 
     /// Starts a task of a service. Returns `true` after a success, and the content of the file.
     fn start(&self, service: u128, content: Option<&str>) -> (bool, Option<String>) {
-        let updated =
-            update_volume(&self.path("data"), ServiceId(service), &self.archive(content), Some(&self.blobs));
+        let updated = update_volume(
+            &self.path("data"),
+            ServiceId(service),
+            0,
+            &self.archive(content),
+            Some(&self.blobs),
+        );
         (updated.is_ok(), fs::read_to_string(self.path("data/d/f")).ok())
     }
 }

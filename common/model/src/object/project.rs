@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::container::{ContainerSpec, Mount, MountKind};
 use super::project_archive::{FileRole, ProjectArchive, ProjectContent};
 use crate::identity::token::to_hex;
-use crate::policy::stack::project_version;
+use crate::policy::stack::{project_path, project_version};
 use crate::wire::codec;
 
 /// Maximum number of writable mounts of the kind `Project` in one service. Specs with more are rejected.
@@ -164,6 +164,22 @@ impl ChangedFiles {
 /// Returns `true` if the tasks of this spec can change project files.
 pub fn has_writable_files(spec: &ContainerSpec) -> bool {
     spec.mounts.iter().any(|mount| mount.kind == MountKind::Project && !mount.read_only)
+}
+
+/// Returns `true` if the specs have different project files in their volumes. All tasks with such a volume see the files
+/// of the task that has started last.
+pub fn has_other_shared_files(one: &ContainerSpec, other: &ContainerSpec) -> bool {
+    let mut volumes =
+        one.mounts.iter().filter(|mount| mount.kind == MountKind::Volume && project_path(mount).is_some());
+    volumes.any(|volume| {
+        let version = |spec: &ContainerSpec| {
+            spec.configs
+                .iter()
+                .find(|config| config.target.as_ref() == Some(&volume.target))
+                .map(|config| config.version)
+        };
+        version(one) != version(other)
+    })
 }
 
 /// Returns the first hexadecimal digits of a SHA-256 digest.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_state::decide::{has_program, last_working_revision};
+use cluster_state::decide::{has_program, last_working_revision, sees_newer_files};
 use cluster_state::store::Tables;
 use model::engine_api::stack::StackFailure;
 use model::object::{Service, StackRevision, Task, TaskState};
@@ -49,7 +49,13 @@ fn versions(tables: &Tables, failed: &StackRevision, service: &Service) -> Strin
             revisions.iter().rfind(|revision| spec.is_some_and(|spec| has_program(tables, revision, spec)));
         let version =
             found.map_or(format!("spec {number}"), |revision| format!("revision {}", revision.number));
-        format!("{version} ({running}/{wanted} running)")
+        match spec.is_some_and(|spec| sees_newer_files(tables, service, spec)) {
+            true => format!(
+                "{version} with the shared files of revision {} ({running}/{wanted} running)",
+                failed.number
+            ),
+            false => format!("{version} ({running}/{wanted} running)"),
+        }
     };
     if counts.is_empty() {
         "no tasks".into()

@@ -10,10 +10,11 @@ use cluster_state::store::{ObjectWrite, ProposedChange};
 use model::engine_api::problem::ServiceState;
 use model::engine_api::stack::{StackChange, UnsettledService};
 use model::object::ports::PortConfig;
+use model::object::project::has_other_shared_files;
 use model::object::registry::registry_of;
 use model::object::scaling::{replicas, set_scaled_replicas};
 use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
-use model::object::{Service, ServiceId, ServiceSpec, TaskSpec};
+use model::object::{Service, ServiceId, ServiceSpec, Task, TaskSpec};
 
 use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;
@@ -99,7 +100,8 @@ impl StackDraft<'_> {
             // The existing tasks may wait for a long restart delay.
             let has_failed =
                 !current.is_halted || failure.is_some_and(|failure| failure.service == current.id);
-            spec.task.force_update += u64::from(has_failed && current.job.is_none());
+            spec.task.force_update =
+                spec.task.force_update.wrapping_add((has_failed && current.job.is_none()).into());
             let released = Service { is_halted: false, update: None, ..current.clone() };
             let next = rules::update(
                 &self.after,
@@ -134,6 +136,15 @@ impl StackDraft<'_> {
         let has_new_content = same != **current.spec() || current.is_halted;
         if current.is_halted && fields.is_empty() {
             fields.push(REPEATED.into());
+        }
+        // Tasks that an unfinished deployment has left with this spec may have loaded its shared files.
+        let has_spec = |task: &Arc<Task>| {
+            task.should_run() && current.spec_at(task.spec).is_some_and(|old| has_same_program(old, &spec))
+        };
+        if has_other_shared_files(&spec.task.container, &current.spec().task.container)
+            && self.before.tasks_of_service(current.id).any(has_spec)
+        {
+            spec.task.force_update = spec.task.force_update.wrapping_add(1);
         }
         // An idle service starts one task, which tests the new version.
         if is_scaled(current) && replicas(&spec) == Some(0) && !has_same_program(current.spec(), &spec) {

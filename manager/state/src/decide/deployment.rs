@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::container::MountKind;
+use model::object::project::has_other_shared_files;
 use model::object::service::ServiceSpecVersion;
 use model::object::stack::{DeployedSpec, STACK_LABEL};
 use model::object::task::TaskMilestone;
+use model::object::volume::local_data;
 use model::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
 use model::policy::data::{LostDataPolicy, lost_data_policy};
-use model::policy::stack::project_path;
 
 use super::context::ServiceContext;
 use super::pass::PlanningPass;
@@ -129,7 +130,7 @@ fn is_scaled(service: &Service, version: &ServiceSpecVersion, deployed: &Deploye
 
 /// Returns `true` if the current spec may have migrated data, which the old program could then destroy.
 pub(super) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
-    if service.spec().policy().stack.is_rollback_safe && !has_updated_shared_files(service) {
+    if service.spec().policy().stack.is_rollback_safe {
         return false;
     }
     if let Some(status) = &service.schedule {
@@ -151,18 +152,6 @@ pub(super) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     })
 }
 
-/// A job updates the project files in its volumes. It does not run in an automatic rollback, so nothing would restore them.
-fn has_updated_shared_files(service: &Service) -> bool {
-    let container = &service.spec().task.container;
-    let previous = service.previous.and_then(|number| service.spec_at(number));
-    service.job.is_some()
-        && container
-            .mounts
-            .iter()
-            .any(|mount| mount.kind == MountKind::Volume && project_path(mount).is_some())
-        && previous.is_some_and(|previous| previous.task.container.configs != container.configs)
-}
-
 /// A job starts without a further decision, unless it waits for another service or its nodes reject its tasks.
 fn may_have_run(tables: &Tables, job: &Service) -> bool {
     let tasks = || tables.tasks_of_service(job.id).filter(|task| task.spec == job.current.number);
@@ -170,6 +159,22 @@ fn may_have_run(tables: &Tables, job: &Service) -> bool {
     let cannot_start =
         tasks().any(is_rejected) && tasks().all(|task| is_rejected(task) || task.desired == TaskState::Ready);
     first_undone_spec(tables, job) != Some(job.current.number) || job.waiting.is_none() && !cannot_start
+}
+
+/// Returns `true` if a task of the deployment may have replaced files that the tasks of the spec `old` also mount. These tasks
+/// may have loaded the new code, so they are no longer the old version.
+pub fn sees_newer_files(tables: &Tables, service: &Service, old: &ServiceSpec) -> bool {
+    let data = local_data(&old.task.container);
+    let has_applied = |member: &&Arc<Service>| {
+        let has_started = |task: &Arc<Task>| task.spec == member.current.number && may_have_started(task);
+        !local_data(&member.spec().task.container).is_disjoint(&data)
+            && tables.tasks_of_service(member.id).any(has_started)
+    };
+    has_other_shared_files(&old.task.container, &service.spec().task.container)
+        && old
+            .labels
+            .get(STACK_LABEL)
+            .is_some_and(|stack| undone_services(tables, stack).iter().any(has_applied))
 }
 
 fn may_have_written(tables: &Tables, service: &Service, task: &Task) -> bool {

@@ -2,6 +2,8 @@
 //!
 //! Pure. Not here: when a deployment has failed (`crate::deployments`).
 
+use std::sync::Arc;
+
 use model::object::lifecycle::FailureAction;
 use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
 use model::object::{Service, StackRevision, Task, TaskSlot, TaskState};
@@ -79,6 +81,9 @@ impl FailedDeployment<'_> {
             && !has_completed(member, tables.tasks_of_service(member.id));
         if let Some(number) = failure::rollback_target(tables, member).filter(|_| returns) {
             failure::roll_back(&mut next, number, cause, self.now);
+            if member.job.is_none() && deployment::sees_newer_files(tables, member, next.spec()) {
+                replace_all_tasks(&mut next);
+            }
             next.is_halted = is_open_job;
         } else if member.job.is_some() || member.waiting.is_some() {
             next.is_halted = is_open_job || member.schedule.is_some() || member.waiting.is_some();
@@ -94,6 +99,15 @@ impl FailedDeployment<'_> {
         }
         next
     }
+}
+
+/// Gives a service that is rolled back a copy of its spec, as `service update --force` does.
+fn replace_all_tasks(service: &mut Service) {
+    let restored = service.current.clone();
+    service.current.number = service.newest_number() + 1;
+    let forced = service.versions().map(|version| version.spec.task.force_update).max().unwrap_or_default();
+    Arc::make_mut(&mut service.current.spec).task.force_update = forced.wrapping_add(1);
+    service.earlier.insert(restored.number, restored);
 }
 
 /// Stops the tasks of a halted job that have not started. A running migration is never interrupted.

@@ -55,7 +55,9 @@ pub(super) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     context.edit(pass, |service| {
         service.waiting.clone_from(&waiting);
         // The waiting tasks get the newest spec below. If old tasks exist, their update begins after the wait.
-        service.update.take_if(|update| needs_tasks && update.paused_by().is_none());
+        service.update.take_if(|update| {
+            needs_tasks && update.paused_by().is_none() && (waiting.is_some() || !update.state.is_rollback())
+        });
     });
     let tasks: Vec<_> =
         pass.tables().tasks_of_service(id).filter(|task| waits_for_service(task)).cloned().collect();

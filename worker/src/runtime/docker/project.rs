@@ -127,8 +127,10 @@ async fn update_mount(
         return on_disk(action, move || projects.update(&claim, archive.reveal(), blobs.as_ref())).await;
     }
     let volume = volumes.find(&mount.source).await?.filter(|volume| volume.is_plain);
-    let (volume, service) = (volume.ok_or_else(|| refused(mount, "its volume was removed"))?, setup.service);
-    on_disk(action, move || update_volume(&volume.folder, service, archive.reveal(), blobs.as_ref())).await
+    let volume = volume.ok_or_else(|| refused(mount, "its volume was removed"))?;
+    let (service, forced) = (setup.service, setup.spec.force_update);
+    on_disk(action, move || update_volume(&volume.folder, service, forced, archive.reveal(), blobs.as_ref()))
+        .await
 }
 
 /// Runs work on project files, on a thread where blocking is allowed. `action` describes the work in an error.

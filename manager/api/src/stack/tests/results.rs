@@ -203,3 +203,27 @@ fn stated_person_does_not_replace_the_author_and_a_rollback_restores_the_commit(
         Vec::from_iter(rows.map(|row| format!("{}: {}", row.release.person_with(&row.author), row.release)));
     assert_eq!(shown[..2], ["alice: 1111111-dirty Fix", "Bob (as alice): 5555555-dirty Fix"]);
 }
+
+#[test]
+fn rollback_replaces_old_tasks_that_have_seen_new_shared_files() {
+    for labels in [json!({}), json!({"swarm.rollback": "safe"})] {
+        let mut fixture = StackFixture::with_node();
+        let mut deploy = |job, files: &str| {
+            let mut request = request("YQ==", &with_migration("web:1", job, labels.clone()));
+            let options = json!({"Labels": {"swarm.project.path": "./src"}});
+            for service in request["Services"].as_array_mut().unwrap() {
+                service["Spec"]["TaskTemplate"]["ContainerSpec"]["Mounts"] =
+                    json!([{"Type": "volume", "Source": "src", "Target": "/conf", "VolumeOptions": options}]);
+            }
+            request["Configs"][0]["Data"] = files.into();
+            fixture.deploy(request).unwrap();
+            fixture.wait();
+            fixture.wanted("shop_web")
+        };
+        let (before, after) = (deploy("job:1", "YQ=="), deploy("web:2", "Yg=="));
+        assert_eq!(before == after, labels == json!({}));
+        fixture.roll_back(None).unwrap();
+        assert_eq!(fixture.wait(), Succeeded);
+        assert_ne!(fixture.wanted("shop_web"), before);
+    }
+}
