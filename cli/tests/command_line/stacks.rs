@@ -114,6 +114,7 @@ fn cluster(revision: u64, explained: Value) -> Routes {
         .error("DELETE /swarm/x/stacks/gone", 404, "Nothing found in stack: gone")
         .on("GET /services", 200, json!([web]))
         .on("GET /services/sssssssssssssssssssssssss", 200, web)
+        .on("GET /swarm/x/stacks/shop/history", 200, history(revision, &explained))
         .on(EXPLAIN, 200, explained)
         .on("GET /tasks/b000000000000000000000000/logs", 200, "\u{2}\0\0\0\0\0\0\u{5}boom\n")
 }

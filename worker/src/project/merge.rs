@@ -43,7 +43,7 @@ pub fn file_list(archive: &ProjectArchive) -> FileList {
 
 impl FolderMerge {
     /// Fails if the project and a task have changed the same code.
-    pub fn plan(folder: &Path, base: &FileList, next: &FileList, removable: &[FileRole]) -> io::Result<Self> {
+    pub fn plan(folder: &Path, base: &FileList, next: &FileList) -> io::Result<Self> {
         let mut merge = Self::default();
         for (path, old) in
             base.iter().rev().filter(|(path, old)| !next.contains_key(*path) && old.role == FileRole::Code)

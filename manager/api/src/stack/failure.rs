@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster_state::decide::{has_program, last_working_revision, sees_newer_files};
+use cluster_state::rollout::is_at_rest;
 use cluster_state::store::Tables;
 use model::engine_api::stack::StackFailure;
 use model::object::{Service, StackRevision, Task, TaskState};
@@ -11,7 +12,9 @@ use model::object::{Service, StackRevision, Task, TaskState};
 pub fn describe(tables: &Tables, revision: &StackRevision, is_newest: bool) -> Option<StackFailure> {
     let failure = revision.result.failure()?;
     let services = revision.awaited.iter().filter(|_| is_newest).filter_map(|id| tables.services.get(*id));
-    let remaining = services.filter(|service| has_program(tables, revision, service.spec()));
+    let remaining = services.filter(|service| {
+        has_program(tables, revision, service.spec()) && (service.is_halted || !is_at_rest(service))
+    });
     Some(StackFailure {
         service_id: failure.service.to_string(),
         reason: failure.reason.clone(),
@@ -36,30 +39,29 @@ fn versions(tables: &Tables, failed: &StackRevision, service: &Service) -> Strin
     }
     // The planner stops an unproven task, and a task that waits for another service never starts.
     let stays = |task: &Task| task.should_run() && !task.is_unproven && task.status.state != TaskState::New;
-    let mut counts: BTreeMap<u64, (usize, usize)> = BTreeMap::new();
+    let mut counts: BTreeMap<String, (usize, usize)> = BTreeMap::new();
+    let mut names = BTreeMap::new();
     for task in tables.tasks_of_service(service.id).filter(|task| stays(task)) {
-        let (running, wanted) = counts.entry(task.spec).or_default();
+        let name = names.entry(task.spec).or_insert_with(|| version_name(tables, failed, service, task.spec));
+        let (running, wanted) = counts.entry(name.clone()).or_default();
         *running += usize::from(task.status.state == TaskState::Running);
         *wanted += 1;
     }
-    let revisions = tables.revisions_of_stack(&failed.stack);
-    let describe = |(number, (running, wanted))| {
-        let spec = service.spec_at(number);
-        let found =
-            revisions.iter().rfind(|revision| spec.is_some_and(|spec| has_program(tables, revision, spec)));
-        let version =
-            found.map_or(format!("spec {number}"), |revision| format!("revision {}", revision.number));
-        match spec.is_some_and(|spec| sees_newer_files(tables, service, spec)) {
-            true => format!(
-                "{version} with the shared files of revision {} ({running}/{wanted} running)",
-                failed.number
-            ),
-            false => format!("{version} ({running}/{wanted} running)"),
-        }
-    };
-    if counts.is_empty() {
-        "no tasks".into()
-    } else {
-        Vec::from_iter(counts.into_iter().map(describe)).join(", ")
+    let texts = Vec::from_iter(
+        counts.iter().map(|(name, (running, wanted))| format!("{name} ({running}/{wanted} running)")),
+    );
+    if texts.is_empty() { "no tasks".into() } else { texts.join(", ") }
+}
+
+fn version_name(tables: &Tables, failed: &StackRevision, service: &Service, number: u64) -> String {
+    let Some(spec) = service.spec_at(number) else { return format!("spec {number}") };
+    let found = tables
+        .revisions_of_stack(&failed.stack)
+        .into_iter()
+        .rfind(|revision| has_program(tables, revision, spec));
+    let name = found.map_or(format!("spec {number}"), |revision| format!("revision {}", revision.number));
+    match sees_newer_files(tables, service, spec) {
+        true => format!("{name} with the shared files of revision {}", failed.number),
+        false => name,
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use model::object::container::MountKind;
 use model::object::project::has_other_shared_files;
+use model::object::scaling::replicas;
 use model::object::service::ServiceSpecVersion;
 use model::object::stack::{DeployedSpec, STACK_LABEL};
 use model::object::task::TaskMilestone;
@@ -50,6 +51,12 @@ pub(super) fn is_awaited(tables: &Tables, service: &Service) -> bool {
         && open_revisions(tables).any(|revision| {
             revision.awaited.contains(&service.id) && has_program(tables, revision, service.spec())
         })
+}
+
+/// Returns `true` if the service was idle before its current spec, so that no old task runs next to the new task.
+pub fn was_idle(service: &Service) -> bool {
+    let previous = service.previous.and_then(|number| service.spec_at(number));
+    previous.is_some_and(|spec| spec.policy().scaling.range.is_some() && replicas(spec) == Some(0))
 }
 
 /// Returns the services of a stack that are rolled back together.
@@ -135,7 +142,8 @@ pub(super) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     }
     if let Some(status) = &service.schedule {
         let mut started = status.runs.iter().filter(|run| run.state.has_started());
-        return started.any(|run| run.ended_at.is_none_or(|end| end >= service.current.at));
+        return service.waiting.is_none()
+            && started.any(|run| run.ended_at.is_none_or(|end| end >= service.current.at));
     }
     if service.job.is_some() {
         return may_have_run(tables, service);

@@ -73,9 +73,9 @@ impl FailedDeployment<'_> {
         let is_cause = member.id == self.service.id;
         let cause =
             if is_cause { self.cause.clone() } else { UpdateCause::OtherService(self.service.name().into()) };
-        // A scheduled job continues in its old version, like the old tasks of a service.
-        let returns =
-            obstacle.is_none() || member.schedule.is_some() && !deployment::is_irreversible(tables, member);
+        // A scheduled job and an idle service have no old tasks that could continue, so they need their old spec.
+        let starts_later = member.schedule.is_some() || deployment::was_idle(member);
+        let returns = obstacle.is_none() || starts_later && !deployment::is_irreversible(tables, member);
         let is_open_job = member.job.is_some()
             && member.schedule.is_none()
             && !has_completed(member, tables.tasks_of_service(member.id));

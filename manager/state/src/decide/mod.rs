@@ -88,7 +88,7 @@ use std::fmt;
 
 use model::object::NodeId;
 
-pub use deployment::sees_newer_files;
+pub use deployment::{sees_newer_files, was_idle};
 pub use hold::TaskHold;
 pub use mode::may_run_global_task;
 pub use newer_copies::unconfirm_copies;

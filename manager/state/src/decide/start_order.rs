@@ -101,7 +101,9 @@ fn update_awaits_job(tables: &Tables, context: &mut ServiceContext) -> bool {
 /// Returns `true` if the service was rolled back while it waits for a changed job, which only the newer spec needs.
 fn is_rolled_back_from(tables: &Tables, service: &Service, unmet: &UnmetDependency) -> bool {
     let awaited = unmet.service.and_then(|id| tables.services.get(id));
-    service.update.as_ref().is_some_and(|update| update.state.is_rollback())
+    // A job has no status of its rollback. An automatic rollback leaves no previous spec.
+    let is_automatic = service.previous.is_none() && !service.earlier.is_empty();
+    (is_automatic || service.update.as_ref().is_some_and(|update| update.state.is_rollback()))
         && awaited.is_some_and(|job| job.job.is_some() && (job.previous.is_some() || job.is_halted))
 }
 

@@ -11,7 +11,7 @@ use model::time::Timestamp;
 use model::wire::http::HttpRoute;
 
 use super::reachability;
-use crate::decide::place;
+use crate::decide::{place, was_idle};
 use crate::http;
 use crate::problems::slots::{ServiceSlot, has_failed};
 use crate::problems::{ServiceJudge, changed_copy, task_reason};
@@ -145,7 +145,7 @@ fn last_attempt<'a>(service: &Service, slot: &ServiceSlot<'a>) -> Option<&'a Tas
     let is_last = match service.job {
         _ if service.schedule.is_some() => false,
         Some(_) => slot.wanted.is_none() || !has_own_limit && attempts >= JOB_ATTEMPTS,
-        None => reachability::was_idle(service),
+        None => was_idle(service),
     };
     is_last.then_some(failed)
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use model::object::ports::PortConfig;
 use model::object::route_check::RouteResponse;
-use model::object::scaling::replicas;
+
 use model::object::service::RuntimeKind;
 use model::object::{Service, Task};
 use model::time::Timestamp;
 
 use super::progress::{ServiceFailure, ServiceProgress};
-use crate::decide::{has_same_program, is_other_version, lacks_listener};
+use crate::decide::{has_same_program, is_other_version, lacks_listener, was_idle};
 use crate::problems::slots::ServiceSlot;
-use crate::scaling::is_scaled;
+
 use crate::store::Tables;
 
 /// How long a running task can take to serve clients. A health check gives a slow program more time, because this time
@@ -52,12 +52,6 @@ pub(super) fn progress(
     };
     let summary = format!("after {} s, its task {fault}. {advice}", PROOF_TIME_MAX.as_secs());
     Some(ServiceProgress::Failed(ServiceFailure { summary, task: Some(task.id) }))
-}
-
-/// Returns `true` if the deployment has only started a task in order to test the new version.
-pub(super) fn was_idle(service: &Service) -> bool {
-    let previous = service.previous.and_then(|number| service.spec_at(number));
-    is_scaled(service) && previous.is_some_and(|spec| replicas(spec) == Some(0))
 }
 
 fn is_unreachable(tables: &Tables, service: &Service, task: &Task, routed: &[u16]) -> bool {
