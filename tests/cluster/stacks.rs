@@ -31,8 +31,7 @@ use harness::mesh_load::MeshLoad;
 use harness::services::{TEST_LABEL, TestRuntime};
 use harness::{binary, run};
 
-use super::mesh::PEER;
-use super::mesh::{get, published_address, published_addresses};
+use super::mesh::{PEER, get, published_address, published_addresses};
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/stacks");
 /// Time limit for a command that waits until the services have converged, on a busy machine.
@@ -241,7 +240,7 @@ async fn docker_commands_show_and_change_the_same_stacks() {
     shell
         .table([
             row("docker stack deploy --detach=true --resolve-image never $files $stack", 0, "*Creating network $stack_backend\nCreating service $stack_*\nCreating service $stack_*"),
-            row("swarm stack ls", 0, "NAME SERVICES\n$stack 2"),
+            row("swarm stack ls", 0, "NAME SERVICES REVISION AUTHOR COMMIT\n$stack 2"),
             eventually("swarm stack services --format '{{.Name}} {{.Replicas}}' $stack", 0, "$stack_database 1/1\n$stack_web 5/5"),
             row("swarm stack deploy --resolve-image never $files $stack", 0, "*"),
             row("docker stack ls --format '{{.Name}} {{.Services}}'", 0, "$stack 2"),

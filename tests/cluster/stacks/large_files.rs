@@ -77,7 +77,7 @@ async fn large_file_bypasses_raft_and_survives_lost_managers_and_a_restore() {
     test.swarm(0, "stack deploy --detach FILE", true).await;
     test.lose(0).await;
     test.wait_for_content("/model.bin", &second).await;
-    test.swarm(1, "stack rollback --detach shop", true).await;
+    test.swarm(1, "stack rollback --detach --to 1 --yes shop", true).await;
     test.wait_for_content("/model.bin", &first).await;
 
     // The backup replaces a missing copy, and reports files that no manager has.

@@ -45,7 +45,7 @@ struct ProjectCluster {
 async fn project_files_travel_with_the_stack_and_only_data_remains() {
     let test = ProjectCluster::start().await;
     let shown = test.swarm("stack deploy --detach FILE", true).await;
-    for choice in ["./conf: project files", "./pages: project files", "./missing: data", "./rows: data"] {
+    for choice in ["./conf, ./index.html, ./pages: project files", "./missing: data", "./rows: data"] {
         assert!(shown.contains(choice), "{shown}");
     }
     let script = "cat /index.html /conf/link; stat -c ' %a %u:%g' /conf/site; readlink /conf/link";
@@ -57,7 +57,7 @@ async fn project_files_travel_with_the_stack_and_only_data_remains() {
     test.write("conf/site", "one");
     assert!(!test.swarm("stack diff FILE", true).await.contains("are ignored"));
     test.write("rows/first", "ignored");
-    let shown = test.swarm("stack deploy --detach FILE", true).await;
+    let shown = test.swarm("stack deploy FILE", true).await;
     assert!(
         shown.contains("Stack shop is up to date") && shown.contains("files in ./rows are ignored"),
         "{shown}"

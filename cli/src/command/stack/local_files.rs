@@ -103,3 +103,45 @@ impl LocalFiles {
                 .any(|folder| *folders.entry(folder.into()).or_insert_with(|| has_marker(folder)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::FileRole::{Code, Data, Untracked};
+    use super::*;
+
+    #[test]
+    fn git_and_the_content_decide_which_files_follow_the_project() {
+        #[rustfmt::skip]
+        let cases = [
+            // file, content, role in a shared folder without Git and with Git, role in a data folder with Git
+            ("src/index.php",   "",                  [Code, Code,      Code]),
+            ("src/app.db",      "SQLite format 3\0", [Data, Data,      Data]),
+            ("src/app.db-wal",  "",                  [Data, Data,      Data]),
+            ("uploads/picture", "",                  [Code, Untracked, Data]),
+            ("pg/PG_VERSION",   "",                  [Data, Data,      Data]),
+            ("pg/base/1",       "",                  [Data, Data,      Data]),
+        ];
+        let project = tempfile::tempdir().unwrap();
+        let at = |name| project.path().join(name);
+        for (name, content, _) in cases {
+            fs::create_dir_all(at(name).parent().unwrap())
+                .and_then(|()| fs::write(at(name), content))
+                .unwrap();
+        }
+        let plain = LocalFiles::new(project.path());
+        for arguments in [["init", "--quiet"], ["add", "src"]] {
+            assert!(Command::new("git").args(arguments).current_dir(&project).status().unwrap().success());
+        }
+        let tracked = LocalFiles::new(project.path());
+        for (name, _, expected) in cases {
+            let readers = [
+                (&plain, MountChoice::Shared),
+                (&tracked, MountChoice::Shared),
+                (&tracked, MountChoice::Data),
+            ];
+            assert_eq!(readers.map(|(files, choice)| files.role(&at(name), choice)), expected, "{name}");
+        }
+    }
+}

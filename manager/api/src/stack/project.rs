@@ -7,7 +7,7 @@ use cluster_state::store::Tables;
 use model::object::container::{ContainerSpec, FileReference, Mount, MountKind};
 use model::object::payload::PayloadVersion;
 use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
-use model::object::project_archive::{ProjectArchive, ProjectContent};
+use model::object::project_archive::{FileRole, ProjectArchive, ProjectContent};
 use model::object::volume::local_data;
 use model::object::{LocalData, Payload, ServiceSpec};
 use model::policy::stack::{project_path, project_path_of_config, set_project_folder};
@@ -43,14 +43,13 @@ pub fn keep_writable_folders(tables: &Tables, spec: &mut ServiceSpec, current: &
         else {
             continue;
         };
-        let data = LocalData::Project(old.source.clone());
-        let is_released =
-            tables.copies_of(&data).next().is_some() && tables.copies_of(&data).all(|copy| copy.is_outdated);
-        let stays = before == version
-            || !is_released
-                && before.is_privileged == version.is_privileged
-                && is_folder(tables, configs, mount)
-                && is_folder(tables, &current.task.container.configs, old);
+        let can_update = || {
+            let archives = folder_archive(tables, &current.task.container.configs, old)
+                .zip(folder_archive(tables, configs, mount));
+            before.is_privileged == version.is_privileged
+                && archives.is_some_and(|(base, next)| is_worth_keeping(tables, old, &base, &next))
+        };
+        let stays = before == version || can_update();
         set_project_folder(
             mount,
             if stays { old.source.clone() } else { version.to_string() },
@@ -64,7 +63,7 @@ pub fn adopt_changed_folders(tables: &Tables, spec: &mut ServiceSpec) {
     let ContainerSpec { mounts, configs, .. } = &mut spec.task.container;
     for mount in mounts.iter_mut().filter(|mount| !mount.read_only) {
         let Some(version) =
-            ProjectFolderName::of_content(mount).filter(|_| is_folder(tables, configs, mount))
+            ProjectFolderName::of_content(mount).filter(|_| folder_archive(tables, configs, mount).is_some())
         else {
             continue;
         };
@@ -105,15 +104,29 @@ pub fn keep_volumes(spec: &mut ServiceSpec, current: &ServiceSpec) {
     }
 }
 
-fn is_folder(tables: &Tables, configs: &[FileReference], mount: &Mount) -> bool {
-    let archive = || {
-        let reference = configs.iter().find(|config| config.target.as_ref() == Some(&mount.target))?;
-        ProjectArchive::decode(
-            tables.payloads.get(reference.payload()?)?.version(reference.version)?.data.reveal(),
-        )
-        .ok()
+/// Returns `false` if a user has released the folder, or if all changes of tasks conflict with the new files.
+/// `check_changes_are_kept` then refuses the deployment until the release. The node finds any other conflict.
+fn is_worth_keeping(tables: &Tables, mount: &Mount, base: &ProjectArchive, next: &ProjectArchive) -> bool {
+    let is_edited = |file: &String| {
+        let content = |archive: &ProjectArchive| {
+            archive.entries.get(file).map(|entry| entry.content.without_inline_bytes())
+        };
+        next.entries.get(file).is_some_and(|entry| entry.role == FileRole::Code)
+            && content(base) != content(next)
     };
-    archive().is_some_and(|archive| archive.entries[""].content == ProjectContent::Folder)
+    let data = LocalData::Project(mount.source.clone());
+    let mut copies = tables.copies_of(&data).peekable();
+    copies.peek().is_none()
+        || copies.any(|copy| !copy.is_outdated && !copy.changed_files.iter().all(is_edited))
+}
+
+/// Returns the content of a project mount, or `None` for a single file.
+fn folder_archive(tables: &Tables, configs: &[FileReference], mount: &Mount) -> Option<ProjectArchive> {
+    let reference = configs.iter().find(|config| config.target.as_ref() == Some(&mount.target))?;
+    let version = tables.payloads.get(reference.payload()?)?.version(reference.version)?;
+    ProjectArchive::decode(version.data.reveal())
+        .ok()
+        .filter(|archive| archive.entries[""].content == ProjectContent::Folder)
 }
 
 /// Returns an error if tasks have changed project files, and this spec no longer mounts their folder.

@@ -1,7 +1,11 @@
 //! Tests of stacks with project files: which folders a service may mount, and changes that tasks have made.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use model::object::project::ProjectFolderName;
+use model::object::project_archive::{FileRole, ProjectArchive, ProjectContent, ProjectEntry};
 use model::object::{LocalData, NodeId, VolumeCopy, VolumeCopyId};
+use model::wire::codec;
 
 use super::*;
 
@@ -63,4 +67,35 @@ fn deployments_and_rollbacks_do_not_overwrite_changed_files() {
     let released = VolumeCopy { is_outdated: true, ..stored };
     fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::update(released))]);
     fixture.deploy(version("3")).unwrap();
+}
+
+#[test]
+fn folder_with_uploads_survives_an_edit_and_the_removal_of_the_stack() {
+    let version = |code: &str| {
+        let entry = |content| ProjectEntry { mode: 0o755, user: 0, group: 0, content, role: FileRole::Code };
+        let entries = [
+            ("".into(), entry(ProjectContent::Folder)),
+            ("code".into(), entry(ProjectContent::File(code.into()))),
+        ];
+        let archive = codec::encode(&ProjectArchive { entries: entries.into(), blobs: None });
+        let mut request = with_mount(&folder("shop_web", code), &[]);
+        request["Configs"] = json!([{"Name": "shop_app", "Data": STANDARD.encode(archive)}]);
+        let file = json!({"Name": "/app", "UID": "0", "GID": "0", "Mode": 0o400});
+        request["Services"][0]["Spec"]["TaskTemplate"]["ContainerSpec"]["Configs"] =
+            json!([{"File": file, "ConfigName": "shop_app"}]);
+        request
+    };
+    let (mut fixture, first) = (StackFixture::new(), folder("shop_web", "1"));
+    fixture.deploy(version("1")).unwrap();
+    let copy = VolumeCopy {
+        changed_files: vec!["upload".into()],
+        ..VolumeCopy::new(VolumeCopyId(1), LocalData::Project(first.clone()), NodeId(1))
+    };
+    fixture.write(vec![ProposedChange::VolumeCopy(ObjectWrite::create(copy))]);
+    for code in ["2", "3"] {
+        fixture.deploy(version(code)).unwrap();
+        assert_eq!(fixture.service("shop_web").spec().task.container.mounts[0].source, first);
+        assert_eq!(changes(&fixture.deploy(version(code)).unwrap()), [""; 0]);
+        fixture.remove().unwrap();
+    }
 }
