@@ -186,9 +186,10 @@ fn stack_deploy_waits_for_the_changed_services() {
     let waiting =
         with("starting", [("new", ""), ("new", "")], "waiting-for-service", "Waiting for db to start");
     let failure = |number: u64, next_step: &str| {
+        let logs = if number == 1 { "  Logs: swarm --host HOST service logs shop_web\n" } else { "" };
         format!(
             "shop_web: failed\nLast lines of task b000000000000000000000000:\n    boom\nservice shop_web cannot \
-             converge\nRevision {number} has failed. Nothing was rolled back, because of data:\n    shop_web: no tasks\n{next_step}\n"
+             converge\n{logs}Revision {number} has failed. The stack was not rolled back, because of data:\n    shop_web: no tasks\n{next_step}\n"
         )
     };
     #[rustfmt::skip]

@@ -255,7 +255,7 @@ async fn check_rollback(cluster: &TestCluster, user: &UserSession) {
     let unhealthy = FAULTS.iter().find(|fault| fault.name == "health").unwrap();
     let text = user.deploy(cluster, &Fault { name: "back", ..*unhealthy }, 2).await;
     assert!(
-        text.contains("rolled back: its health check fails") && text.contains("check: no database"),
+        text.contains("has failed: its health check fails") && text.contains("check: no database"),
         "{text}"
     );
 }

@@ -178,3 +178,47 @@ fn check_not_failed(stack: &str, spec: &ServiceSpec, history: &[StackRevision]) 
     );
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn spec(image: &str) -> ServiceSpec {
+        serde_json::from_value(
+            json!({"Name": "shop_web", "TaskTemplate": {"ContainerSpec": {"Image": image}}}),
+        )
+        .unwrap()
+    }
+
+    fn history(obstacle: &str) -> Vec<StackRevision> {
+        let revision = |number: u64, image: &str, failure: Value| json!({"Number": number, "Images": {"shop_web": image}, "Release": {"BuiltImages": [image]}, "Failure": failure});
+        let failure = json!({"RollbackObstacle": obstacle, "WorkingRevision": 1});
+        serde_json::from_value(json!([
+            revision(2, "web:latest@2", failure),
+            revision(1, "web:latest@1", Value::Null)
+        ]))
+        .unwrap()
+    }
+
+    #[test]
+    fn only_a_built_image_with_the_same_name_is_kept() {
+        for (name, running, expected) in [
+            ("web", "web:latest@1", Some("1")),
+            ("web:2", "web:latest@1", None),
+            ("web", "web:latest@pulled", None),
+        ] {
+            let (services, arguments, variables, dockerfile) = Default::default();
+            let build = ImageBuild { image: name.into(), services, arguments, variables, dockerfile };
+            assert_eq!(
+                deployed_image(&build, &[spec(running)], &history("")).map(|found| found.digest),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn image_of_a_failed_deployment_is_not_kept() {
+        assert!(check_not_failed("shop", &spec("web:latest@1"), &history("")).is_ok());
+        assert!(check_not_failed("shop", &spec("web:latest@2"), &history("of data")).is_err());
+    }
+}

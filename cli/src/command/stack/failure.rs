@@ -1,6 +1,6 @@
 //! Reports a failed deployment: the cause, what runs now, and one next command.
 
-use model::engine_api::problem::{Problem, ProblemCommand};
+use model::engine_api::problem::ProblemCommand;
 use model::engine_api::stack::{StackFailure, StackRevision};
 
 use crate::client::ApiClient;
@@ -23,9 +23,11 @@ pub async fn report(
         if !failure.task_id.is_empty() {
             print_last_lines(client, &observed.service, &failure.task_id).await;
         }
-        // The command of the cause would only change one service, until the next deployment.
-        let cause = observed.seen.verdict.causes.into_iter().next();
-        let cause = cause.map(|cause| Problem { command: ProblemCommand::default(), ..cause });
+        let mut cause = observed.seen.verdict.causes.into_iter().next();
+        // The command of the cause only concerns one service, and must not compete with the rollback of the stack.
+        if let Some(cause) = cause.as_mut().filter(|_| failure.working_revision.is_some()) {
+            cause.command = ProblemCommand::default();
+        }
         lines.extend(cause.map(|cause| problem::details(&cause).trim_end().to_owned()));
     }
     lines.extend(consequences(revision.number, failure, has_returned));
@@ -43,7 +45,7 @@ fn consequences(number: u64, failure: &StackFailure, has_returned: bool) -> Vec<
         "" if !has_returned => "The previous version does not work either.".into(),
         "" if failure.versions.is_empty() => "The changed services were rolled back.".into(),
         "" => "The changed services were rolled back, and the new services remain:".into(),
-        obstacle => format!("Nothing was rolled back, because {obstacle}:"),
+        obstacle => format!("The stack was not rolled back, because {obstacle}:"),
     };
     let versions = failure.versions.iter().map(|version| format!("    {version}"));
     [format!("Revision {number} has failed. {outcome}")].into_iter().chain(versions).collect()

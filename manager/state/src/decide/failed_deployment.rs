@@ -75,13 +75,19 @@ impl FailedDeployment<'_> {
             if is_cause { self.cause.clone() } else { UpdateCause::OtherService(self.service.name().into()) };
         // A scheduled job and an idle service have no old tasks that could continue, so they need their old spec.
         let starts_later = member.schedule.is_some() || deployment::was_idle(member);
-        let returns = obstacle.is_none() || starts_later && !deployment::is_irreversible(tables, member);
+        let target = failure::rollback_target(tables, member).and_then(|number| member.version_at(number));
+        let sees_newer_files = member.job.is_none()
+            && target.is_some_and(|old| deployment::sees_newer_files(tables, member, &old.spec));
+        // A failed job has replaced the code of the waiting service. Only new tasks with the old spec restore it.
+        let has_lost_code = sees_newer_files && member.waiting.is_some();
+        let returns = obstacle.is_none()
+            || (starts_later || has_lost_code) && !deployment::is_irreversible(tables, member);
         let is_open_job = member.job.is_some()
             && member.schedule.is_none()
             && !has_completed(member, tables.tasks_of_service(member.id));
-        if let Some(number) = failure::rollback_target(tables, member).filter(|_| returns) {
-            failure::roll_back(&mut next, number, cause, self.now);
-            if member.job.is_none() && deployment::sees_newer_files(tables, member, next.spec()) {
+        if let Some(target) = target.filter(|_| returns) {
+            failure::roll_back(&mut next, target.number, cause, self.now);
+            if sees_newer_files {
                 replace_all_tasks(&mut next);
             }
             next.is_halted = is_open_job;

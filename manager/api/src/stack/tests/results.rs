@@ -221,9 +221,9 @@ fn rollback_replaces_old_tasks_that_have_seen_new_shared_files() {
             fixture.wanted("shop_web")
         };
         let (before, after) = (deploy("job:1", "YQ=="), deploy("web:2", "Yg=="));
-        assert_eq!(before == after, labels == json!({}));
+        assert_ne!(before, after);
         fixture.roll_back(None).unwrap();
         assert_eq!(fixture.wait(), Succeeded);
-        assert_ne!(fixture.wanted("shop_web"), before);
+        assert_eq!(fixture.wanted("shop_web"), after);
     }
 }
