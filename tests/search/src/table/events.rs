@@ -75,6 +75,7 @@ pub const EVENTS: &[TableEvent] = &[
     event("early-crash",        &[Workers],         "deploy_fault early-crash",        Everything, &[Planned, Lasting, Slow]),
     event("late-crash",         &[Workers],         "deploy_fault late-crash",         Everything, &[Planned, Lasting, Slow]),
     event("wrong-port",         &[Workers],         "deploy_fault wrong-port",         Everything, &[Planned, Lasting, Slow]),
+    event("wrong-target",       &[Workers],         "deploy_wrong_target",             Everything, &[Planned, Lasting, Slow]),
     event("failing-migration",  &[Workers],         "deploy_failing_migration",        Everything, &[Planned, Lasting, Slow]),
     event("scaled-to-zero",     &[Single, Managers], "scale_to_zero_and_back",         Everything, &[Lasting, Slow]),
     event("rollback",           &[Single, Managers], "roll_back",                      Everything, &[Planned, Lasting, Slow]),

@@ -215,6 +215,11 @@ deploy_fault() {
   deploy_bad_version
 }
 
+deploy_wrong_target() {
+  changed_kinds "s/:80'/:90'/; s/swarm.http.host:/swarm.http.port: '90', &/" >bad.yaml
+  deploy_bad_version
+}
+
 add_missing_image() { on "$1" docker tag app missing; }
 deploy_missing_image() {
   changed_kinds 's/image: [a-z]*/image: missing/; s/build: built//' >bad.yaml
