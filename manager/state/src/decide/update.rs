@@ -21,7 +21,7 @@ use super::phase::ServicePhase;
 use super::roll::{Disruption, PendingMoves, ReplacementProgress, is_current, is_misplaced, slot_progress};
 use super::up_to_date::{SpecComparison, compare};
 use super::update_order::{configured, is_rolling_back};
-use super::{failure, handover, place, slot, slot_order};
+use super::{deployment, failure, handover, place, slot, slot_order};
 
 /// Starts an update if one is pending, replaces the next slots, and completes the update if all slots are done.
 pub(super) fn advance(
@@ -242,7 +242,7 @@ fn complete(pass: &mut PlanningPass, context: &mut ServiceContext, roll: &Replac
         return;
     }
     let last = roll.stable.last().map(|(since, _)| *since).filter(|since| *since >= update.started_at);
-    let due = last.map_or(pass.now, |since| since.plus(context.update_config().monitor()));
+    let due = last.map_or(pass.now, |since| since.plus(final_monitoring_time(pass, context)));
     if pass.now < due {
         pass.wake(due, WakeTarget::Progress(context.service.id));
         return;
@@ -263,4 +263,15 @@ fn complete(pass: &mut PlanningPass, context: &mut ServiceContext, roll: &Replac
     });
     super::reap::specs(pass, context);
     pass.because(context.service.id, None, message);
+}
+
+/// In the deployment of a stack, a passed check is sufficient, as for new services and for `docker compose up --wait`.
+fn final_monitoring_time(pass: &PlanningPass, context: &ServiceContext) -> Duration {
+    let (spec, config) = (context.service.spec(), context.update_config());
+    let is_checked = config.monitor.is_none() && spec.task.has_check(&spec.labels);
+    if is_checked && deployment::is_awaited(pass.tables(), &context.service) {
+        Duration::ZERO
+    } else {
+        config.monitor()
+    }
 }
