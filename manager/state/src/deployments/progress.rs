@@ -1,6 +1,7 @@
 //! Judges one service of a deployment: whether its requested version works, has failed, or needs more time.
 
 use std::cell::OnceCell;
+use std::time::Duration;
 
 use model::engine_api::problem::{ServiceState, ServiceVerdict};
 use model::limits::CONVERGE_BLOCKED_MAX;
@@ -20,6 +21,8 @@ use crate::store::Tables;
 
 /// Number of attempts of a job whose restart policy has no limit. The first attempt often finds no database yet.
 const JOB_ATTEMPTS: u64 = 3;
+/// How long a service waits for a dependency that the deployment has not changed.
+const DEPENDENCY_WAIT: Duration = Duration::from_secs(120);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum ServiceProgress {
@@ -74,7 +77,12 @@ impl<'a> DeploymentJudge<'a> {
             return if has_converged { ServiceProgress::Done } else { ServiceProgress::Advancing };
         }
         if service.waiting.is_some() && !verdict.needs_action {
-            return ServiceProgress::Blocked;
+            let is_overdue = !self.revision.waits_for_nodes
+                && self.now.since(self.revision.meta.created_at) >= DEPENDENCY_WAIT
+                && !self.awaits_member(service);
+            return first_cause(&verdict)
+                .filter(|_| is_overdue)
+                .map_or(ServiceProgress::Blocked, ServiceProgress::Failing);
         }
         if let Some(summary) = changed_copy(self.tables, service.spec()) {
             return ServiceProgress::Failed(ServiceFailure { summary, task: None });
@@ -92,6 +100,15 @@ impl<'a> DeploymentJudge<'a> {
         } else {
             ServiceProgress::Advancing
         })
+    }
+
+    /// Returns `true` if a dependency of the service is part of the deployment, and therefore reports its own failure.
+    fn awaits_member(&self, service: &Service) -> bool {
+        let labels = &service.spec().labels;
+        let names = labels.policy().dependencies.iter().flat_map(|dependency| dependency.full_names(labels));
+        names
+            .filter_map(|name| self.tables.service_by_name(&name))
+            .any(|other| self.revision.awaited.contains(&other.id))
     }
 
     fn of_paused_update(&self, cause: Option<&UpdateCause>) -> ServiceProgress {
