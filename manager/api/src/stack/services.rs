@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster_state::decide::{has_same_program, is_up_to_date, keep_rotated_secrets, portable, used_version};
 use cluster_state::problems::ServiceJudge;
+use cluster_state::rollout::is_at_rest;
 use cluster_state::scaling::is_scaled;
 use cluster_state::store::addresses::NetworkAddress;
 use cluster_state::store::{ObjectWrite, ProposedChange};
@@ -161,7 +162,9 @@ impl StackDraft<'_> {
                 is_halted: false,
                 ..current.clone()
             };
-            let wanted = match self.restored {
+            // A rollback has no steps, so it would promote a canary that the restored revision also contains.
+            let keeps_rollout = is_at_rest(current) && has_same_program(current.spec(), &spec);
+            let wanted = match self.restored.filter(|_| !keeps_rollout) {
                 Some(_) => RequestedSpec::Restore(Arc::new(spec)),
                 None => RequestedSpec::New(Arc::new(spec)),
             };
