@@ -219,6 +219,23 @@ fn stack_deploy_shows_all_tasks_of_a_global_service_during_its_update() {
 }
 
 #[test]
+fn file_of_a_secret_must_not_be_generated_and_a_named_container_is_a_service() {
+    for (access, is_accepted) in [("rw", false), ("ro", true)] {
+        let (_folder, shop) = shop_folder(&format!(
+            "services:
+  init: {{image: a, container_name: first, volumes: ['./secrets:/s:{access}']}}
+  app: {{image: a, network_mode: 'container:first', secrets: [key], depends_on: [init]}}
+secrets: {{key: {{file: secrets/key}}}}"
+        ));
+        std::fs::create_dir(shop.join("secrets")).expect("create the folder");
+        std::fs::write(shop.join("secrets/key"), "changeme").expect("write the file");
+        let ran = CommandOutput::of(swarm(&["stack", "config"]).current_dir(&shop));
+        assert_eq!(ran.stdout.contains("service:init"), is_accepted, "{ran:?}");
+        assert_eq!(ran.stderr.contains("shop_app keeps the old value"), !is_accepted, "{ran:?}");
+    }
+}
+
+#[test]
 fn stack_rm_keeps_volumes() {
     let (_folder, shop) = shop_folder(SHOP);
     let api = cluster(1, converged()).serve();
