@@ -16,9 +16,10 @@ use common::frame::{MessageError, expect_message, write_message};
 use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT, MESH_ENDPOINT_WAIT};
+use model::object::ports::PortProtocol;
 use model::object::{NodeId, TaskId};
 use model::wire::load::ExclusionCause;
-use model::wire::mesh::{MeshRequest, MeshResponse, RoutedEndpoint};
+use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, RoutedEndpoint};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 use transport::TransportStream;
@@ -207,6 +208,11 @@ impl TrafficState {
         client: SocketAddr,
     ) -> Result<ConnectedTask, ConnectFailure> {
         let MeshRoute { service, target, protocol, through, task: _ } = way;
+        // This node selects the port, because the node of the task may not have the new version of the service yet.
+        let earlier = self.table.borrow().earlier_port(service, endpoint.task, target);
+        let target = earlier
+            .filter(|_| (through, protocol) == (MeshAccess::Published, PortProtocol::Tcp))
+            .unwrap_or(target);
         let request = MeshRequest { service, task: endpoint.task, target, protocol, client, access: through };
         if endpoint.node == self.node {
             let sender = MeshSender { node: self.node, is_manager: false };

@@ -179,9 +179,7 @@ async fn dial_tcp(
 ) -> Result<TcpStream, DialRefusal> {
     let owners = &inner.locations;
     let source = source_address(request, addresses);
-    let earlier = inner.table.borrow().earlier_port(request.service, request.task, request.target);
-    let port = earlier.filter(|_| request.access == MeshAccess::Published).unwrap_or(request.target);
-    let mut stream = task_port::connect_from(source, owners, request.task, addresses, port).await?;
+    let mut stream = task_port::connect_from(source, owners, request.task, addresses, request.target).await?;
     let prepared = async {
         stream.set_nodelay(true)?;
         if let Some(version) = proxy {
@@ -231,8 +229,13 @@ fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) ->
         is_stopping: task.is_stopping,
         is_allowed: match request.access {
             MeshAccess::Published => {
+                let is_earlier = || {
+                    table
+                        .moved_ports(request.service, request.task)
+                        .any(|moved| moved.earlier == request.target)
+                };
                 let is_routed = || inner.http.routes.borrow().leads_to(request.service, request.target);
-                is_published || (request.protocol == PortProtocol::Tcp && is_routed())
+                is_published || (request.protocol == PortProtocol::Tcp && (is_routed() || is_earlier()))
             }
             MeshAccess::Network { network, .. } => {
                 table.allows(from.node, request.service, request.access)

@@ -12,7 +12,8 @@ use model::object::{NodeId, ServiceId, TaskId};
 use model::policy::connections::{Affinity, Balance, ConnectionPolicy};
 use model::wire::assignment::hash_words;
 use model::wire::mesh::{
-    EndpointState, MeshAccess, MeshUpdate, RoutedEndpoint, RoutedService, endpoint_digest, service_digest,
+    EndpointState, MeshAccess, MeshUpdate, MovedPort, RoutedEndpoint, RoutedService, endpoint_digest,
+    service_digest,
 };
 use serde::{Deserialize, Serialize};
 
@@ -167,11 +168,16 @@ impl MeshTable {
 
     /// Returns the port at which a task of an earlier version expects the TCP clients of a route or a published port.
     pub fn earlier_port(&self, service: ServiceId, task: TaskId, target: u16) -> Option<u16> {
-        let known = self.service(service)?;
-        let mut moved = known.service.policy.moved_ports.iter().filter(|moved| moved.current == target);
-        moved
-            .find(|moved| known.endpoint(task).is_some_and(|endpoint| endpoint.version == moved.version))
-            .map(|moved| moved.earlier)
+        self.moved_ports(service, task).find(|moved| moved.current == target).map(|moved| moved.earlier)
+    }
+
+    pub fn moved_ports(&self, service: ServiceId, task: TaskId) -> impl Iterator<Item = &MovedPort> {
+        self.service(service).into_iter().flat_map(move |known| {
+            let is_of_task = move |moved: &&MovedPort| {
+                known.endpoint(task).is_some_and(|endpoint| endpoint.version == moved.version)
+            };
+            known.service.policy.moved_ports.iter().filter(is_of_task)
+        })
     }
 
     /// Returns `true` if the service publishes the port `target` of its tasks in ingress mode.
