@@ -66,6 +66,7 @@ pub fn task_setup(
         Err(problem) => (Vec::new(), Some(problem)),
     };
     let setup = TaskSetup {
+        spec_number: spec.number,
         task: task.id,
         service: spec.service,
         service_name: spec.service_name.clone(),

@@ -13,7 +13,7 @@ use std::sync::Mutex;
 use common::blob::BlobFolder;
 use model::object::ServiceId;
 use model::object::project_archive::{ARCHIVE_BYTES_MAX, ARCHIVE_ENTRIES_MAX, FileRole, ProjectArchive};
-use model::object::project_blobs::sha256;
+
 use model::wire::codec;
 use serde::{Deserialize, Serialize};
 
@@ -35,9 +35,9 @@ static CHANGING: Mutex<()> = Mutex::new(());
 #[derive(Default, Serialize, Deserialize)]
 struct AppliedVersion {
     files: FileList,
-    /// The digest of the archive that each service has applied last, and its number of forced updates. A rollback changes
-    /// one of them. The restart of an old task does not, and must not restore old code.
-    services: BTreeMap<ServiceId, ([u8; 32], u64)>,
+    /// The number of the spec that each service has applied last. Each deployment and rollback changes this number. The
+    /// restart of an old task does not, and must not restore old code.
+    services: BTreeMap<ServiceId, u64>,
 }
 
 /// Returns `true` if `seed_volume` would unpack its archive.
@@ -70,15 +70,15 @@ pub fn seed_volume(data: &Path, archive: &[u8], blobs: &BlobFolder) -> io::Resul
 pub fn update_volume(
     data: &Path,
     service: ServiceId,
-    force_update: u64,
+    spec_number: u64,
     bytes: &[u8],
     blobs: Option<&BlobFolder>,
 ) -> io::Result<bool> {
     let _guard = CHANGING.lock().expect("no holder panics");
     let (archive, mut applied) = (decode(bytes)?, AppliedVersion::load(data)?);
     let files = file_list(&archive);
-    let version = (sha256(bytes), force_update);
-    let is_known = applied.services.insert(service, version) == Some(version);
+
+    let is_known = applied.services.insert(service, spec_number) == Some(spec_number);
     if is_known || !has_code(&files) && !has_code(&applied.files) {
         return Ok(false);
     }

@@ -37,11 +37,11 @@ impl VolumeFixture {
     }
 
     /// Starts a task of a service. Returns `true` after a success, and the content of the file.
-    fn start(&self, service: u128, content: Option<&str>) -> (bool, Option<String>) {
+    fn start(&self, service: u128, spec: u64, content: Option<&str>) -> (bool, Option<String>) {
         let updated = update_volume(
             &self.path("data"),
             ServiceId(service),
-            0,
+            spec,
             &self.archive(content),
             Some(&self.blobs),
         );
@@ -71,15 +71,23 @@ fn edits_arrive_and_never_replace_what_a_task_has_written() {
     for case @ (role, first, written, second, succeeds, expected) in cases {
         let volume = VolumeFixture::new(role, first);
         written.inspect(|text| fs::write(volume.path("data/d/f"), text).unwrap());
-        assert_eq!(volume.start(1, second), (succeeds, expected.map(Into::into)), "{case:?}");
+        assert_eq!(volume.start(1, 2, second), (succeeds, expected.map(Into::into)), "{case:?}");
     }
 }
 
 #[test]
 fn only_a_rollback_restores_old_code_and_not_the_restart_of_an_old_task() {
     let volume = VolumeFixture::new(Code, Some("1"));
-    for (service, version, expected) in [(1, "1", "1"), (2, "2", "2"), (1, "1", "2"), (2, "1", "1")] {
-        assert_eq!(volume.start(service, Some(version)), (true, Some(expected.into())));
+    #[rustfmt::skip]
+    let steps = [
+        (1, 1, "1", "1"),
+        (2, 2, "2", "2"), // a migration
+        (1, 1, "1", "2"), // the old server restarts
+        (1, 3, "1", "1"), // the server is rolled back
+        (2, 3, "2", "2"), // the migration is repeated
+    ];
+    for (service, spec, version, expected) in steps {
+        assert_eq!(volume.start(service, spec, Some(version)), (true, Some(expected.into())));
     }
 }
 
@@ -89,6 +97,6 @@ fn link_of_a_task_is_never_followed() {
         let volume = VolumeFixture::new(Code, Some("1"));
         fs::rename(volume.path("data/d"), volume.path("outside")).unwrap();
         std::os::unix::fs::symlink(volume.path("outside"), volume.path("data/d")).unwrap();
-        assert_eq!(volume.start(1, second), (second.is_none(), Some("1".into())));
+        assert_eq!(volume.start(1, 2, second), (second.is_none(), Some("1".into())));
     }
 }

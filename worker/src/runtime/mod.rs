@@ -55,6 +55,8 @@ pub struct TaskSetup {
     pub node: NodeId,
     pub node_hostname: String,
     pub spec: Arc<TaskSpec>,
+    /// Number of the spec in its service.
+    pub spec_number: u64,
     /// Ports of the task that are published in host mode. The routing mesh handles all other ports.
     pub ports: Vec<PortConfig>,
     pub granted: Vec<GenericGrant>,

@@ -89,6 +89,7 @@ impl DockerTestNode {
         }
         let task = TaskId::generate(&mut SystemRandom);
         TaskSetup {
+            spec_number: 1,
             task,
             service: ServiceId::generate(&mut SystemRandom),
             service_name: "web".into(),

@@ -234,6 +234,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
     change(&mut spec);
     let task = TaskId::generate(&mut SystemRandom);
     TaskSetup {
+        spec_number: 1,
         task,
         service: ServiceId(1),
         service_name: "web".into(),

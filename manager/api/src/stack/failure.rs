@@ -32,6 +32,7 @@ fn versions(tables: &Tables, failed: &StackRevision, service: &Service) -> Strin
         let state = match service.is_halted
             || failed.result.failure().is_some_and(|failure| failure.service == service.id)
         {
+            true if service.schedule.is_some() => "has no further scheduled runs",
             true => "does not start again",
             false => "has run",
         };

@@ -24,7 +24,7 @@ use crate::image::find_content;
 
 /// A request to deploy a stack, or to restore one of its revisions.
 enum StackAction {
-    Deploy(StackContent, DeployOptions),
+    Deploy(Box<StackContent>, DeployOptions),
     RollBack(StackRollbackRequest),
 }
 
@@ -46,7 +46,7 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;
     }
-    write(context, call, StackAction::Deploy(content, options)).await
+    write(context, call, StackAction::Deploy(Box::new(content), options)).await
 }
 
 /// Returns the content of a service's image if the current spec of the service has another image.

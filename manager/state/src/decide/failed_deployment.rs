@@ -76,12 +76,12 @@ impl FailedDeployment<'_> {
         // A scheduled job and an idle service have no old tasks that could continue, so they need their old spec.
         let starts_later = member.schedule.is_some() || deployment::was_idle(member);
         let target = failure::rollback_target(tables, member).and_then(|number| member.version_at(number));
-        let sees_newer_files = member.job.is_none()
+        let sees_newer_files = (member.job.is_none() || member.schedule.is_some())
             && target.is_some_and(|old| deployment::sees_newer_files(tables, member, &old.spec));
-        // A failed job has replaced the code of the waiting service. Only new tasks with the old spec restore it.
-        let has_lost_code = sees_newer_files && member.waiting.is_some();
-        let returns = obstacle.is_none()
-            || (starts_later || has_lost_code) && !deployment::is_irreversible(tables, member);
+        // Only new tasks with the old spec restore the code that a failed job has replaced. After a successful job, other
+        // services may already need the new code.
+        let needs_old_spec = if sees_newer_files { member.waiting.is_some() } else { starts_later };
+        let returns = obstacle.is_none() || needs_old_spec && !deployment::is_irreversible(tables, member);
         let is_open_job = member.job.is_some()
             && member.schedule.is_none()
             && !has_completed(member, tables.tasks_of_service(member.id));

@@ -23,6 +23,7 @@ use crate::runtime::{Predecessor, RunError, TaskSetup};
 
 fn setup(spec: TaskSpec) -> TaskSetup {
     TaskSetup {
+        spec_number: 1,
         task: TaskId(7),
         service: ServiceId(5),
         service_name: "web".into(),

@@ -128,8 +128,8 @@ async fn update_mount(
     }
     let volume = volumes.find(&mount.source).await?.filter(|volume| volume.is_plain);
     let volume = volume.ok_or_else(|| refused(mount, "its volume was removed"))?;
-    let (service, forced) = (setup.service, setup.spec.force_update);
-    on_disk(action, move || update_volume(&volume.folder, service, forced, archive.reveal(), blobs.as_ref()))
+    let (service, number) = (setup.service, setup.spec_number);
+    on_disk(action, move || update_volume(&volume.folder, service, number, archive.reveal(), blobs.as_ref()))
         .await
 }
 

@@ -269,6 +269,7 @@ pub mod tests {
 
     fn task(container: ContainerSpec) -> TaskSetup {
         TaskSetup {
+            spec_number: 1,
             task: TaskId(7),
             service: ServiceId(1),
             service_name: "web".into(),
