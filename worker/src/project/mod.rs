@@ -134,7 +134,8 @@ impl ProjectFolders {
             return Ok(false);
         }
         let (base, archive) = (file_list(&decode(&applied)?), claim.decode(bytes)?);
-        let merge = FolderMerge::plan(&content, &base, &file_list(&archive))?;
+        let next = file_list(&archive);
+        let merge = FolderMerge::plan(&content, &base, &next)?;
         if let Some(blobs) = blobs {
             merge.apply(&content, &folder.join("staging"), &archive, blobs)?;
             disk::save(&folder.join("archive"), ARCHIVE_KIND, FORMAT, bytes).map_err(io::Error::other)?;

@@ -83,6 +83,7 @@ pub fn update_volume(
         return Ok(false);
     }
     let merge = FolderMerge::plan(data, &applied.files, &files)?;
+    let writes_files = merge.writes_files();
     if let Some(blobs) = blobs {
         merge.apply(data, &staging(data), &archive, blobs)?;
         // An untracked file stays in the volume, and the next checkout can contain it again.
@@ -91,7 +92,7 @@ pub fn update_volume(
         applied.files.extend(files);
         applied.save(data)?;
     }
-    Ok(merge.writes_files())
+    Ok(writes_files)
 }
 
 impl AppliedVersion {

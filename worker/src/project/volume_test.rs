@@ -100,3 +100,24 @@ fn link_of_a_task_is_never_followed() {
         assert_eq!(volume.start(1, 2, second), (second.is_none(), Some("1".into())));
     }
 }
+
+#[test]
+fn files_that_a_checkout_lacks_are_set_aside() {
+    let volume = VolumeFixture::new(Code, Some("1"));
+    for (spec, content) in [(2, None), (3, Some("2")), (4, Some("3")), (5, None)] {
+        assert_eq!(volume.start(1, spec, content), (true, content.map(Into::into)));
+    }
+    let kept = |number| fs::read_to_string(volume.path(&format!("swarm-removed/{number}/d/f"))).unwrap();
+    assert_eq!([1, 2].map(kept), ["1", "3"]);
+}
+
+#[test]
+fn write_of_a_task_between_plan_and_apply_is_a_conflict() {
+    let volume = VolumeFixture::new(Code, Some("1"));
+    let [old, new] = ["1", "2"].map(|text| decode(&volume.archive(Some(text))).unwrap());
+    let (data, base, next) = (volume.path("data"), file_list(&old), file_list(&new));
+    let merge = FolderMerge::plan(&data, &base, &next).unwrap();
+    fs::write(data.join("d/f"), "t").unwrap();
+    assert!(merge.apply(&data, &staging(&data), &new, &volume.blobs).is_err());
+    assert_eq!(fs::read_to_string(data.join("d/f")).unwrap(), "t");
+}

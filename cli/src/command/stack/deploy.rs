@@ -168,7 +168,8 @@ pub async fn send_converted(
     let ConvertedStack { mut request, builds, project, warnings, .. } = converted;
     let mut remarks = Remarks { warnings, notes: Vec::new() };
     let sent = async {
-        let git = GitCheckout::open(project.folder());
+        // The commit is optional. `add_files` reports the error if the stack mounts paths.
+        let git = GitCheckout::open(project.folder()).unwrap_or_default();
         request.release.person = git::person(project.folder());
         grant::apply(&mut request.services, content.grant)?;
         // A user can commit while the build runs.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use anyhow::{Context, ensure};
 use model::object::release::GitCommit;
 
 /// Files that only exist because Git cannot store an empty folder.
@@ -17,17 +18,22 @@ pub struct GitCheckout {
 }
 
 impl GitCheckout {
-    /// Returns `None` if Git tracks no file of the folder, or is not installed.
-    pub fn open(folder: &Path) -> Option<Self> {
-        let tracked = list_files(folder, &[]);
-        (!tracked.is_empty()).then(|| Self { folder: folder.into(), tracked })
+    /// Returns `None` if Git tracks no file of the folder. Fails if Git cannot read the repository, because all untracked
+    /// files would then count as code.
+    pub fn open(folder: &Path) -> anyhow::Result<Option<Self>> {
+        let tracked = match list_files(folder, &[]) {
+            Err(_) if !folder.ancestors().any(|parent| parent.join(".git").exists()) => return Ok(None),
+            listed => listed
+                .with_context(|| format!("cannot list the files that Git tracks in {}", folder.display()))?,
+        };
+        Ok((!tracked.is_empty()).then(|| Self { folder: folder.into(), tracked }))
     }
 
     pub fn commit(&self) -> Option<GitCommit> {
-        let last = git(&self.folder, &["log", "-1", "--no-show-signature", "--format=%H %s"])?;
+        let last = git(&self.folder, &["log", "-1", "--no-show-signature", "--format=%H %s"]).ok()?;
         let (hash, title) = last.split_once(' ')?;
         // The context of a build can be outside of the project's folder, so the whole repository counts.
-        let status = git(&self.folder, &["status", "--porcelain", "--untracked-files=normal"])?;
+        let status = git(&self.folder, &["status", "--porcelain", "--untracked-files=normal"]).ok()?;
         Some(GitCommit {
             hash: hash.into(),
             title: title.trim().into(),
@@ -42,28 +48,47 @@ impl GitCheckout {
             || path.ancestors().any(|parent| self.tracked.contains(parent))
     }
 
-    /// Returns `true` if Git ignores all files of a folder.
+    /// Returns `true` if Git ignores all files of a folder. An untracked folder that Git cannot read counts as ignored: it
+    /// often belongs to the user of a local database.
     pub fn ignores(&self, folder: &Path) -> bool {
-        !self.tracks(folder) && list_files(folder, &["--cached", "--others", "--exclude-standard"]).is_empty()
+        !self.tracks(folder)
+            && list_files(folder, &["--cached", "--others", "--exclude-standard"])
+                .unwrap_or_default()
+                .is_empty()
     }
 }
 
 /// Returns the name of the user according to Git, or else the login name.
 pub fn person(folder: &Path) -> String {
     let login = || ["SUDO_USER", "USER", "USERNAME"].into_iter().find_map(|name| std::env::var(name).ok());
-    git(folder, &["config", "user.name"]).or_else(login).unwrap_or_default().trim().into()
+    git(folder, &["config", "user.name"]).ok().or_else(login).unwrap_or_default().trim().into()
 }
 
-fn list_files(folder: &Path, options: &[&str]) -> BTreeSet<PathBuf> {
-    let listed = git(folder, &[&["ls-files", "-z"], options].concat()).unwrap_or_default();
+fn list_files(folder: &Path, options: &[&str]) -> anyhow::Result<BTreeSet<PathBuf>> {
+    let listed = git(folder, &[&["ls-files", "-z"], options].concat())?;
     let files = listed.split_terminator('\0').map(|name| folder.join(name));
-    files.filter(|file| !PLACEHOLDERS.iter().any(|name| file.ends_with(name))).collect()
+    Ok(files.filter(|file| !PLACEHOLDERS.iter().any(|name| file.ends_with(name))).collect())
 }
 
 /// The settings of a repository could name a program that watches files, which a deployment must not start.
-fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
+fn git(folder: &Path, arguments: &[&str]) -> anyhow::Result<String> {
     let mut command = Command::new("git");
     command.current_dir(folder).args(["--no-optional-locks", "-c", "core.fsmonitor="]).args(arguments);
-    let output = command.stdin(Stdio::null()).output().ok().filter(|output| output.status.success())?;
-    Some(String::from_utf8_lossy(&output.stdout).into())
+    let output = command.stdin(Stdio::null()).output().context("cannot run git")?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+    Ok(String::from_utf8_lossy(&output.stdout).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unreadable_repository_is_an_error() {
+        let project = tempfile::tempdir().unwrap();
+        assert!(GitCheckout::open(project.path()).unwrap().is_none());
+        git(project.path(), &["init"]).unwrap();
+        std::fs::write(project.path().join(".git/index"), "damaged").unwrap();
+        assert!(GitCheckout::open(project.path()).is_err());
+    }
 }

@@ -27,12 +27,12 @@ pub struct LocalFiles {
 }
 
 impl LocalFiles {
-    pub fn new(project: &Path) -> Self {
-        Self {
-            git: GitCheckout::open(project),
+    pub fn new(project: &Path) -> anyhow::Result<Self> {
+        Ok(Self {
+            git: GitCheckout::open(project)?,
             hollow: BTreeSet::new(),
             database_folders: RefCell::default(),
-        }
+        })
     }
 
     pub fn content(&self, path: &ProjectPath) -> LocalContent {
@@ -130,11 +130,11 @@ mod tests {
                 .and_then(|()| fs::write(at(name), content))
                 .unwrap();
         }
-        let plain = LocalFiles::new(project.path());
+        let plain = LocalFiles::new(project.path()).unwrap();
         for arguments in [["init", "--quiet"], ["add", "src"]] {
             assert!(Command::new("git").args(arguments).current_dir(&project).status().unwrap().success());
         }
-        let tracked = LocalFiles::new(project.path());
+        let tracked = LocalFiles::new(project.path()).unwrap();
         for (name, _, expected) in cases {
             let readers = [
                 (&plain, MountChoice::Shared),

@@ -49,7 +49,7 @@ pub async fn add_files(
         Some(client) => deployed_stack(client, stack).await?,
         None => DeployedStack::default(),
     };
-    let (mut chosen, mut files) = (Vec::new(), LocalFiles::new(project.folder()));
+    let (mut chosen, mut files) = (Vec::new(), LocalFiles::new(project.folder())?);
     for path in paths {
         let content = files.content(&path);
         let choice = match (path.choice(&deployed, content), client) {
