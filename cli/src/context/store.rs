@@ -220,6 +220,7 @@ impl ContextStore {
     }
 
     /// Selects the SSH context of the cluster that has sent `list`, and returns its name. A new context is named after the host.
+    /// An existing context stays unchanged, because any worker can send a list with the ID of its cluster.
     pub fn use_cluster(&self, address: &SshAddress, list: &ManagerList) -> anyhow::Result<String> {
         let is_same = |found: &StoredContext| {
             found.meta.metadata.known.cluster_id == list.cluster_id && found.host().starts_with("ssh://")
@@ -229,10 +230,10 @@ impl ContextStore {
             None => {
                 let name = self.free_name(&address.host);
                 self.create(&name, "", &address.to_string(), &TlsContent::default())?;
+                self.update_machines(&name, |known| known.learn(&DaemonAddress::Ssh(address.clone()), list))?;
                 name
             }
         };
-        self.update_machines(&name, |known| known.learn(&DaemonAddress::Ssh(address.clone()), list))?;
         self.set_current(&name)?;
         Ok(name)
     }
@@ -393,5 +394,21 @@ mod tests {
             .expect("a swarm context can have the same name as Docker's");
         assert_eq!(store.find("lab-1").expect("find the swarm context").host(), "tcp://m1:2376");
         assert_eq!(store.all().len(), 1);
+    }
+
+    #[test]
+    fn machine_that_reports_a_known_cluster_does_not_enter_its_context() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = store(folder.path());
+        let list = ManagerList {
+            cluster_id: "c".into(),
+            node_id: "1".into(),
+            has_leader: true,
+            addresses: [].into(),
+        };
+        for host in ["ssh://manager", "ssh://worker"] {
+            let name = store.use_cluster(&host.parse().unwrap(), &list).unwrap();
+            assert_eq!(store.find(&name).unwrap().machines().managers(), ["ssh://manager"]);
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! `swarm node add`: installs Swarm on machines over SSH, and joins them to the cluster.
 
 use anyhow::Context;
+use model::engine_api::node::Node;
 use model::engine_api::swarm::{JoinRequest, Swarm};
 use model::engine_api::system::GossipMember;
 use serde_json::Value;
@@ -46,29 +47,46 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
     // Raft adds one manager at a time.
     for machine in &setup::prepare(&args.machines, SetupGoal::Join(&cluster), args.yes, &progress).await? {
         let host = machine.server.address.to_string();
-        let mut node_id = machine.report.node_id.clone();
-        let mut is_manager = machine.report.is_manager;
-        if node_id.is_empty() {
-            progress.show(machine, "joining");
-            node_id = join(machine, &cluster, &token).await.with_context(|| format!("{host} cannot join"))?;
-            is_manager = args.role == NodeRoleArg::Manager;
-            progress.show(machine, &format!("joined as a {}", args.role.as_str()));
-        } else {
+        // A member can report the ID of any node, so the context does not store its address.
+        if let Some(node) = cluster.nodes.iter().find(|node| node.id == machine.report.node_id) {
             progress.show(
                 machine,
-                if is_manager {
+                if is_manager(node) {
                     "is already a manager"
                 } else {
                     "is already a worker, which `swarm node promote` can change"
                 },
             );
+            continue;
         }
+        progress.show(machine, "joining");
+        let before: Vec<Node> = client.get("/nodes").await?;
+        let node_id = join(machine, &cluster, &token).await.with_context(|| format!("{host} cannot join"))?;
+        let after: Vec<Node> = client.get("/nodes").await?;
+        let added = KnownMachine { host, node_id, is_manager: args.role == NodeRoleArg::Manager };
+        anyhow::ensure!(
+            has_joined(&added, &before, &after),
+            "the managers do not confirm that {} has joined as a new {}. Check the machine, and `swarm node ls`",
+            added.host,
+            args.role.as_str()
+        );
+        progress.show(machine, &format!("joined as a {}", args.role.as_str()));
         if let (DaemonEndpoint::Context(context), Some(_)) = (client.endpoint(), &cluster.manager) {
-            let added = KnownMachine { host, node_id, is_manager };
             context.update(|known| known.add(added.clone()))?;
         }
     }
     Ok(())
+}
+
+/// Checks the ID that a machine reports against the nodes that a manager has listed before and after the join. With the ID
+/// of a current or future manager, the machine would receive the commands of the context.
+fn has_joined(machine: &KnownMachine, before: &[Node], after: &[Node]) -> bool {
+    before.iter().all(|node| node.id != machine.node_id)
+        && after.iter().any(|node| node.id == machine.node_id && is_manager(node) == machine.is_manager)
+}
+
+fn is_manager(node: &Node) -> bool {
+    node.spec.role == NodeRoleArg::Manager.as_str()
 }
 
 async fn describe_cluster(client: &ApiClient) -> anyhow::Result<ExistingCluster> {
@@ -95,4 +113,21 @@ async fn join(machine: &CheckedServer, cluster: &ExistingCluster, token: &str) -
     let client = machine.server.client();
     client.post("/swarm/join", &request).await?;
     super::resolve(&client, "self").await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn worker_cannot_report_the_id_of_a_manager_or_of_an_earlier_node() {
+        let nodes =
+            [("1", "manager"), ("2", "worker"), ("3", "manager"), ("4", "worker")].map(|(id, role)| {
+                serde_json::from_value(serde_json::json!({"ID": id, "Spec": {"Role": role}})).unwrap()
+            });
+        for id in ["1", "2", "3", "4", "5"] {
+            let worker = KnownMachine { node_id: id.into(), ..KnownMachine::default() };
+            assert_eq!(has_joined(&worker, &nodes[..2], &nodes), id == "4", "{id}");
+        }
+    }
 }
