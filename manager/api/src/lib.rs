@@ -17,11 +17,12 @@
 //! - `worker_access`: forwards requests of a worker's users to a manager
 //! - `context`: what handlers share; `host`: the interface that the daemon implements
 //! - `process`: handles requests for containers if the task runs as a process on this node
-//! - `access`: callers, roles, audit records; `engine`: the Docker Engine of this node
+//! - `access`: callers and roles; `engine`: the Docker Engine of this node
+//! - `audit`: the audit log
 //! - `responder`: decides who responds to a request; `lookup`: finds objects by name or ID; `container_id`, `log_lines`:
 //!   formats of Docker
 //! - `http`: requests, responses and errors
-//! - `audit`: the audit log; `certificates`: certificates of the API and its clients; `metrics`: counters of requests
+//! - `certificates`: certificates of the API and its clients; `metrics`: counters of requests
 
 mod access;
 pub mod audit;

@@ -15,7 +15,7 @@ use model::time::Clock;
 use tracing::{Instrument, debug, warn};
 
 use super::access::caller::{ApiCaller, CallerIdentity, require_role};
-use super::access::record::PendingAuditRecord;
+use super::audit::record::PendingAuditRecord;
 use super::cluster::system;
 use super::cluster_view::handlers::respond;
 use super::container::forward::{forward, node_facts};
@@ -39,8 +39,8 @@ const API_REQUESTS_PER_SECOND_MAX: u32 = 500;
 /// `API_REQUESTS_PER_SECOND_MAX`.
 const API_REQUESTS_AT_ONCE_MAX: u32 = 2_000;
 /// Maximum number of rejected requests per minute that are recorded for one client, for one other node, or for all
-/// unknown clients together. Without this limit, a flood of rejected requests could displace the records of real
-/// changes.
+/// unknown clients together. Without this limit, a flood of rejected requests could displace the records of earlier
+/// rejections.
 const AUDIT_REFUSALS_PER_MINUTE_MAX: u32 = 60;
 
 /// Handles the requests of all connections.
@@ -141,8 +141,15 @@ impl Router {
         let (route, name) = routes::find(method.as_str(), segments).unzip();
         let begin = || {
             let node = self.context.host.node().map(|node| node.to_string()).unwrap_or_default();
-            let mut note =
-                PendingAuditRecord::begin(&self.context.audit, &caller, id, node, method.as_str(), &path);
+            let mut note = PendingAuditRecord::begin(
+                &self.context.audit,
+                caller.audit_who(),
+                &caller.from,
+                id,
+                node,
+                method.as_str(),
+                &path,
+            );
             if let Some(target) = &known {
                 note.describe_request(target, self.tables().as_ref());
             }

@@ -2,14 +2,15 @@
 //!
 //! - `chain`: the format of a line. Detects changed and missing lines.
 //! - `file`: writes, rotates and reads the files, which have a limited size.
-//! - `redact`: removes secrets from error texts.
+//! - `record`: describes a request. `redact`: removes secrets from error texts.
 //! - `select`: filters the records for a query. `user_names`: finds the names of local users.
 //!
 //! One task writes all records. Requests may wait for a free slot in its queue, but never for the disk. Not here:
-//! deciding which requests are recorded (`api::access`).
+//! deciding which requests are recorded (`routes`).
 
 mod chain;
 mod file;
+pub(crate) mod record;
 pub mod redact;
 pub mod select;
 mod user_names;

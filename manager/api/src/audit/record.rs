@@ -5,13 +5,12 @@
 use cluster_state::store::Tables;
 use common::clock::SystemClock;
 use hyper::StatusCode;
-use model::engine_api::access::{AuditObject, AuditRecord};
+use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
 use model::foreign_text;
 use model::object::PayloadKind;
 use model::time::{Clock, Monotonic};
 
-use crate::access::caller::ApiCaller;
-use crate::audit::{Audit, redact};
+use super::{Audit, redact};
 use crate::http::error::ApiError;
 use crate::http::request::{Query, RequestTarget};
 use crate::http::response::CreatedObjectId;
@@ -47,7 +46,8 @@ pub(crate) struct PendingAuditRecord {
 impl PendingAuditRecord {
     pub fn begin(
         audit: &Audit,
-        caller: &ApiCaller,
+        who: AuditWho,
+        from: &str,
         id: &str,
         node: String,
         method: &str,
@@ -58,8 +58,8 @@ impl PendingAuditRecord {
             time: clock.now().to_rfc3339(),
             id: id.into(),
             node,
-            who: caller.audit_who(),
-            from: sanitize(&caller.from),
+            who,
+            from: sanitize(from),
             action: format!("{method} {}", sanitize(path)),
             method: sanitize(method),
             path: sanitize(path),
@@ -111,8 +111,8 @@ impl PendingAuditRecord {
         self.audit.write(record).await;
     }
 
-    /// Discards the record. Used if a caller is rejected so often that its records would displace those of other
-    /// callers.
+    /// Discards the record. Used if a caller is rejected so often that its records would displace those of earlier
+    /// rejections.
     pub fn discard(mut self) {
         self.written = true;
     }
