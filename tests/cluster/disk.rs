@@ -280,7 +280,8 @@ async fn damaged_file_is_reported_and_kept_until_it_is_restored() {
     );
     // Returns `true` for files whose damage stops the node. The node works without its task journal, which has its own
     // test below, and damage of the audit log is only reported to clients that read it.
-    let is_vital = |path: &Path| !matches!(name_of(path), "lock" | "audit.jsonl" | JOURNAL);
+    let is_vital =
+        |path: &Path| !matches!(name_of(path), "lock" | JOURNAL) && !name_of(path).ends_with(".jsonl");
     for (number, (path, bytes)) in whole.iter().filter(|(path, _)| is_vital(path)).enumerate() {
         let mut damages = damaged_variants(name_of(path), bytes);
         if !sample::is_full() {

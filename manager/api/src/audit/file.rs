@@ -1,5 +1,5 @@
-//! The files of the audit log. New records are written to `audit.jsonl`. Older files are named `audit.1.jsonl`,
-//! `audit.2.jsonl`, and so on.
+//! The files of one log. New records are written to `<log>.jsonl`. Older files are named `<log>.1.jsonl`,
+//! `<log>.2.jsonl`, and so on. The path of a log has no extension.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -15,8 +15,6 @@ use super::chain::{self, LineChecksum, LineFault};
 use super::select::AuditFilter;
 use super::user_names::user_name;
 
-/// Size at which a new file of the audit log is started.
-const AUDIT_FILE_BYTES_MAX: u64 = 8 << 20;
 /// Maximum number of audit log files that are kept. The oldest file is deleted first.
 const AUDIT_FILES_MAX: usize = 8;
 /// Maximum length of one line of the audit log. The fields of a record are shortened so that the line always fits.
@@ -25,40 +23,28 @@ const AUDIT_LINE_BYTES_MAX: usize = 16 << 10;
 const AUDIT_NOTES_MAX: usize = 8;
 
 pub struct AuditFiles {
-    folder: PathBuf,
+    log: PathBuf,
     file: File,
     bytes: u64,
     last: LineChecksum,
     file_bytes_max: u64,
 }
 
-fn path(folder: &Path, number: usize) -> PathBuf {
+fn path(log: &Path, number: usize) -> PathBuf {
     match number {
-        0 => folder.join("audit.jsonl"),
-        number => folder.join(format!("audit.{number}.jsonl")),
+        0 => log.with_extension("jsonl"),
+        number => log.with_extension(format!("{number}.jsonl")),
     }
 }
 
 impl AuditFiles {
-    pub fn open(folder: &Path) -> Result<Self, AuditError> {
-        Self::open_with(folder, AUDIT_FILE_BYTES_MAX)
-    }
-
-    fn open_with(folder: &Path, file_bytes_max: u64) -> Result<Self, AuditError> {
-        let failed = |source| AuditError { action: "open", path: path(folder, 0), source };
-        std::fs::DirBuilder::new()
-            .recursive(true)
-            .create(folder)
-            .and_then(|()| {
-                use std::os::unix::fs::PermissionsExt;
-                std::fs::set_permissions(folder, std::fs::Permissions::from_mode(0o700))
-            })
-            .map_err(failed)?;
-        let (mut file, bytes) = create(&path(folder, 0)).map_err(failed)?;
+    pub fn open(log: &Path, file_bytes_max: u64) -> Result<Self, AuditError> {
+        let failed = |source| AuditError { action: "open", path: path(log, 0), source };
+        let (mut file, bytes) = create(&path(log, 0)).map_err(failed)?;
         let end = end_of(&mut file, bytes).map_err(failed)?;
-        let mut files = Self { folder: folder.into(), file, bytes, last: end.check, file_bytes_max };
+        let mut files = Self { log: log.into(), file, bytes, last: end.check, file_bytes_max };
         if bytes == 0 {
-            files.last = last_check(&path(folder, 1));
+            files.last = last_check(&path(log, 1));
         }
         if end.is_cut {
             // A power failure interrupted the last write. The incomplete line remains, and the next record starts on a
@@ -69,28 +55,28 @@ impl AuditFiles {
     }
 
     pub fn append(&mut self, mut record: AuditRecord) -> Result<(), AuditError> {
-        let failed = |action, folder: &Path, source| AuditError { action, path: path(folder, 0), source };
+        let failed = |action, log: &Path, source| AuditError { action, path: path(log, 0), source };
         if let Some(uid) = record.who.uid.filter(|_| record.who.name.is_empty()) {
             record.who.name = user_name(uid);
         }
         let (mut line, check) = chain::format_line(&record, &self.last);
         line.push('\n');
         if self.bytes > 0 && self.bytes + line.len() as u64 > self.file_bytes_max {
-            self.rotate().map_err(|source| failed("rotate", &self.folder, source))?;
+            self.rotate().map_err(|source| failed("rotate", &self.log, source))?;
         }
         let before = self.bytes;
         if let Err(source) = self.put(&line) {
             // Removes the part of the line that was written, so that the next record starts on a new line. If this
             // fails as well, readers report the line as damaged.
             let _ = self.file.set_len(before).map(|()| self.bytes = before);
-            return Err(failed("write", &self.folder, source));
+            return Err(failed("write", &self.log, source));
         }
         self.last = check;
         Ok(())
     }
 
     pub fn sync(&mut self) -> Result<(), AuditError> {
-        let failed = |source| AuditError { action: "write", path: path(&self.folder, 0), source };
+        let failed = |source| AuditError { action: "write", path: path(&self.log, 0), source };
         self.file.sync_data().map_err(failed)
     }
 
@@ -103,12 +89,12 @@ impl AuditFiles {
     fn rotate(&mut self) -> io::Result<()> {
         self.file.sync_data()?;
         for number in (0..AUDIT_FILES_MAX - 1).rev() {
-            match std::fs::rename(path(&self.folder, number), path(&self.folder, number + 1)) {
+            match std::fs::rename(path(&self.log, number), path(&self.log, number + 1)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }
-        (self.file, self.bytes) = create(&path(&self.folder, 0))?;
+        (self.file, self.bytes) = create(&path(&self.log, 0))?;
         Ok(())
     }
 }
@@ -146,14 +132,14 @@ fn last_check(path: &Path) -> LineChecksum {
 
 /// Reads the records that match `selection`, oldest first. If more than `selection.limit` records match, returns the
 /// newest ones.
-pub fn read(folder: &Path, selection: &AuditFilter) -> AuditAnswer {
+pub fn read(log: &Path, selection: &AuditFilter) -> AuditAnswer {
     let mut records = VecDeque::new();
     let mut missing = Vec::new();
     // Checksum of the previous line. It is unknown (`None`) for the first line of the oldest file, because the rotation
     // may have deleted earlier files.
     let mut before: Option<LineChecksum> = None;
     for number in (0..AUDIT_FILES_MAX).rev() {
-        let path = path(folder, number);
+        let path = path(log, number);
         let lines = match File::open(&path) {
             Ok(file) => BoundedLines(BufReader::new(file)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -239,7 +225,7 @@ mod tests {
 
     fn filled(count: usize) -> (tempfile::TempDir, AuditFiles) {
         let folder = tempfile::tempdir().expect("a folder");
-        let mut files = AuditFiles::open_with(folder.path(), 4_000).expect("opened");
+        let mut files = AuditFiles::open(&folder.path().join("audit"), 4_000).expect("opened");
         for id in 0..count {
             files.append(record(id)).expect("written");
         }
@@ -251,7 +237,7 @@ mod tests {
         let (folder, _files) = filled(1_000);
         let count = std::fs::read_dir(folder.path()).expect("a folder").count();
         assert_eq!(count, AUDIT_FILES_MAX);
-        let answer = read(folder.path(), &all());
+        let answer = read(&folder.path().join("audit"), &all());
         assert_eq!(answer.missing, Vec::<String>::new());
         let ids = ids(&answer);
         assert!(ids.len() > 20 && ids.last() == Some(&999) && ids.is_sorted(), "{ids:?}");
@@ -262,12 +248,12 @@ mod tests {
     fn a_cut_last_line_is_said_and_the_next_one_is_whole() {
         let (folder, files) = filled(3);
         drop(files);
-        let file = OpenOptions::new().write(true).open(path(folder.path(), 0)).expect("there");
+        let file = OpenOptions::new().write(true).open(path(&folder.path().join("audit"), 0)).expect("there");
         let length = file.metadata().expect("there").len();
         file.set_len(length - 30).expect("cut");
-        let mut files = AuditFiles::open_with(folder.path(), 4_000).expect("opened");
+        let mut files = AuditFiles::open(&folder.path().join("audit"), 4_000).expect("opened");
         files.append(record(3)).expect("written");
-        let answer = read(folder.path(), &all());
+        let answer = read(&folder.path().join("audit"), &all());
         assert_eq!(ids(&answer), [0, 1, 3]);
         assert_eq!(answer.missing, ["audit.jsonl line 3 is cut or damaged"]);
     }
@@ -276,12 +262,12 @@ mod tests {
     fn a_line_taken_out_is_said() {
         let (folder, files) = filled(5);
         drop(files);
-        let path = path(folder.path(), 0);
+        let path = path(&folder.path().join("audit"), 0);
         let text = std::fs::read_to_string(&path).expect("there");
         let without: Vec<&str> =
             text.lines().enumerate().filter(|(at, _)| *at != 2).map(|(_, line)| line).collect();
         std::fs::write(&path, without.join("\n") + "\n").expect("written");
-        let answer = read(folder.path(), &all());
+        let answer = read(&folder.path().join("audit"), &all());
         assert_eq!(ids(&answer), [0, 1, 3, 4]);
         assert_eq!(answer.missing.len(), 1, "{:?}", answer.missing);
         assert!(answer.missing[0].starts_with("audit.jsonl line 3 does not follow"), "{:?}", answer.missing);
@@ -291,13 +277,13 @@ mod tests {
     fn it_goes_on_after_a_start_and_over_files() {
         let (folder, files) = filled(30);
         drop(files);
-        let mut files = AuditFiles::open_with(folder.path(), 4_000).expect("opened");
+        let mut files = AuditFiles::open(&folder.path().join("audit"), 4_000).expect("opened");
         for id in 30..60 {
             files.append(record(id)).expect("written");
         }
-        let answer = read(folder.path(), &all());
+        let answer = read(&folder.path().join("audit"), &all());
         assert_eq!((ids(&answer), answer.missing), ((0..60).collect(), Vec::new()));
-        let newest = read(folder.path(), &AuditFilter { limit: 2, ..AuditFilter::default() });
+        let newest = read(&folder.path().join("audit"), &AuditFilter { limit: 2, ..AuditFilter::default() });
         assert_eq!(ids(&newest), [58, 59]);
     }
 
@@ -305,14 +291,14 @@ mod tests {
     fn invalid_content_is_reported_and_skipped() {
         let (folder, files) = filled(1);
         drop(files);
-        let path = path(folder.path(), 0);
+        let path = path(&folder.path().join("audit"), 0);
         let mut bytes = std::fs::read(&path).expect("there");
         bytes.extend_from_slice(&[0xff; 200_000]);
         bytes.extend_from_slice(b"\n\n{}\nhello\n");
         std::fs::write(&path, bytes).expect("written");
-        let mut files = AuditFiles::open_with(folder.path(), 1 << 20).expect("opened");
+        let mut files = AuditFiles::open(&folder.path().join("audit"), 1 << 20).expect("opened");
         files.append(record(1)).expect("written");
-        let answer = read(folder.path(), &all());
+        let answer = read(&folder.path().join("audit"), &all());
         assert_eq!(ids(&answer), [0, 1]);
         assert!(!answer.missing.is_empty());
     }

@@ -1,5 +1,6 @@
 //! The audit log: records who changed the cluster through this node, when, from which address, and with which outcome.
 //!
+//! - `callers`: gives each caller its own files.
 //! - `chain`: the format of a line. Detects changed and missing lines.
 //! - `file`: writes, rotates and reads the files, which have a limited size.
 //! - `record`: describes a request. `redact`: removes secrets from error texts.
@@ -8,6 +9,7 @@
 //! One task writes all records. Requests may wait for a free slot in its queue, but never for the disk. Not here:
 //! deciding which requests are recorded (`routes`).
 
+mod callers;
 mod chain;
 mod file;
 pub(crate) mod record;
@@ -26,7 +28,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tracing::error;
 
-use self::file::AuditFiles;
+use self::callers::CallerLogs;
 use self::select::AuditFilter;
 pub use self::user_names::{cached_user_name, user_name};
 
@@ -67,7 +69,7 @@ pub struct AuditError {
 impl Audit {
     /// Opens the audit log in `folder` and starts its writer. The writer ends when the last handle is dropped.
     pub fn start(folder: PathBuf, tasks: &BackgroundTasks) -> Result<Self, AuditError> {
-        let files = AuditFiles::open(&folder)?;
+        let files = CallerLogs::open(&folder)?;
         let (writer, jobs) = mpsc::channel(AUDIT_QUEUE_RECORDS_MAX);
         // The writer blocks on the disk, so it runs on a thread for blocking operations.
         let runtime = Handle::current();
@@ -121,7 +123,7 @@ impl Audit {
         }
         self.flush().await;
         let folder = self.folder.clone();
-        let reading = tokio::task::spawn_blocking(move || file::read(&folder, &selection));
+        let reading = tokio::task::spawn_blocking(move || callers::read(&folder, &selection));
         reading.await.unwrap_or_else(|_| AuditAnswer {
             missing: vec!["the audit log of this node could not be read".into()],
             ..AuditAnswer::default()
@@ -133,7 +135,7 @@ impl Audit {
 /// most `AUDIT_SYNC_WITHIN` after the first record.
 ///
 /// A separate sync for each record would delay the syncs of the Raft log, for which clients wait.
-async fn write(mut files: AuditFiles, mut jobs: mpsc::Receiver<AuditJob>) {
+async fn write(mut files: CallerLogs, mut jobs: mpsc::Receiver<AuditJob>) {
     let mut batch = Vec::new();
     let mut due = None;
     let mut ended = false;

@@ -61,7 +61,7 @@ impl AuditFilter {
     }
 }
 
-/// Merges the records of several managers by time. If there are more than `limit`, returns the newest ones.
+/// Merges the records of several logs or managers by time. If there are more than `limit`, returns the newest ones.
 pub fn merged(answers: Vec<AuditAnswer>, limit: usize) -> AuditAnswer {
     let mut all = AuditAnswer::default();
     for answer in answers {
@@ -70,7 +70,7 @@ pub fn merged(answers: Vec<AuditAnswer>, limit: usize) -> AuditAnswer {
     }
     // RFC 3339 texts with fractions of different lengths do not sort by time, so the times are parsed. Records with
     // equal times keep their order.
-    all.records.sort_by_key(|record| Timestamp::from_rfc3339(&record.time));
+    all.records.sort_by_cached_key(|record| Timestamp::from_rfc3339(&record.time));
     let surplus = all.records.len().saturating_sub(limit);
     all.records.drain(..surplus);
     all
