@@ -10,7 +10,7 @@ usage() {
   cat <<'END'
 Usage: install.sh [--version VERSION] [--client | [--yes] [--join HOST:PORT]]
 
-  --version VERSION  Version to install [default: the newest release]
+  --version VERSION  Version to install [default: the newest release, unless it is a downgrade]
   --client           Only install the program, without a node. This is the default on macOS
   --yes              Install missing packages, such as Docker, and open the ports of the firewall
   --join HOST:PORT   Join the cluster of this manager, with the token in SWARM_JOIN_TOKEN
@@ -52,9 +52,21 @@ download_list() {
   fail "$url/SHA256SUMS has no valid signature. Nothing was installed"
 }
 
+newest() { sort -t . -k 1,1n -k 2,2n -k 3,3n | tail -n 1; }
+
+# An outdated list also has a valid signature, so the download server could otherwise downgrade the program.
+select_version() {
+  version=$(sed -n "s/.*  swarm-\([0-9.]*\)-$platform.tar.gz$/\1/p" SHA256SUMS | newest)
+  [ -n "$version" ] || fail "there is no release for $platform"
+  for program in "$folder/swarm" /usr/bin/swarm; do
+    installed=$("$program" --version 2>/dev/null </dev/null | sed -n 's/^swarm \([0-9.]*\).*/\1/p')
+    [ "$(printf '%s\n' "$installed" "$version" | newest)" = "$version" ] ||
+      fail "the newest release $version is older than the installed version $installed. To install it anyway, pass --version $version"
+  done
+}
+
 download_program() {
-  [ -n "$version" ] ||
-    version=$(sed -n "s/.*  swarm-\([0-9.]*\)-$platform.tar.gz$/\1/p" SHA256SUMS | sort -t . -k 1,1n -k 2,2n -k 3,3n | tail -n 1)
+  [ -n "$version" ] || select_version
   archive=swarm-$version-$platform.tar.gz
   grep -qF "  $archive" SHA256SUMS || fail "the list of releases does not contain $archive"
   download "$archive"

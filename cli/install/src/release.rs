@@ -118,4 +118,31 @@ mod tests {
         assert_eq!(list.check(&name, b"0.9.0"), Err(ReleaseError::Checksum(name)));
         assert_eq!(list.check("other", b"0.9.0"), Err(ReleaseError::NotListed("other".into())));
     }
+
+    #[test]
+    fn install_script_only_downgrades_to_a_named_version() {
+        let functions =
+            include_str!("../../../deploy/install.sh").trim_end().strip_suffix("main \"$@\"").unwrap();
+        let test = r#"
+            folder=$(mktemp -d) platform=linux-amd64 version=$2
+            trap 'rm -r "$folder"' EXIT
+            cd "$folder"
+            echo "0  swarm-90.9.0-$platform.tar.gz" >SHA256SUMS
+            [ -z "$1" ] || { echo "echo swarm $1" >swarm; chmod +x swarm; }
+            download() { exit 0; }
+            download_program"#;
+        #[rustfmt::skip]
+        let cases = [ // installed version, named version, whether the download starts
+            ("",        "",       true),
+            ("90.8.0",  "",       true),
+            ("90.9.0",  "",       true),
+            ("90.10.0", "",       false),
+            ("90.10.0", "90.9.0", true),
+        ];
+        for (installed, named, expected) in cases {
+            let result =
+                crate::system::run(&["sh", "-c", &[functions, test].concat(), "sh", installed, named]);
+            assert_eq!(result.is_ok(), expected, "{installed} {named}: {result:?}");
+        }
+    }
 }
