@@ -248,6 +248,7 @@ pub mod tests {
             ports: Vec::new(),
             networks: Vec::new(),
             is_sandboxed: false,
+            may_reach_metadata: false,
         }
     }
 

@@ -87,6 +87,7 @@ pub fn task_setup(
         addresses: Vec::new(),
         data: task.data.clone(),
         is_sandboxed: spec.is_sandboxed,
+        may_reach_metadata: spec.may_reach_metadata,
         group: task.group.clone(),
     };
     Ok((setup, problem))
@@ -129,6 +130,7 @@ mod tests {
             ports: vec![port(PublishMode::Ingress, 80), port(PublishMode::Host, 81)],
             networks: Vec::new(),
             is_sandboxed: false,
+            may_reach_metadata: false,
         }
     }
 

@@ -116,6 +116,7 @@ impl AgentFixture {
                 ports: Vec::new(),
                 networks: Vec::new(),
                 is_sandboxed: false,
+                may_reach_metadata: false,
             }],
             tasks,
             removed,

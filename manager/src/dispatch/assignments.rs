@@ -356,6 +356,7 @@ fn spec(tables: &Tables, (service, number): SentSpecKey) -> Option<AssignedSpec>
         task: Arc::new(task),
         ports: service.ports.clone(),
         is_sandboxed: is_sandboxed(tables.cluster().map(|cluster| &**cluster), service, version),
+        may_reach_metadata: false,
     })
 }
 

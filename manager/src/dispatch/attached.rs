@@ -60,6 +60,7 @@ pub fn assigned_spec(tables: &Tables, attachment: &Attachment) -> AssignedSpec {
         task: Arc::new(task),
         ports: Vec::new(),
         is_sandboxed: false,
+        may_reach_metadata: false,
     }
 }
 

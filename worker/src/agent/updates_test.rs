@@ -35,6 +35,7 @@ fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
                 ports: Vec::new(),
                 networks: Vec::new(),
                 is_sandboxed: false,
+                may_reach_metadata: false,
             }
         });
     let states =

@@ -122,6 +122,7 @@ mod tests {
                 ports: Vec::new(),
                 networks: Vec::new(),
                 is_sandboxed: false,
+                may_reach_metadata: false,
             })
         };
         let expected = DnsClient {

@@ -68,6 +68,8 @@ pub struct TaskSetup {
     pub data: Vec<AssignedData>,
     /// `true` if the task belongs to an operator (see `docker::sandbox`).
     pub is_sandboxed: bool,
+    /// `true` if an admin permits connections from the sandbox to the metadata service of a cloud.
+    pub may_reach_metadata: bool,
     pub group: Option<Box<GroupRole>>,
 }
 

@@ -16,6 +16,7 @@ fn spec(number: u64) -> AssignedSpec {
         ports: Vec::new(),
         networks: Vec::new(),
         is_sandboxed: false,
+        may_reach_metadata: false,
     }
 }
 

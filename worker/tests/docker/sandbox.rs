@@ -2,11 +2,13 @@
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::process::Command;
 
 use model::object::container::{ContainerExtensions, ContainerSpec, Mount, MountKind};
 use model::object::ports::{PortConfig, PublishMode};
 use model::object::{NetworkId, TaskSpec};
 use traffic::bridges::is_container_address;
+use worker::runtime::docker::container_processes;
 use worker::runtime::{RunError, TaskSetup};
 
 use crate::support::{DockerTestNode, shell};
@@ -41,6 +43,46 @@ async fn containers_of_operators_create_no_devices_and_reach_no_neighbours() {
     for (task, expected) in cases {
         node.run(&task).await;
         assert_eq!(node.inside(&task, &attempts).await, expected);
+    }
+}
+
+/// A container in the engine's default network has the role of the cloud. Its second link disappears with it.
+#[tokio::test]
+async fn containers_of_operators_only_reach_dns_at_the_metadata_service() {
+    const ADDRESS: &str = "169.254.77.2";
+    let node = node();
+    let cloud = node.task(shell("echo token >/tmp/index.html; httpd -p 53 -h /tmp; exec httpd -f -h /tmp"));
+    node.run(&cloud).await;
+    let container = node.docker(&["inspect", "--format", "{{.Id}}", &cloud.name]);
+    let process = container_processes(container.trim(), None)[0];
+    let connect = format!(
+        "ip link add cloud{process} type veth peer name cloud netns {process}
+         ip address add 169.254.77.1/30 dev cloud{process}
+         ip link set cloud{process} up
+         nsenter -t {process} -n sh -ec 'ip address add {ADDRESS}/30 dev cloud; ip link set cloud up
+           ip route replace default via 169.254.77.1'"
+    );
+    assert!(Command::new("sh").args(["-ec", &connect]).status().unwrap().success());
+
+    let first_command = shell(&format!(
+        "for port in 80 53; do printf 'GET / HTTP/1.0\\r\\n\\r\\n' | nc -w 5 {ADDRESS} $port | grep -q token && echo $port; \
+         done >/tmp/ports; mv /tmp/ports /tmp/reached; exec sleep 600"
+    ));
+    let blocked = || sandboxed(&node, first_command.clone());
+    // The node only finds this container after its start.
+    let extra = ContainerExtensions { cgroup_parent: "/".into(), ..ContainerExtensions::default() };
+    let cases = [
+        (blocked(), "53"),
+        (node.task_on(NetworkId(1), first_command.clone()), "80\n53"),
+        (TaskSetup { may_reach_metadata: true, ..blocked() }, "80\n53"),
+        (sandboxed(&node, ContainerSpec { extra, ..first_command.clone() }), "53"),
+    ];
+    for (task, expected) in cases {
+        node.run(&task).await;
+        assert_eq!(
+            node.inside(&task, "until cat /tmp/reached 2>/dev/null; do sleep 0.1; done").await,
+            expected
+        );
     }
 }
 

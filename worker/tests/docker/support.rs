@@ -106,6 +106,7 @@ impl DockerTestNode {
             addresses: Vec::new(),
             data: Vec::new(),
             is_sandboxed: false,
+            may_reach_metadata: false,
             group: None,
         }
     }
@@ -229,7 +230,14 @@ impl Drop for DockerTestNode {
         }
         let table = format!("swarm-{}", self.id);
         let sources = format!("swarm-sources-sw{}", self.id.short());
-        for (family, table) in [("ip", &table), ("bridge", &table), ("bridge", &sources)] {
+        let metadata = format!("swarm-metadata-sw{}", self.id.short());
+        for (family, table) in [
+            ("ip", &table),
+            ("bridge", &table),
+            ("bridge", &sources),
+            ("bridge", &metadata),
+            ("inet", &metadata),
+        ] {
             let delete = ["delete", "table", family, table];
             let _ = Command::new("nft").args(delete).stderr(Stdio::null()).status();
         }

@@ -251,6 +251,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
         addresses: Vec::new(),
         data: Vec::new(),
         is_sandboxed: false,
+        may_reach_metadata: false,
         group: None,
     }
 }

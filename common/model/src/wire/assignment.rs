@@ -70,6 +70,9 @@ pub struct AssignedSpec {
     /// `true` if an operator controls the service (see `object::sandbox`).
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_sandboxed: bool,
+    /// `true` if an admin permits connections from the sandbox to the metadata service of a cloud.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub may_reach_metadata: bool,
 }
 
 /// The properties of a cluster network that its tasks are isolated with. They never change. A node stores them together

@@ -23,7 +23,7 @@ use traffic::bridges::INTERFACE_PREFIX;
 
 use super::address::sources;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::{isolation, names};
+use super::{isolation, metadata, names};
 use crate::machine::{Bridge, alias_route};
 use crate::runtime::RunError;
 
@@ -47,6 +47,7 @@ pub struct NodeNetwork {
 pub struct NetworkHold {
     /// Address of the node on the bridge.
     pub address: IpAddr,
+    pub interface: String,
     _awaited: Arc<()>,
 }
 
@@ -84,7 +85,11 @@ impl NodeNetwork {
         if !is_known {
             self.isolate_containers(&bridge, &mut turn).await;
         }
-        Ok(NetworkHold { address: bridge.address, _awaited: self.awaited.clone() })
+        Ok(NetworkHold {
+            address: bridge.address,
+            interface: bridge.interface,
+            _awaited: self.awaited.clone(),
+        })
     }
 
     /// Removes this node's bridge network if no container uses it. Called when a container was removed or could not be
@@ -156,6 +161,9 @@ impl NodeNetwork {
                 "could not renew the rules for the addresses of containers"
             );
         }
+        if let Err(error) = metadata::apply(&bridge.interface).await {
+            debug!(interface = bridge.interface, %error, "could not renew the rules for the metadata service");
+        }
         if let Err(error) = isolation::open_firewall(&bridge.interface).await {
             debug!(
                 interface = bridge.interface,
@@ -213,6 +221,7 @@ impl NodeNetwork {
         }
         isolation::remove(&name).await;
         isolation::close_firewall(&interface(self.node)).await;
+        metadata::remove(&interface(self.node)).await;
         sources::remove(&interface(self.node)).await;
         self.set_bridge(None);
         Ok(())

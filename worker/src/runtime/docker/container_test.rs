@@ -40,6 +40,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         addresses: Vec::new(),
         data: Vec::new(),
         is_sandboxed: false,
+        may_reach_metadata: false,
         group: None,
     }
 }

@@ -5,7 +5,7 @@ use model::object::group::GroupRole;
 use model::policy::group::SharedNamespace;
 
 use super::containers::TaskContainers;
-use super::names;
+use super::{metadata, names};
 use crate::runtime::{RunError, TaskSetup};
 
 const CONTAINER_MODE: &str = "container:";
@@ -54,9 +54,19 @@ pub async fn with_shared_network(
     })
 }
 
-/// Keeps containers of operators out of the engine's default network (see `sandbox::joins_node_network`).
+/// Keeps containers of operators out of the engine's default network (see `sandbox::joins_node_network`), and out of
+/// containers that reach the metadata service of a cloud.
 fn check_sandbox(setup: &TaskSetup, main: &ContainerInspectResponse) -> Result<(), RunError> {
     let mode = network_mode(main);
+    let labels = main.config.as_ref().and_then(|config| config.labels.as_ref());
+    if metadata::is_blocked(setup)
+        && mode == names::network_name(setup.node)
+        && labels.is_none_or(names::may_reach_metadata)
+    {
+        return Err(RunError::Fatal(
+"a service in the sandbox cannot join a container that may reach the metadata service of the cloud. Replace the tasks of the main service with `swarm service update --force`".into(),
+));
+    }
     if !setup.is_sandboxed || mode == "none" || mode == names::network_name(setup.node) {
         return Ok(());
     }

@@ -11,7 +11,7 @@
 //! - `attachment`: containers that users start on cluster networks. `address`: gives containers their cluster addresses.
 //! - `foreign_writers`, `data_runs`: other containers on the data of a task. `interruption`: whether the engine has stopped a
 //!   container. `progress`: whether the engine hangs.
-//! - `group`: containers that use the namespaces of another one.
+//! - `group`: containers that use the namespaces of another one. `metadata`: blocks the metadata service of a cloud.
 //! - `leftovers`: removes the containers of a node whose daemon will not start again.
 //! - `bridge`: the network for containers on cluster networks. `isolation`: isolates these containers from each other.
 //!   `engine`: calls to the engine, with their limits and errors. `watch`: receives the engine's events and notifies
@@ -44,7 +44,7 @@ use tokio::time::timeout;
 use traffic::dns::TaskDirectory;
 use traffic::task_port::TaskAddresses;
 
-pub(crate) use self::address::container_processes;
+pub use self::address::container_processes;
 pub use self::api_sockets::TaskApiSockets;
 pub use self::attachment::{AttachmentSettings, Attachments};
 use self::bridge::NodeNetwork;
@@ -101,6 +101,7 @@ mod isolation;
 mod leftovers;
 mod log_rotation;
 mod logs;
+mod metadata;
 mod mounts;
 mod named_volumes;
 mod names;
@@ -288,7 +289,8 @@ impl DockerRuntime {
         let started = self.steps.run(setup.task, async move {
             let mut gateway = None;
             if sandbox::joins_node_network(&setup) {
-                let address = network.hold().await?.address;
+                let bridge::NetworkHold { address, interface, .. } = network.hold().await?;
+                metadata::require(&setup, &interface).await?;
                 gateway = Some(address);
                 // After a restart of the machine, the container still exists, but not the packet filter rules that
                 // isolate it. The mesh creates them before it serves the containers.

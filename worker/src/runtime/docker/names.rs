@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use model::object::{NodeId, TaskId};
 
-use super::sandbox;
+use super::{metadata, sandbox};
 use crate::runtime::{ClusterAddress, TaskSetup};
 
 const TASK: &str = "com.docker.swarm.task";
@@ -21,6 +21,8 @@ const SERVICE_NAME: &str = "com.docker.swarm.service.name";
 const ATTACHMENT: &str = "swarm.attachment";
 /// Label of containers on cluster networks: their addresses on these networks.
 const ADDRESSES: &str = "swarm.addresses";
+/// Label of containers that must not reach the metadata service of a cloud.
+const METADATA_BLOCKED: &str = "swarm.metadata-blocked";
 
 /// Returns the labels of a task's container: the labels of the spec, overridden by the labels that identify the task.
 pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
@@ -35,7 +37,12 @@ pub fn labels(setup: &TaskSetup) -> HashMap<String, String> {
         (SERVICE_NAME.into(), setup.service_name.clone()),
     ]);
     labels.extend(sandbox::joins_node_network(setup).then(|| address_label(setup)));
+    labels.extend(metadata::is_blocked(setup).then(|| (METADATA_BLOCKED.into(), String::new())));
     labels
+}
+
+pub fn may_reach_metadata(labels: &HashMap<String, String>) -> bool {
+    !labels.contains_key(METADATA_BLOCKED)
 }
 
 /// Returns the label that lists the cluster addresses of a task.

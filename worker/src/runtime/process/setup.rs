@@ -286,6 +286,7 @@ pub mod tests {
             addresses: Vec::new(),
             data: Vec::new(),
             is_sandboxed: false,
+            may_reach_metadata: false,
             group: None,
         }
     }

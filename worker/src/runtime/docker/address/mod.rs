@@ -51,14 +51,20 @@ pub struct ContainerAddresses {
     addresses: Vec<ClusterAddress>,
     /// Address of the node on the bridge.
     gateway: Ipv4Addr,
+    may_reach_metadata: bool,
 }
 
 impl ContainerAddresses {
     /// Reads the addresses of a container. Returns `None` if `gateway`, the address of the node's bridge, is not IPv4.
     pub fn of(found: &ContainerInspectResponse, gateway: IpAddr) -> Option<Self> {
         let IpAddr::V4(gateway) = gateway else { return None };
-        let addresses = names::cluster_addresses(found.config.as_ref()?.labels.as_ref()?);
-        Some(Self { container: found.id.clone()?, addresses, gateway })
+        let labels = found.config.as_ref()?.labels.as_ref()?;
+        Some(Self {
+            container: found.id.clone()?,
+            addresses: names::cluster_addresses(labels),
+            gateway,
+            may_reach_metadata: names::may_reach_metadata(labels),
+        })
     }
 
     /// Runs `start`, which starts the container, and adds the addresses before the container's first command. `register`
@@ -96,7 +102,7 @@ impl ContainerAddresses {
             let routes = process.run(&["ip", "-json", "-4", "route"], "").await?;
             let link = BridgeLink::parse(&routes, self.gateway).ok_or("no route to the node")?;
             register(link.address.into());
-            if let Err(error) = sources::restrict(process, &link).await {
+            if let Err(error) = sources::restrict(process, &link, self.may_reach_metadata).await {
                 warn!(
                     container.id = self.container,
                     error = error.to_string(),

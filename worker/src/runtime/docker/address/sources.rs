@@ -16,6 +16,7 @@ use super::process::ContainerProcess;
 use super::scripts::BridgeLink;
 use crate::machine::nft;
 use crate::machine::program::{self, NetworkSetupError};
+use crate::runtime::docker::metadata::EXEMPT_GROUP;
 
 const ALIAS_PREFIX: &str = "swarm ";
 
@@ -33,8 +34,13 @@ struct ListedLink {
     ifalias: Option<String>,
 }
 
-/// Restricts a container to the addresses that it has now. Until this call, the container can forge its addresses.
-pub async fn restrict(process: &ContainerProcess, link: &BridgeLink) -> Result<(), NetworkSetupError> {
+/// Restricts a container to the addresses that it has now. Until this call, the container can forge its addresses,
+/// and cannot reach the metadata service of a cloud.
+pub async fn restrict(
+    process: &ContainerProcess,
+    link: &BridgeLink,
+    may_reach_metadata: bool,
+) -> Result<(), NetworkSetupError> {
     let own = parse(&process.run(&["ip", "-json", "link", "show", "dev", &link.interface], "").await?)?;
     let own = own.into_iter().next().and_then(|own| own.link_index.zip(own.address));
     let (index, mac) = own.ok_or("the container has no link to the node")?;
@@ -46,7 +52,8 @@ pub async fn restrict(process: &ContainerProcess, link: &BridgeLink) -> Result<(
     if port.ifalias.is_none() {
         let name = nix::net::if_::if_indextoname(index).map_err(|error| error.to_string())?;
         let alias = format!("{ALIAS_PREFIX}{mac} {}", link.address);
-        ip(&["link", "set", "dev", &name.to_string_lossy(), "alias", &alias]).await?;
+        let group = if may_reach_metadata { EXEMPT_GROUP } else { 0 }.to_string();
+        ip(&["link", "set", "dev", &name.to_string_lossy(), "alias", &alias, "group", &group]).await?;
         port.ifalias = Some(alias);
     }
     let bridge = port.master.clone().unwrap_or_default();
