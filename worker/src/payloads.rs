@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::limits::WITHHELD_REASON_CHARS_MAX;
-use model::object::container::{ContainerSpec, FileReference};
+use model::object::container::{ContainerSpec, FileReference, target_variable};
 use model::object::payload_template::{PayloadTemplateValues, expand_payload};
 use model::object::sensitive::{Sensitive, SensitiveBytes};
 use model::object::task_error::{TaskCause, TaskError};
@@ -20,10 +20,12 @@ use model::object::template::TemplateValues;
 use model::object::{PayloadId, PayloadKind, TaskId, TaskSpec};
 use model::wire::assignment::{AssignedPayload, AssignedSpec, PayloadKey};
 
-use crate::runtime::TaskFile;
+use crate::runtime::{SecretVariables, TaskFile};
 
 /// Maximum total size of the expanded secrets and configs of one task. The daemon keeps them in its memory.
 const TASK_EXPANDED_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a secret in a variable. Linux starts no program with a variable of more than 128 KiB.
+const VARIABLE_BYTES_MAX: usize = 100 << 10;
 
 type HeldPayloads = BTreeMap<PayloadKey, Arc<AssignedPayload>>;
 /// Why the managers do not send some payloads, as text for users.
@@ -148,6 +150,29 @@ impl TaskPayloads {
         };
         found.iter().map(file).collect()
     }
+}
+
+/// Separates the secrets for variables from the files. Refuses values that a variable cannot contain, because the error of
+/// a runtime could quote them.
+pub fn split_variables(all: Vec<TaskFile>) -> Result<(Vec<TaskFile>, SecretVariables), PayloadProblem> {
+    let mut files = Vec::new();
+    let mut variables = SecretVariables::new();
+    for file in all {
+        let Some(name) = target_variable(&file.target) else {
+            files.push(file);
+            continue;
+        };
+        let text = std::str::from_utf8(file.data.reveal()).ok();
+        let Some(text) = text.filter(|text| text.len() <= VARIABLE_BYTES_MAX && !text.contains('\0')) else {
+            return Err(PayloadProblem::Refused(format!(
+                "secret {} cannot set the variable {name}: the value is not a text of at most {VARIABLE_BYTES_MAX} bytes. \
+                 Use a file",
+                file.name
+            )));
+        };
+        variables.insert(name.into(), Sensitive::new(text.into()));
+    }
+    Ok((files, variables))
 }
 
 /// Returns `true` if the spec mounts any secret or config as a file.
@@ -281,6 +306,22 @@ pub mod tests {
             files.iter().map(|file| (file.target.as_str(), file.data.reveal(), file.mode)).collect();
         assert_eq!(told, [("t1", &b"old"[..], 0o400), ("x", &b"new"[..], 0o400)]);
         assert!(!format!("{files:?} {given:?}").contains("old"));
+    }
+
+    #[test]
+    fn variables_are_no_files_and_contain_only_text() {
+        let spec = spec(vec![FileReference { target: Some("env:KEY".into()), ..reference(1, 1, None) }]);
+        let split = |value: &str| {
+            files(&held(vec![payload(1, 1, value)]).for_task(TaskId(1), &spec), &spec)
+                .and_then(split_variables)
+        };
+        let (files, variables) = split("a=b\n").unwrap();
+        assert_eq!((files.len(), variables["KEY"].reveal()), (0, "a=b\n"));
+        for value in ["hunter2\0", &"hunter2".repeat(20_000)] {
+            assert!(
+                matches!(split(value), Err(PayloadProblem::Refused(reason)) if !reason.contains("hunter2"))
+            );
+        }
     }
 
     fn missing(text: &str) -> PayloadProblem {

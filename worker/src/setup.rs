@@ -12,7 +12,7 @@ use model::object::{NodeId, TaskId, TaskSlot, TaskState};
 use model::wire::assignment::{AssignedSpec, AssignedTask};
 use traffic::table::MeshTable;
 
-use crate::payloads::{PayloadProblem, TaskPayloads};
+use crate::payloads::{PayloadProblem, TaskPayloads, split_variables};
 use crate::runtime::{ClusterAddress, Predecessor, TaskSetup};
 
 /// The properties of this node that templates in a task spec can refer to.
@@ -61,10 +61,11 @@ pub fn task_setup(
         let disabled = HealthCheck { test: vec!["NONE".into()], ..HealthCheck::default() };
         Arc::make_mut(&mut filled).container.health = Some(disabled);
     }
-    let (files, problem) = match payloads.files(&filled.container, values) {
-        Ok(files) => (files, None),
-        Err(problem) => (Vec::new(), Some(problem)),
-    };
+    let ((files, variables), problem) =
+        match payloads.files(&filled.container, values).and_then(split_variables) {
+            Ok(found) => (found, None),
+            Err(problem) => (Default::default(), Some(problem)),
+        };
     let setup = TaskSetup {
         spec_number: spec.number,
         task: task.id,
@@ -84,6 +85,7 @@ pub fn task_setup(
         ports: spec.ports.iter().filter(|port| port.mode == PublishMode::Host).cloned().collect(),
         granted: task.granted.as_deref().unwrap_or_default().to_vec(),
         files,
+        variables,
         addresses: Vec::new(),
         data: task.data.clone(),
         is_sandboxed: spec.is_sandboxed,

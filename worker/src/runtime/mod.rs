@@ -19,6 +19,7 @@ mod port_conflict;
 pub mod process;
 mod steps;
 
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,7 @@ use model::object::group::GroupRole;
 use model::object::ports::PortConfig;
 use model::object::project::ChangedFiles;
 use model::object::resources::GenericGrant;
-use model::object::sensitive::SensitiveBytes;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
 use model::object::service::RuntimeKind;
 use model::object::task::{ContainerStatus, ForeignWriter};
 use model::object::task_error::TaskError;
@@ -63,6 +64,8 @@ pub struct TaskSetup {
     /// Secrets and configs of the task. Empty after the task has ended, and as long as this node has not received all
     /// of them.
     pub files: Vec<TaskFile>,
+    /// Empty at the same times as `files`.
+    pub variables: SecretVariables,
     /// Addresses of the task, in the order of its networks. Only set for `prepare`.
     pub addresses: Vec<ClusterAddress>,
     pub data: Vec<AssignedData>,
@@ -72,6 +75,9 @@ pub struct TaskSetup {
     pub may_reach_metadata: bool,
     pub group: Option<Box<GroupRole>>,
 }
+
+/// Variables with the values of secrets, by name. They replace variables of the spec with the same name.
+pub type SecretVariables = BTreeMap<String, Sensitive>;
 
 /// The address of a task on a cluster network. Labels of containers store this type as JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -103,6 +103,7 @@ impl DockerTestNode {
             ports: Vec::new(),
             granted: Vec::new(),
             files: Vec::new(),
+            variables: Default::default(),
             addresses: Vec::new(),
             data: Vec::new(),
             is_sandboxed: false,

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::{fs, io};
 
 use model::object::PayloadKind;
-use model::object::sensitive::SensitiveBytes;
+use model::object::sensitive::{Sensitive, SensitiveBytes};
 use worker::runtime::{RunError, TaskFile, TaskRuntime, TaskSetup};
 
 use crate::world::{DEADLINE, ProcessTestNode, everything, shell, within};
@@ -42,6 +42,21 @@ async fn wrote(world: &ProcessTestNode, setup: &TaskSetup, text: &str) {
 
 fn with(setup: TaskSetup, files: Vec<TaskFile>) -> TaskSetup {
     TaskSetup { files, ..setup }
+}
+
+#[tokio::test]
+async fn variable_reaches_the_task_and_no_file() {
+    let world = ProcessTestNode::new();
+    let mut web = shell("echo $KEY | tr a-z A-Z; exec sleep 1000");
+    web.variables.insert("KEY".into(), Sensitive::new("hunter2".into()));
+    world.start(&web).await;
+    wrote(&world, &web, "HUNTER2").await;
+    let search = Command::new("grep").args(["-rq", "hunter2"]).arg(world.folder(&web)).status().unwrap();
+    assert_eq!(search.code(), Some(1));
+    assert!(!world.files.folder(web.task).exists());
+    world.stop(&web).await;
+    within(world.runtime.remove(web.task)).await.unwrap();
+    world.end().await;
 }
 
 #[tokio::test]

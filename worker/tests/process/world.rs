@@ -248,6 +248,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
         ports: Vec::new(),
         granted: Vec::new(),
         files: Vec::new(),
+        variables: Default::default(),
         addresses: Vec::new(),
         data: Vec::new(),
         is_sandboxed: false,

@@ -262,12 +262,13 @@ pub struct DnsConfig {
     pub options: Vec<String>,
 }
 
-/// Reference to a secret or config that the task receives as a file.
+/// Reference to a secret or config that the task receives as a file, or to a secret for a variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileReference {
     pub id: String,
     pub name: String,
-    /// Path of the file in the task. `None` if the task does not receive a file, as for a credential spec.
+    /// Path of the file in the task, or `env:NAME` for a variable. `None` if the task does not receive the value, as for
+    /// a credential spec.
     pub target: Option<String>,
     pub uid: String,
     pub gid: String,
@@ -282,6 +283,13 @@ pub struct FileReference {
     /// change, or no signal if the text is empty. If `None`, a new version requires an update of the service, which
     /// creates new tasks.
     pub refresh: Option<String>,
+}
+
+/// Returns the name of the variable if the target of a secret has the form `env:NAME`.
+///
+/// The name is part of the target, because Docker's clients drop unknown fields when they update a service.
+pub fn target_variable(target: &str) -> Option<&str> {
+    target.strip_prefix("env:")
 }
 
 impl FileReference {

@@ -12,7 +12,7 @@ use bollard::models::{ContainerCreateBody, HealthConfig};
 use model::object::TaskSpec;
 use model::object::container::HealthCheck;
 use model::object::lifecycle::RestartCondition;
-use model::object::resources::{GenericGrant, GenericStock};
+use model::object::resources::GenericStock;
 
 use super::host::{host, port_name};
 use super::names::labels;
@@ -38,7 +38,7 @@ pub fn container(
         // arguments of the image (`CMD`).
         entrypoint: some_list(&spec.command),
         cmd: some_list(&spec.args),
-        env: some_list(&environment(&spec.env, &setup.granted)),
+        env: some_list(&environment(setup)),
         labels: Some(labels(setup)),
         hostname: some_text(&spec.hostname),
         working_dir: some_text(&spec.dir),
@@ -71,17 +71,20 @@ pub fn whole_seconds(time: Duration) -> u64 {
     time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))
 }
 
-/// Returns the spec's environment, extended by the generic resources that were assigned to the task, such as
+/// Returns the spec's environment, extended by secrets and the generic resources that were assigned to the task, such as
 /// `DOCKER_RESOURCE_GPU=gpu-1,gpu-2`.
-fn environment(own: &[String], granted: &[GenericGrant]) -> Vec<String> {
-    let of_grants = granted.iter().map(|grant| {
+fn environment(setup: &TaskSetup) -> Vec<String> {
+    let of_grants = setup.granted.iter().map(|grant| {
         let value = match &grant.stock {
             GenericStock::Count(amount) => amount.to_string(),
             GenericStock::Named(names) => names.iter().cloned().collect::<Vec<_>>().join(","),
         };
         format!("DOCKER_RESOURCE_{}={value}", grant.kind.to_uppercase())
     });
-    own.iter().cloned().chain(of_grants).collect()
+    let is_kept =
+        |entry: &&String| !setup.variables.contains_key(entry.split('=').next().unwrap_or_default());
+    let of_secrets = setup.variables.iter().map(|(name, value)| format!("{name}={}", value.reveal()));
+    setup.spec.container.env.iter().filter(is_kept).cloned().chain(of_secrets).chain(of_grants).collect()
 }
 
 /// Converts a health check. If the spec does not set an interval for the start, Docker would wait for one interval until

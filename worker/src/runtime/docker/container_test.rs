@@ -37,6 +37,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         ports: Vec::new(),
         granted: Vec::new(),
         files: Vec::new(),
+        variables: Default::default(),
         addresses: Vec::new(),
         data: Vec::new(),
         is_sandboxed: false,
@@ -331,4 +332,11 @@ fn generic_resources_and_log_driver_are_passed_on() {
     let json = sent(&setup);
     assert_eq!(json["Env"], json!(["DOCKER_RESOURCE_GPU=a,b", "DOCKER_RESOURCE_SSD=2"]));
     assert_eq!(json["HostConfig"]["LogConfig"], json!({"Type": "json-file", "Config": {"max-size": "1m"}}));
+}
+
+#[test]
+fn secret_replaces_the_variable_of_the_spec() {
+    let mut setup = of(ContainerSpec { env: texts(&["KEY=plain", "A=1"]), ..ContainerSpec::default() });
+    setup.variables.insert("KEY".into(), model::object::sensitive::Sensitive::new("hunter2".into()));
+    assert_eq!(sent(&setup)["Env"], json!(["A=1", "KEY=hunter2"]));
 }

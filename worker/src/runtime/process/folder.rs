@@ -58,6 +58,9 @@ pub struct ProcessLaunch {
     /// processes.
     #[serde(default)]
     pub is_attached: bool,
+    /// `true` if the task has further variables, which this record omits (see `variables`).
+    #[serde(default)]
+    pub has_secret_variables: bool,
 }
 
 /// Record of the first process and the supervisor of a running task.

@@ -19,7 +19,7 @@
 //!   async runtime nor threads.
 //! - `access`, `usage`: what clients of the API can do with a running task: run commands (`session`, `terminal`), list its
 //!   processes, measure its resources.
-//! - `log`, `log_stream`: output of tasks.
+//! - `log`, `log_stream`: output of tasks. `variables`: secrets in the environment.
 //! - `attached`: reports the tasks on cluster networks to the routing mesh of this node.
 //!
 //! Long because it implements all steps of the runtime.
@@ -44,6 +44,7 @@ mod terminal;
 mod ulimit;
 mod usage;
 mod user;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -372,7 +373,8 @@ impl ProcessRuntimeState {
         Ok(())
     }
 
-    async fn start(self: &Arc<Self>, task: TaskId) -> Result<(), RunError> {
+    async fn start(self: &Arc<Self>, setup: &TaskSetup) -> Result<(), RunError> {
+        let task = setup.task;
         match self.look(task).await? {
             ProcessTaskState::Prepared => {}
             ProcessTaskState::Running(..) | ProcessTaskState::Ended(_) => return Ok(()),
@@ -389,7 +391,7 @@ impl ProcessRuntimeState {
         if let Some(launch) = &launch {
             self.attached.wait_until_served(launch).await;
         }
-        let result = match start_supervisor(&self.supervisor, &folder).await {
+        let result = match start_supervisor(&self.supervisor, &folder, setup).await {
             Ok(SupervisorResponse::Started) => Ok(()),
             Ok(SupervisorResponse::Taken) => self.wait_for_start(task).await,
             Ok(SupervisorResponse::Forbidden) => {
@@ -479,11 +481,16 @@ fn task_address(launch: &ProcessLaunch) -> Option<Ipv4Addr> {
 }
 
 /// Starts the supervisor of a task and returns its response, which tells whether the task has started.
-async fn start_supervisor(supervisor: &Path, folder: &TaskFolder) -> Result<SupervisorResponse, RunError> {
+async fn start_supervisor(
+    supervisor: &Path,
+    folder: &TaskFolder,
+    setup: &TaskSetup,
+) -> Result<SupervisorResponse, RunError> {
     let mut child = tokio::process::Command::new(supervisor)
         .arg0("swarm")
         .args([ENTRY.as_ref(), "task".as_ref(), folder.path().as_os_str()])
         .env_clear()
+        .envs(variables::for_supervisor(&setup.variables))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
@@ -536,7 +543,7 @@ impl TaskRuntime for ProcessRuntime {
     fn start<'a>(&'a self, setup: &'a TaskSetup) -> BoxFuture<'a, Result<(), RunError>> {
         async move {
             self.inner.place_files(setup).await?;
-            self.inner.start(setup.task).await
+            self.inner.start(setup).await
         }
         .boxed()
     }

@@ -90,6 +90,7 @@ pub fn launch(
         ports,
         health: health(spec.health.as_ref())?,
         is_attached: setup.spec.cluster_networks().next().is_some(),
+        has_secret_variables: !setup.variables.is_empty(),
     })
 }
 
@@ -283,6 +284,7 @@ pub mod tests {
             ports: Vec::new(),
             granted: Vec::new(),
             files: Vec::new(),
+            variables: Default::default(),
             addresses: Vec::new(),
             data: Vec::new(),
             is_sandboxed: false,

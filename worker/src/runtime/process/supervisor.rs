@@ -148,7 +148,11 @@ impl Supervisor {
         }
         let launch =
             folder.launch().map_err(|error| SupervisorResponse::Failed(Report(&error).to_string()))?;
-        let launch = launch.ok_or_else(|| SupervisorResponse::Failed("the task was not prepared".into()))?;
+        let mut launch =
+            launch.ok_or_else(|| SupervisorResponse::Failed("the task was not prepared".into()))?;
+        super::variables::add_to(&mut launch, Pid::this().as_raw()).map_err(|error| {
+            SupervisorResponse::Busy(format!("cannot read the task's variables: {error}"))
+        })?;
         let signals = process_tree::become_supervisor(c"swarm-task")
             .map_err(|error| SupervisorResponse::Busy(error.to_string()))?;
         let log = launch.log.map(|bounds| LogWriter::open(folder.log(), bounds)).transpose();

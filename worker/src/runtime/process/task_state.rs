@@ -45,7 +45,12 @@ pub fn look(folder: &TaskFolder, task: &str, now: Timestamp) -> Result<ProcessTa
     let running = folder.running();
     if alive {
         let Some(running) = running.map_err(run_error)? else { return Ok(ProcessTaskState::Prepared) };
-        let Some(launch) = folder.launch().map_err(run_error)? else { return Ok(ProcessTaskState::Absent) };
+        let Some(mut launch) = folder.launch().map_err(run_error)? else {
+            return Ok(ProcessTaskState::Absent);
+        };
+        super::variables::add_to(&mut launch, running.supervisor.pid).map_err(|error| {
+            RunError::Temporary(format!("cannot read the task's variables: {error}").into())
+        })?;
         return Ok(ProcessTaskState::Running(running, Box::new(launch)));
     }
     if let Some(ended) = exit(folder)? {

@@ -44,7 +44,7 @@ pub struct RepeatableFlags {
     pub networks: Vec<NetworkOption>,
 
     /// Specify secrets to expose to the service: NAME, or source=,target=,uid=,gid=,mode=,version=N,refresh=SIGNAL
-    /// (refresh: update running tasks without a restart)
+    /// (target=env:NAME: set a variable; refresh: update running tasks without a restart)
     #[arg(long = "secret", value_name = "SECRET", value_parser = secret_reference::secret)]
     pub secrets: Vec<PayloadReference>,
 

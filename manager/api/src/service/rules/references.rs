@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster_state::store::Tables;
-use model::object::container::FileReference;
+use model::object::container::{FileReference, target_variable};
 use model::object::network::INGRESS_NETWORK;
 use model::object::{Payload, PayloadKind, TaskSpec, similar_name};
 
@@ -23,6 +23,7 @@ pub(crate) const NODE_NETWORKS: [&str; 3] = ["bridge", "host", "none"];
 pub fn check(task: &TaskSpec) -> Result<(), ApiError> {
     check_files("secret", &task.container.secrets)?;
     check_files("config", &task.container.configs)?;
+    task.container.references().try_for_each(|(kind, reference)| check_variable(kind, reference))?;
     let networks = task.networks.len();
     if networks > SERVICE_NETWORKS_MAX {
         return Err(ApiError::invalid(format!(
@@ -81,6 +82,27 @@ fn check_files(kind: &str, references: &[FileReference]) -> Result<(), ApiError>
     Ok(())
 }
 
+fn check_variable(kind: PayloadKind, reference: &FileReference) -> Result<(), ApiError> {
+    let Some(name) = reference.target.as_deref().and_then(target_variable) else { return Ok(()) };
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+    let reason = if kind == PayloadKind::Config {
+        "only secrets can set variables"
+    } else if name.is_empty() || !name.bytes().all(is_plain) {
+        "use a name with the characters a-z A-Z 0-9 _ . -"
+    } else if name.starts_with("SWARM_TASK_") {
+        "names that start with SWARM_TASK_ are reserved"
+    } else if reference.refresh.is_some() {
+        "the variables of a running task cannot change. Remove `refresh`, or use a file"
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::invalid(format!(
+        "{kind} {} cannot set the variable {:?}: {reason}",
+        shortened(&reference.name),
+        shortened(name)
+    )))
+}
+
 /// Returns `true` if `word` is a valid `refresh` setting of a secret or config: the name or number of the signal that
 /// tasks receive after a change, such as `SIGHUP`, `hup` or `1`, or an empty text for no signal.
 fn is_signal(word: &str) -> bool {
@@ -111,7 +133,10 @@ pub fn resolve(tables: &Tables, task: &mut TaskSpec, before: Option<&TaskSpec>) 
             match kept.filter(|kept| payload.version(kept.version).is_some()) {
                 Some(kept) => {
                     reference.version = kept.version;
-                    reference.refresh = reference.refresh.take().or_else(|| kept.refresh.clone());
+                    // `kept` can be a file with the same secret. A variable only changes with a new task.
+                    if reference.target.as_deref().and_then(target_variable).is_none() {
+                        reference.refresh = reference.refresh.take().or_else(|| kept.refresh.clone());
+                    }
                 }
                 None => reference.version = payload.newest().number,
             }

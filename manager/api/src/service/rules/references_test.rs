@@ -109,3 +109,27 @@ fn invalid_refresh_signals_are_rejected() {
         assert_eq!(check(&asked).is_ok(), good, "{word}");
     }
 }
+
+#[test]
+fn variables_need_a_secret_and_a_valid_name() {
+    #[rustfmt::skip]
+    let cases = [ // target, refresh, whether it is valid
+        ("env:DB_PASSWORD",   None,     true),
+        ("env:DB_PASSWORD",   Some(""), false),
+        ("env:",              None,     false),
+        ("env:A=b",           None,     false),
+        ("env:SWARM_TASK_ID", None,     false),
+    ];
+    for (target, refresh, is_valid) in cases {
+        assert_eq!(check(&task(vec![reference(1, "key", target, 0, refresh)])).is_ok(), is_valid, "{target}");
+    }
+    assert!(check_variable(PayloadKind::Config, &reference(2, "conf", "env:A", 0, None)).is_err());
+}
+
+#[test]
+fn variable_does_not_inherit_the_refresh_of_a_file() {
+    let before = task(vec![reference(1, "key", "key", 4, Some("HUP"))]);
+    let mut next = task(vec![reference(1, "key", "env:KEY", 0, None)]);
+    resolve(&tables(), &mut next, Some(&before)).unwrap();
+    assert_eq!(next.container.secrets[0].refresh, None);
+}
