@@ -337,7 +337,8 @@ pub enum ClusterCommand {
 /// Run the daemon of this node
 ///
 /// Other nodes connect to one UDP port, and local clients connect to a Unix socket (--host). Managers can also serve
-/// the API over TCP, to clients with a certificate (--api-addr). The daemon runs until SIGTERM or SIGINT. If it is
+/// the API over TCP, to clients with a certificate (`swarm update --api-port`).
+/// The daemon runs until SIGTERM or SIGINT. If it is
 /// started again with the same state directory, it continues as the same node.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\

@@ -102,6 +102,7 @@ pub struct ManagerParts {
     identity: watch::Receiver<NodeIdentity>,
     open_here: OnceLock<OpenLocalStream>,
     at_rest: watch::Sender<EncryptionAtRest>,
+    api_port: watch::Sender<u16>,
     has_notification_targets: watch::Sender<bool>,
     /// Version of the cluster's unlock key that this node currently uses. The daemon sets it, and the API displays it.
     unlock_key_version: AtomicU64,
@@ -165,6 +166,7 @@ impl ManagerHandle {
                 identity: settings.identity,
                 open_here: OnceLock::new(),
                 at_rest: watch::Sender::default(),
+                api_port: watch::Sender::default(),
                 has_notification_targets: watch::Sender::default(),
                 unlock_key_version: AtomicU64::default(),
                 join_tokens: Arc::default(),
@@ -378,6 +380,11 @@ impl ManagerHandle {
         self.at_rest.subscribe()
     }
 
+    /// Subscribes to `ClusterSpec::api_port`.
+    pub fn api_port(&self) -> watch::Receiver<u16> {
+        self.api_port.subscribe()
+    }
+
     /// Encrypts all Raft data with `keys.current`. When the function returns, no data on disk requires `keys.previous`.
     pub async fn reseal(&self, keys: &DataKeys) -> Result<(), ResealError> {
         self.forward.raft.reencrypt(keys).await
@@ -509,6 +516,8 @@ impl ManagerHandle {
             if let Some(cluster) = self.forward.store.snapshot().cluster() {
                 let kept = usize::try_from(cluster.spec.snapshots_kept).unwrap_or(usize::MAX);
                 self.forward.raft.set_snapshot_policy(snapshot_policy(&cluster.spec), kept);
+                let port = cluster.spec.api_port;
+                self.api_port.send_if_modified(|now| std::mem::replace(now, port) != port);
                 self.at_rest.send_if_modified(|now| {
                     let changed = *now != cluster.at_rest;
                     now.clone_from(&cluster.at_rest);

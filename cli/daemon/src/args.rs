@@ -15,8 +15,7 @@ pub struct Args {
     #[arg(long, value_name = "DIR", env = "SWARM_STATE_DIR", hide_env_values = true)]
     pub state_dir: Option<PathBuf>,
 
-    /// Also serve the API over TCP, to clients with a certificate from `swarm client-cert create` (Docker uses port
-    /// 2376)
+    /// Always serve the API on this TCP address, instead of the port of `swarm update --api-port`
     #[arg(long, value_name = "HOST:PORT", env = "SWARM_API_ADDR", hide_env_values = true)]
     pub api_addr: Option<String>,
 

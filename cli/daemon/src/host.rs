@@ -33,6 +33,7 @@ use transport::identity_file::{IdentityFile, LockedIdentity, StoredIdentity};
 use transport::{OpenStreamError, TransportStream, identity_file};
 
 use super::address::{self, NodeAddresses};
+use super::api_port::{self, ApiPortSource};
 use super::certificate;
 use super::encryption_keys::manage_encryption_keys;
 use super::new_cluster::{self, NewCluster};
@@ -220,6 +221,7 @@ impl NodeHost {
     fn spawn_supervisors(&self, running: &Arc<RunningNode>) {
         running.supervisor.spawn_until_stopped(supervise(running.clone(), self.shared.stop_orders.clone()));
         running.supervisor.spawn_until_stopped(manage_encryption_keys(running.clone()));
+        running.supervisor.spawn_until_stopped(api_port::follow(running.clone()));
     }
 
     async fn init_new(&self, init: InitOptions) -> Result<NodeId, ApiError> {
@@ -412,6 +414,13 @@ impl ApiHost for NodeHost {
                 running.manager().map(|manager| Arc::new(manager) as Arc<dyn ClusterControl>)
             }
             NodePhase::Inactive | NodePhase::Pending(_) | NodePhase::Locked(_) | NodePhase::Broken(_) => None,
+        }
+    }
+
+    fn fixed_api_port(&self) -> Option<u16> {
+        match self.shared.setup.api_port {
+            ApiPortSource::Fixed(port) => Some(port),
+            ApiPortSource::Cluster(_) => None,
         }
     }
 

@@ -63,6 +63,7 @@ impl TestNode {
             start_traffic: Arc::new(|_, _| Err(std::io::ErrorKind::Unsupported.into())),
             entry_network: Arc::new(worker::entry::KernelNetwork::new(self.folder.path())),
             boot: None,
+            api_port: crate::api_port::ApiPortSource::Fixed(0),
             files: TaskFiles::new(self.folder.path().join("secrets")),
             clock: Arc::new(SystemClock),
             task_sockets: Arc::new(

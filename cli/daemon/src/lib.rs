@@ -9,12 +9,13 @@
 //!   routing mesh and its traffic process.
 //! - `managers`: selects the managers to contact. `certificate`: requests certificates. `worker_access`: sends requests
 //!   of this node's users to managers. `images`: exchanges images with other nodes.
-//! - `api_socket`: the Unix sockets of the API. `task_sockets`: those of tasks.
+//! - `api_socket`: the Unix sockets of the API. `task_sockets`: those of tasks. `api_port`: its TCP port.
 //! - `args`: options of `swarm daemon`. `describe`: description of the node. `view`: state of the node in the API.
 //! - `reboot`, `program`: reboot the machine, and upgrade the program, for a manager.
 //! - `log`, `metrics`, `traces`, `crash`, `build`: diagnostics.
 
 mod address;
+mod api_port;
 mod api_socket;
 mod args;
 mod attach;
@@ -72,6 +73,7 @@ use worker::entry::{EntryNetwork, KernelNetwork};
 use worker::runtime::files::TaskFiles;
 use worker::runtime::process;
 
+use self::api_port::ApiPortSource;
 use self::api_socket::{ApiSocket, StoredListeners};
 use self::args::EngineOption;
 use self::describe::Describer;
@@ -200,6 +202,11 @@ async fn daemon(
     };
     let audit = Audit::start(folder.audit_folder(), &tasks)?;
     let (api_streams, streams_of_nodes) = mpsc::channel(NODE_API_STREAMS_WAITING_MAX);
+    let (api_listeners, listeners_of_cluster) = mpsc::channel(1);
+    let api_port = match &tcp {
+        Some(tcp) => ApiPortSource::Fixed(tcp.local_addr()?.port()),
+        None => ApiPortSource::Cluster(api_listeners),
+    };
     let installation = install::upgrade::Installation::of_this_daemon();
     let setup = NodeSetup {
         installation,
@@ -214,6 +221,7 @@ async fn daemon(
         clock,
         audit: audit.clone(),
         api_streams,
+        api_port,
         tasks: tasks.child(),
     };
     let lab = args.lab.then_some(LabSettings { certificate_expiry: args.lab_cert_expiry });
@@ -232,6 +240,8 @@ async fn daemon(
     if let Some(tcp) = tcp {
         info!(addr = %tcp.local_addr()?, "started API listener on TCP, which accepts client certificates while this node is a manager");
         api.spawn(served.serve_tcp(tcp, api_names(&args.api_names)));
+    } else {
+        api.spawn_until_stopped(api_port::serve(served, api_names(&args.api_names), listeners_of_cluster));
     }
     if let Some(listener) = metrics {
         info!(addr = %listener.local_addr()?, "started metrics listener");

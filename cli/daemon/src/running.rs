@@ -80,6 +80,7 @@ pub struct NodeSetup {
     pub audit: Audit,
     /// Sends requests from users on other nodes to the API server of this daemon.
     pub api_streams: mpsc::Sender<IncomingStream>,
+    pub api_port: crate::api_port::ApiPortSource,
     pub tasks: BackgroundTasks,
 }
 
@@ -105,6 +106,8 @@ pub struct RunningNode {
     inventory: watch::Sender<DataInventory>,
     storage: Arc<LocalStorage>,
     entry: watch::Sender<EntryReport>,
+    /// Why the TCP port of the API does not work.
+    pub api_problem: watch::Sender<Option<String>>,
     /// Forwards connections to published ports and to services.
     pub mesh: Mesh,
     /// Gives managers access to the containers of this node's tasks.
@@ -228,6 +231,7 @@ impl RunningNode {
             inventory: watch::Sender::default(),
             storage,
             entry: watch::Sender::default(),
+            api_problem: watch::Sender::default(),
             mesh,
             containers,
             processes,
@@ -374,6 +378,11 @@ impl RunningNode {
         let describer = &self.setup.describer;
         let engine =
             describer.engine_problem().map(|text| NodeProblem { kind: NodeProblemKind::Engine, text });
+        let api = self
+            .api_problem
+            .borrow()
+            .clone()
+            .map(|text| NodeProblem { kind: NodeProblemKind::ApiPort, text });
         let disks = disk_space::problems(self.storage.folders(), &self.about.borrow().description.problems);
         // Without root privileges, the programs would not help.
         let programs = worker::mesh::missing_network_programs(&std::env::var_os("PATH").unwrap_or_default())
@@ -382,6 +391,7 @@ impl RunningNode {
             .into_iter()
             .chain(programs)
             .chain(disks)
+            .chain(api)
             .chain(self.mesh.problems().borrow().reported())
             .collect()
     }

@@ -18,12 +18,16 @@ const BRIDGE_ZONES: [&str; 3] = ["docker", "libvirt", "nm-shared"];
 /// Returns the program of the active firewall, and the ports for which it has no rule. An existing rule is never widened:
 /// it may permit a port for some addresses only.
 pub fn closed_ports() -> Option<(&'static str, Vec<&'static str>)> {
-    let status = output(&[UFW, "status", "verbose"]).unwrap_or_default();
     let mut ports = PORTS.to_vec();
     // An open port would expose the other program.
     for taken in crate::ports::taken_web_ports() {
         ports.retain(|port| *port != format!("{taken}/tcp"));
     }
+    without_rule(ports)
+}
+
+fn without_rule(mut ports: Vec<&str>) -> Option<(&'static str, Vec<&str>)> {
+    let status = output(&[UFW, "status", "verbose"]).unwrap_or_default();
     let firewall = if status.contains("Status: active") {
         ports.retain(|port| !has_ufw_rule(&status, port));
         UFW
@@ -47,10 +51,30 @@ pub fn closed_ports() -> Option<(&'static str, Vec<&'static str>)> {
 
 pub fn open() -> anyhow::Result<()> {
     let Some((firewall, ports)) = closed_ports() else { return Ok(()) };
-    let mut opened = system::read_lines(&record())?;
+    add_rules(firewall, ports, &record())
+}
+
+/// Opens the TCP port of the API, and closes the port of the previous call. Only changes a firewall in which the
+/// installation has opened ports.
+pub fn set_api_port(port: Option<u16>) -> anyhow::Result<()> {
+    if !record().exists() {
+        return Ok(());
+    }
+    let port = port.map(|port| format!("{port}/tcp"));
+    if system::read_lines(&api_record())?.iter().any(|line| line.split(' ').nth(1) != port.as_deref()) {
+        remove_rules(&api_record())?;
+    }
+    match port.as_deref().and_then(|port| without_rule(vec![port])) {
+        Some((firewall, ports)) => add_rules(firewall, ports, &api_record()),
+        None => Ok(()),
+    }
+}
+
+fn add_rules(firewall: &str, ports: Vec<&str>, record: &Path) -> anyhow::Result<()> {
+    let mut opened = system::read_lines(record)?;
     opened.extend(ports.iter().map(|port| format!("{firewall} {port}")));
     disk::create_private_dir(Path::new(RECORDS))?;
-    system::replace_file(&record(), opened.join("\n").as_bytes(), 0o600)?;
+    system::replace_file(record, opened.join("\n").as_bytes(), 0o600)?;
     for port in ports {
         if firewall == UFW {
             run(&[UFW, "allow", port])?;
@@ -63,7 +87,12 @@ pub fn open() -> anyhow::Result<()> {
 }
 
 pub fn close() -> anyhow::Result<()> {
-    let opened = system::read_lines(&record())?;
+    remove_rules(&api_record())?;
+    remove_rules(&record())
+}
+
+fn remove_rules(record: &Path) -> anyhow::Result<()> {
+    let opened = system::read_lines(record)?;
     let rules = opened.iter().filter_map(|line| line.split_once(' '));
     for (firewall, port) in rules.filter(|(firewall, _)| has_program(firewall)) {
         if firewall == UFW {
@@ -75,7 +104,7 @@ pub fn close() -> anyhow::Result<()> {
             run(&["firewall-offline-cmd", "--remove-port", port])?;
         }
     }
-    system::remove(&record())
+    system::remove(record)
 }
 
 /// `status` is the output of `ufw status verbose`, which also shows the ports of profiles.
@@ -163,6 +192,10 @@ fn output(command: &[&str]) -> Option<String> {
 
 fn record() -> PathBuf {
     Path::new(RECORDS).join("opened-ports")
+}
+
+fn api_record() -> PathBuf {
+    Path::new(RECORDS).join("opened-api-port")
 }
 
 #[cfg(test)]

@@ -12,6 +12,10 @@ pub use crate::parse::members::{member, member_or_null};
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(next_help_heading = "Cluster settings")]
 pub struct ClusterFlags {
+    /// TCP port on which all managers accept client certificates, usually 2376. 0 closes the port [default: 0]
+    #[arg(long, value_name = "PORT")]
+    pub api_port: Option<u16>,
+
     /// Validity period for node certificates (ns|us|ms|s|m|h) [default: 2160h]
     #[arg(long, value_name = "DURATION")]
     pub cert_expiry: Option<Nanoseconds>,
@@ -70,7 +74,8 @@ pub enum Liveness {
 
 impl ClusterFlags {
     pub fn is_any_given(&self) -> bool {
-        self.cert_expiry.is_some()
+        self.api_port.is_some()
+            || self.cert_expiry.is_some()
             || self.dispatcher_heartbeat.is_some()
             || !self.external_cas.is_empty()
             || self.liveness.is_some()
@@ -87,6 +92,9 @@ impl ClusterFlags {
     /// Writes the given options into the cluster's spec. The spec is edited as JSON, so that fields unknown to this
     /// version of the program keep their values.
     pub fn apply(&self, spec: &mut Value) {
+        if let Some(port) = self.api_port {
+            *member(spec, &["APIPort"]) = port.into();
+        }
         if let Some(Nanoseconds(expiry)) = self.cert_expiry {
             *member(spec, &["CAConfig", "NodeCertExpiry"]) = expiry.into();
         }

@@ -111,6 +111,9 @@ fn write_cluster(out: &mut String, swarm: &SwarmInfo, cluster: &Swarm) -> std::f
     writeln!(out, "  Heartbeat Tick: {}", spec.raft.heartbeat_tick)?;
     writeln!(out, "  Election Tick: {}", spec.raft.election_tick)?;
     writeln!(out, " Dispatcher:\n  Heartbeat Period: {}", duration_text(spec.dispatcher.heartbeat_period))?;
+    if let Some(port) = spec.api_port {
+        writeln!(out, " API Port: {port}")?;
+    }
     if !spec.liveness.is_empty() {
         writeln!(out, " Liveness: {}", spec.liveness)?;
     }

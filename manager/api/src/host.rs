@@ -87,6 +87,11 @@ pub trait ApiHost: Send + Sync + 'static {
     /// Returns the metrics of this node in the text format of Prometheus.
     fn metrics(&self) -> BoxFuture<'_, String>;
 
+    /// Returns the port of the daemon's option `--api-addr`, which overrides the setting of the cluster.
+    fn fixed_api_port(&self) -> Option<u16> {
+        None
+    }
+
     /// Returns the latest log lines and the crash reports of this daemon.
     fn debug(&self) -> DebugInfo {
         DebugInfo::default()

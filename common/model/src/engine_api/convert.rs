@@ -191,6 +191,7 @@ pub fn cluster_spec_to_api(spec: &ClusterSpec) -> SwarmSpec {
         },
         task_defaults: api_swarm::TaskDefaults::default(),
         encryption_config: api_swarm::EncryptionConfig { auto_lock_managers: Some(spec.autolock_managers) },
+        api_port: Some(spec.api_port).filter(|port| *port != 0),
         liveness: match spec.liveness {
             LivenessPreset::Local => "local",
             LivenessPreset::Lan => "lan",
@@ -213,6 +214,7 @@ pub fn cluster_spec_from_api(spec: SwarmSpec, base: ClusterSpec) -> Result<Clust
         dispatcher,
         ca_config,
         encryption_config,
+        api_port,
         liveness,
         privileged_operators,
         ..
@@ -259,6 +261,7 @@ pub fn cluster_spec_from_api(spec: SwarmSpec, base: ClusterSpec) -> Result<Clust
             external if external.is_empty() => base.external_authorities,
             external => external_from_api(external)?,
         },
+        api_port: api_port.unwrap_or(base.api_port),
         force_rotate: value_or_base(ca_config.force_rotate, base.force_rotate),
     })
 }
@@ -511,6 +514,7 @@ mod tests {
                     })
                     .collect(),
                 force_rotate,
+                api_port: 2376,
             }
         }
     }

@@ -71,6 +71,10 @@ pub struct SwarmSpec {
     pub task_defaults: TaskDefaults,
     #[serde(deserialize_with = "null_as_default")]
     pub encryption_config: EncryptionConfig,
+    /// Extension to Docker's API: TCP port of the API on all managers, or 0 for none. `None` in a request keeps the current
+    /// port.
+    #[serde(rename = "APIPort", skip_serializing_if = "Option::is_none")]
+    pub api_port: Option<u16>,
     /// Extension to Docker's API: preset for failure detection, `local`, `lan` or `wan`. An empty value in a request
     /// keeps the current preset.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]

@@ -137,6 +137,9 @@ pub struct ClusterSpec {
     pub external_authorities: Vec<ExternalAuthority>,
     /// A change of this number requests a new root CA.
     pub force_rotate: u64,
+    /// TCP port on which the managers serve the API to clients with a certificate. 0 turns this off.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub api_port: u16,
 }
 
 /// A certificate authority outside of the cluster, with the API of CFSSL.
@@ -178,6 +181,7 @@ impl Default for ClusterSpec {
             privileged_operators: false,
             external_authorities: Vec::new(),
             force_rotate: 0,
+            api_port: 0,
         }
     }
 }

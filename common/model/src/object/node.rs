@@ -264,6 +264,8 @@ pub enum NodeProblemKind {
     ClosedPort(PortProtocol, u16),
     /// The node should keep a copy of this image for rollbacks, but cannot get it.
     ImageCopy(ImageDigest),
+    /// The manager cannot listen on the cluster's TCP port for the API, or cannot open this port in its firewall.
+    ApiPort,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

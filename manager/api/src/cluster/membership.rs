@@ -113,13 +113,13 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let cluster = cluster(&tables)?;
     // As in Docker, the request contains the complete spec, and omitted members get their defaults. Settings that
     // Docker does not have keep their values instead, because Docker's clients do not send them.
-    let ClusterSpec { liveness, privileged_operators, .. } = cluster.spec;
+    let ClusterSpec { api_port, liveness, privileged_operators, .. } = cluster.spec;
     let base = if worker || manager || unlock_key {
         // Clients that rotate a token or key may send an empty spec. Keep the current spec, because the defaults would
         // disable autolock.
         cluster.spec.clone()
     } else {
-        ClusterSpec { liveness, privileged_operators, ..ClusterSpec::default() }
+        ClusterSpec { api_port, liveness, privileged_operators, ..ClusterSpec::default() }
     };
     let certificate_pem = spec.ca_config.signing_ca_cert.clone();
     let key_pem = Sensitive::new(std::mem::take(&mut spec.ca_config.signing_ca_key));

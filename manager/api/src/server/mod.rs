@@ -147,6 +147,11 @@ impl ApiServer {
         Box::pin(nodes::serve(self.router, self.tasks, streams))
     }
 
+    /// Returns the same API for listeners that stop with `tasks`.
+    pub fn with_tasks(&self, tasks: BackgroundTasks) -> Self {
+        Self { router: self.router.clone(), tasks }
+    }
+
     /// Serves clients with certificates on TCP until the API stops.
     pub fn serve_tcp(self, listener: TcpListener, names: ApiServerNames) -> BoxFuture<'static, ()> {
         Box::pin(async move {

@@ -227,7 +227,8 @@ impl TcpApiServer {
             cut: admitted.cut.clone(),
             caller: caller.clone(),
         };
-        self.tasks.spawn_until_stopped(close_on_revocation(
+        // The stream of an `exec` can outlive this listener, so the watcher belongs to the whole API.
+        self.router.context.tasks.spawn_until_stopped(close_on_revocation(
             self.router.clone(),
             held,
             chain,
@@ -318,7 +319,7 @@ struct WatchedConnection {
 }
 
 /// Closes a connection when its client loses access: its certificate was revoked or has expired, the root CA of the
-/// certificate is no longer trusted, or this node is no longer a manager.
+/// certificate is no longer trusted, this node is no longer a manager, or the listener has stopped.
 async fn close_on_revocation(
     router: Arc<Router>,
     held: WatchedConnection,
@@ -331,7 +332,10 @@ async fn close_on_revocation(
         return;
     }
     let mut trusted = None;
-    while changes.changed().await.is_ok() && held.place.strong_count() > 0 {
+    while changes.changed().await.is_ok() {
+        if held.place.strong_count() == 0 {
+            return;
+        }
         let roots = router
             .context
             .host
@@ -345,9 +349,9 @@ async fn close_on_revocation(
             Err(error) => error.message,
         };
         info!(from = held.caller.from, reason, "closed API connection, the client lost its access");
-        held.cut.cancel();
-        return;
+        break;
     }
+    held.cut.cancel();
 }
 
 /// Sends an error response without TLS, and closes the connection.

@@ -230,6 +230,7 @@ fn reported<'a>(tables: &'a Tables, node: &'a Node) -> impl Iterator<Item = Prob
             NodeProblemKind::Engine => ("engine-down", ProblemSeverity::Error),
             NodeProblemKind::NetworkPrograms => ("package-missing", ProblemSeverity::Warning),
             NodeProblemKind::ClosedPort(..) => ("port-closed", ProblemSeverity::Warning),
+            NodeProblemKind::ApiPort => ("api-port-unavailable", ProblemSeverity::Warning),
             NodeProblemKind::Disk => ("disk-nearly-full", ProblemSeverity::Warning),
             NodeProblemKind::Manager => ("manager-stopped", ProblemSeverity::Error),
         };
