@@ -317,6 +317,7 @@ async fn every_endpoint_requires_its_role_and_a_valid_client_certificate() {
         role: AccessRole::Admin,
         issued: now,
         expires: now.plus(DAY),
+        was_used: false,
         revoked: None,
     };
     let cluster_id: ClusterId = identity_of(&cluster, 0).cluster;

@@ -74,6 +74,7 @@ fn client() -> ClientRecord {
         role: AccessRole::Operator,
         issued: NOW,
         expires: NOW.plus(DAY),
+        was_used: false,
         revoked: None,
     }
 }

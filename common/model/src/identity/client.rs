@@ -170,8 +170,14 @@ mod tests {
         let key = NodeKey::generate().expect("valid key");
         let csr =
             request_from_pem(&request_to_pem(&key).expect("valid request")).expect("valid signing request");
-        let record =
-            ClientRecord { name: "alice".into(), role, issued: NOW, expires: NOW.plus(HOUR), revoked: None };
+        let record = ClientRecord {
+            name: "alice".into(),
+            role,
+            issued: NOW,
+            expires: NOW.plus(HOUR),
+            was_used: false,
+            revoked: None,
+        };
         der(&root().sign_client(&csr, ClusterId(9), ClientSerial(7 | 1 << 126), &record).expect("signed"))
     }
 

@@ -10,6 +10,7 @@ use super::words::words;
 use crate::limits::CLIENT_CERTIFICATES_MAX;
 use crate::random::Random;
 use crate::time::Timestamp;
+use crate::wire::codec::is_default;
 
 /// Maximum length of the name in a client certificate, which is the maximum length of an X.509 common name.
 const CLIENT_NAME_BYTES_MAX: usize = 64;
@@ -88,6 +89,9 @@ pub struct ClientRecord {
     pub issued: Timestamp,
     pub expires: Timestamp,
     pub revoked: Option<Timestamp>,
+    /// `true` after the first connection with the certificate.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub was_used: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -194,6 +198,7 @@ mod tests {
             role: AccessRole::Viewer,
             issued: NOW,
             expires: NOW.plus(Duration::from_secs(expires)),
+            was_used: false,
             revoked: revoked.map(|at| NOW.plus(Duration::from_secs(at))),
         }
     }

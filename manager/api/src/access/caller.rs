@@ -313,6 +313,7 @@ mod tests {
             role: AccessRole::Operator,
             issued: NOW,
             expires: NOW.plus(Duration::from_secs(expires)),
+            was_used: false,
             revoked,
         };
         let cluster = Cluster {

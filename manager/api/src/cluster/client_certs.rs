@@ -3,15 +3,16 @@
 
 use std::time::Duration;
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
 use model::error_chain::Report;
 use model::identity::client::request_from_pem;
-use model::object::client::{add_client_record, check_client_name, find_clients};
+use model::object::client::{ClientState, add_client_record, check_client_name, find_clients};
 use model::object::{AccessRole, ClientRecord, ClientSerial, Cluster};
 use model::random::SystemRandom;
 use model::time::Timestamp;
 
+use crate::access::caller::{ApiCaller, CallerIdentity};
 use crate::audit::select::{AuditFilter, OUTCOMES, merged};
 use crate::certificates::{issue_client, trusted_roots};
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
@@ -24,6 +25,9 @@ use crate::http::time::parse_time;
 const CLIENT_EXPIRY_MIN: Duration = Duration::from_secs(1);
 /// Maximum validity of a client certificate.
 const CLIENT_EXPIRY_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// How long the first connection of a client waits until its use is recorded.
+const FIRST_USE_WAIT: Duration = Duration::from_secs(1);
 
 /// Default validity of a client certificate.
 const VALID_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -47,6 +51,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
             role,
             issued: now,
             expires: now.plus(valid_for),
+            was_used: false,
             revoked: None,
         };
         let certificate = issue_client(cluster, &csr, serial, &record).map_err(|error| {
@@ -125,6 +130,29 @@ pub(crate) async fn revoke(context: &ApiContext, call: ApiCall) -> ApiResult {
     })
     .await?;
     response::json(&ClientCertsRevoked { serials: serials.iter().map(ToString::to_string).collect() })
+}
+
+/// Records the first use of a certificate, so that `swarm doctor` warns before the certificate expires.
+pub(crate) async fn record_use(context: &ApiContext, serial: ClientSerial) {
+    let Some(control) = context.host.manager() else { return };
+    let updated = |tables: &Tables| {
+        let cluster = tables.cluster()?;
+        cluster
+            .clients
+            .get(&serial)
+            .filter(|record| !record.was_used && record.state(control.now()) == ClientState::Valid)?;
+        let mut next = Cluster::clone(cluster);
+        next.clients.get_mut(&serial)?.was_used = true;
+        Some(ProposedChange::Cluster(ObjectWrite::update(next)))
+    };
+    if updated(&control.local_tables()).is_none() || control.leader().is_none() {
+        return;
+    }
+    // The daemon is the author, because the role of the client may not permit changes of the cluster.
+    let daemon =
+        ApiCaller { from: String::new(), who: CallerIdentity::User { uid: None, gid: None, pid: None } };
+    let write = change(&*control, &daemon, |tables| Ok((Vec::from_iter(updated(tables)), ())));
+    let _ = tokio::time::timeout(FIRST_USE_WAIT, write).await; // the next connection tries again
 }
 
 pub(super) fn no_cluster() -> ApiError {

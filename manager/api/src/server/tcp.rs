@@ -35,6 +35,7 @@ use transport::tls::{ClientCertificateChain, TlsClientConnection, TlsServer};
 
 use crate::access::caller::ApiCaller;
 use crate::certificates::{issue_server, trusted_roots};
+use crate::cluster::client_certs::record_use;
 use crate::host::ClusterControl;
 use crate::http::connection::ApiClientConnection;
 use crate::router::{CallerGroup, Router};
@@ -221,6 +222,8 @@ impl TcpApiServer {
             warn!(from = caller.from, "rejected API connection, the client has too many");
             return;
         };
+        // A later write could conflict with an update of the cluster by this client.
+        record_use(&self.router.context, key).await;
         let (admitted, caller) = (ApiClientConnection::new(Arc::new(place)), Arc::new(caller));
         let held = WatchedConnection {
             place: Arc::downgrade(&admitted.permit),

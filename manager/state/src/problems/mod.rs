@@ -12,7 +12,8 @@
 //!   `anonymous_data`: volumes without a name that stay behind.
 //! - `jobs`: failed and late runs of scheduled jobs. `listeners`: services whose tasks open no port.
 //! - `capacity`: missing spare capacity, and failed queries of automatic scaling. `affinity`: rules that tasks do not meet.
-//! - `domains`: certificates that expire. `notifications`: targets that fail. `production`: the checklist for production.
+//! - `domains`, `clients`: certificates that expire.
+//! - `notifications`: targets that fail. `production`: the checklist for production.
 //! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
@@ -23,6 +24,7 @@ mod anonymous_data;
 pub(crate) mod backups;
 mod capacity;
 mod causes;
+mod clients;
 mod cluster;
 mod copied_files;
 mod copies;
@@ -102,6 +104,7 @@ pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
         anonymous_data::problems,
         capacity::spare_capacity,
         capacity::failed_queries,
+        clients::problems,
         domains::problems,
         notifications::problems,
     ];

@@ -212,8 +212,14 @@ async fn api_certificate_is_rejected_by_nodes() {
     let key = NodeKey::generate().unwrap();
     let csr = key.signing_request().unwrap();
     let client = |role| {
-        let record =
-            ClientRecord { name: "alice".into(), role, issued: now, expires: now.plus(DAY), revoked: None };
+        let record = ClientRecord {
+            name: "alice".into(),
+            role,
+            issued: now,
+            expires: now.plus(DAY),
+            was_used: false,
+            revoked: None,
+        };
         root.sign_client(&csr, CLUSTER, ClientSerial(1 << 126), &record).unwrap()
     };
     for pem in AccessRole::ALL.map(client) {
