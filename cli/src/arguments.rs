@@ -38,7 +38,7 @@ pub struct Arguments {
     #[arg(skip)]
     pub host_is_given: bool,
 
-    /// Name of the context to use (overrides SWARM_HOST and SWARM_CONTEXT)
+    /// Name of the context to use (overrides SWARM_HOST, SWARM_ACCESS and SWARM_CONTEXT)
     #[arg(short, long, value_name = "CONTEXT", display_order = 901)]
     pub context: Option<String>,
 

@@ -9,18 +9,31 @@ use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
 /// Maximum length of a line with a key or passphrase, in bytes.
-const LINE_BYTES_MAX: u64 = 4096;
+const LINE_BYTES_MAX: u64 = 32 << 10;
 
 /// Reads a line from standard input. On a terminal, displays `question` first and hides the input. The question goes to
 /// standard error, because standard output is reserved for the command's result.
 pub fn read_secret(question: &str) -> io::Result<Sensitive> {
+    read_hidden(question, LocalFlags::ECHO)
+}
+
+/// Like `read_secret`, but without line editing, with which a terminal may only accept 1024 bytes.
+pub fn read_long_secret(question: &str) -> io::Result<Sensitive> {
+    let line = read_hidden(question, LocalFlags::ECHO | LocalFlags::ICANON)?;
+    if io::stdin().is_terminal() {
+        writeln!(io::stderr())?;
+    }
+    Ok(line)
+}
+
+fn read_hidden(question: &str, disabled: LocalFlags) -> io::Result<Sensitive> {
     let stdin = io::stdin();
     let is_terminal = stdin.is_terminal();
     if is_terminal {
         let mut stderr = io::stderr();
         write!(stderr, "{question}").and_then(|()| stderr.flush())?;
     }
-    let shown = if is_terminal { Some(HiddenInput::begin()?) } else { None };
+    let shown = if is_terminal { Some(HiddenInput::begin(disabled)?) } else { None };
     let line = read_line(&mut stdin.lock());
     drop(shown);
     let line = line?;
@@ -64,10 +77,10 @@ fn read_line(input: &mut impl BufRead) -> io::Result<Sensitive> {
 struct HiddenInput(Termios);
 
 impl HiddenInput {
-    fn begin() -> io::Result<Self> {
+    fn begin(disabled: LocalFlags) -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut hidden = before.clone();
-        hidden.local_flags.remove(LocalFlags::ECHO);
+        hidden.local_flags.remove(disabled);
         hidden.local_flags.insert(LocalFlags::ECHONL);
         tcsetattr(io::stdin(), SetArg::TCSAFLUSH, &hidden)?;
         Ok(Self(before))

@@ -6,6 +6,7 @@
 //! Long because all tests share the certificates and clients at the end of the file.
 
 mod isolation;
+mod line;
 mod record;
 
 use std::net::SocketAddr;
@@ -70,6 +71,7 @@ impl ClientCredentials {
             role: role.into(),
             valid_for: i64::try_from(valid_for.as_nanos()).unwrap(),
             csr: request_to_pem(&key).unwrap(),
+            ..ClientCertRequest::default()
         };
         let answer = cluster.client(0).post("/swarm/x/client-certs", &request).await.unwrap();
         assert_eq!(answer.status, 201, "{}", answer.message());
@@ -318,6 +320,7 @@ async fn every_endpoint_requires_its_role_and_a_valid_client_certificate() {
         issued: now,
         expires: now.plus(DAY),
         was_used: false,
+        hosts: Vec::new(),
         revoked: None,
     };
     let cluster_id: ClusterId = identity_of(&cluster, 0).cluster;
@@ -468,7 +471,7 @@ async fn revoked_client_is_disconnected_from_every_manager() {
 async fn swarm(folder: &Path, environment: &[(&str, &str)], arguments: &[&str]) -> ProgramOutput {
     let mut command = tokio::process::Command::new(binary::swarm());
     command.args(arguments).current_dir(folder).stdin(Stdio::null()).kill_on_drop(true);
-    for name in ["SWARM_HOST", "SWARM_CONTEXT", "SWARM_CERT_PATH", "DOCKER_CERT_PATH"] {
+    for name in ["SWARM_HOST", "SWARM_ACCESS", "SWARM_CONTEXT", "SWARM_CERT_PATH", "DOCKER_CERT_PATH"] {
         command.env_remove(name);
     }
     command.env("SWARM_CONFIG", folder.join("config")).env("DOCKER_CONFIG", folder.join("docker"));

@@ -1,20 +1,29 @@
 //! `swarm client-cert`: creates, lists and revokes the certificates that clients need to use the API over TCP.
 
+use std::io::IsTerminal;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use clap::Subcommand;
 use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
+use model::engine_api::program::ManagerList;
 use model::identity::NodeKey;
 use model::identity::client::request_to_pem;
 use serde_json::{Value, json};
 
+use super::cluster_flags::ClusterFlags;
+use super::edit::{self, KeysToRotate};
+use crate::client::connect::MANAGERS_PATH;
 use crate::client::{ApiClient, escape};
+use crate::context::access_line::AccessLine;
+use crate::context::endpoint::{DaemonAddress, PORT, host_and_port};
 use crate::context::store;
 use crate::exit::{CommandFailure, ExitReason, join_errors};
 use crate::output::listing::{ListFlags, Listing};
-use crate::output::{print, print_line};
+use crate::output::{note, print, print_line};
 use crate::parse::duration::Nanoseconds;
+use crate::prompt;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
@@ -27,8 +36,11 @@ pub enum Command {
 
 /// Create a client certificate for the API on TCP
 ///
-/// The private key is generated on this machine and is not sent to the cluster. The certificate files have the names
-/// that Docker's client expects: ca.pem, cert.pem and key.pem.
+/// Prints an access line with the addresses of the managers, the certificate and its private key. Keep the line secret.
+/// A CI job needs it in the variable SWARM_ACCESS, and a colleague stores it with `swarm context import`.
+///
+/// Also writes the files that Docker's client expects: ca.pem, cert.pem and key.pem. The private key is generated on this
+/// machine and is not sent to the cluster.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Roles:
@@ -42,7 +54,7 @@ unless an admin allows it with `swarm update --privileged-operators`.
 Examples:
   swarm client-cert create --role operator --expires 30d alice
   docker --tlsverify --tlscacert alice/ca.pem --tlscert alice/cert.pem --tlskey alice/key.pem -H tcp://m1:2376 node ls
-  swarm context create prod --docker host=tcp://m1:2376,ca=alice/ca.pem,cert=alice/cert.pem,key=alice/key.pem")]
+  swarm client-cert create --role operator --no-files --yes ci | gh secret set SWARM_ACCESS")]
 pub struct CreateClientCertArgs {
     /// Name of the user or program that the certificate is for, as shown in the audit log
     pub name: String,
@@ -58,6 +70,22 @@ pub struct CreateClientCertArgs {
     /// Directory for the certificate files [default: ./NAME]
     #[arg(short, long, value_name = "DIR")]
     pub out: Option<PathBuf>,
+
+    /// Only print the access line
+    #[arg(long, conflicts_with = "out")]
+    pub no_files: bool,
+
+    /// Address at which the client reaches a manager (can be repeated) [default: the advertised addresses]
+    #[arg(long = "address", value_name = "HOST[:PORT]", value_parser = parse_address)]
+    pub addresses: Vec<(String, Option<u16>)>,
+
+    /// Open the TCP port of the API on all managers without asking, if it is closed
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+fn parse_address(text: &str) -> Result<(String, Option<u16>), &'static str> {
+    host_and_port(text).ok_or("use HOST or HOST:PORT, with an IPv6 address in brackets")
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -150,44 +178,94 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
 async fn create(args: &CreateClientCertArgs, client: &ApiClient) -> anyhow::Result<()> {
     let folder = args.out.clone().unwrap_or_else(|| Path::new(".").join(&args.name));
     let files = ["key.pem", "cert.pem", "ca.pem"].map(|file| folder.join(file));
-    if let Some(there) = files.iter().find(|file| file.exists()) {
+    if let Some(there) = files.iter().find(|file| !args.no_files && file.exists()) {
         let text = format!(
             "{} already exists: choose another directory with --out, or move the file",
             there.display()
         );
         return Err(CommandFailure::new(ExitReason::Conflict, text).into());
     }
+    let addresses = manager_addresses(args, client).await?;
     let key = NodeKey::generate()?;
     let [key_file, certificate_file, ca_file] = files;
     // Write the key before the request for the certificate. If the key cannot be written, the cluster issues no
     // certificate, which would be useless without its key.
-    store::write(&key_file, key.to_pem().reveal())?;
+    if !args.no_files {
+        store::write(&key_file, key.to_pem().reveal())?;
+    }
     let request = ClientCertRequest {
         name: args.name.clone(),
         role: args.role.as_str().into(),
         valid_for: args.expires.0,
         csr: request_to_pem(&key)?,
+        hosts: addresses.iter().map(|(host, _)| host.clone()).collect(),
     };
     let issued: ClientCertIssued = match client.post_for(PATH, &request).await {
         Ok(issued) => issued,
+        Err(error) if args.no_files => return Err(error.into()),
         Err(error) => {
             let _ = std::fs::remove_file(&key_file); // the key is useless without a certificate
             let _ = std::fs::remove_dir(&folder); // fails if the directory contains other files, which must be kept
             return Err(error.into());
         }
     };
-    store::write(&certificate_file, &issued.certificate)?;
-    store::write(&ca_file, &issued.ca)?;
-    print(&format!(
-        "Created client certificate {} for {} ({}), valid until {}:\n  {}\n  {}\n  {}\n",
+    note(&format!(
+        "Created client certificate {} for {} ({}), valid until {}.",
         issued.serial,
         args.name,
         args.role.as_str(),
         issued.expires,
-        ca_file.display(),
-        certificate_file.display(),
-        key_file.display(),
-    ))?;
+    ));
+    if !args.no_files {
+        store::write(&certificate_file, &issued.certificate)?;
+        store::write(&ca_file, &issued.ca)?;
+        note(&format!("Wrote ca.pem, cert.pem and key.pem for Docker's client to {}.", folder.display()));
+    }
+    let port = match issued.api_port {
+        0 => offer_to_open_port(args, client).await.map(|()| PORT)?,
+        port => port,
+    };
+    let url = |(host, own): (String, Option<u16>)| DaemonAddress::Tcp(host, own.unwrap_or(port)).to_string();
+    let managers: Vec<_> = addresses.into_iter().map(url).collect();
+    note(&format!(
+        "The access line connects to {}.\nKeep it secret. Set it as SWARM_ACCESS, or store it with `swarm context import NAME`.",
+        managers.join(", ")
+    ));
+    let line = AccessLine { managers, ca: issued.ca, certificate: issued.certificate, key: key.to_pem() };
+    Ok(print_line(&line.encode())?)
+}
+
+async fn manager_addresses(
+    args: &CreateClientCertArgs,
+    client: &ApiClient,
+) -> anyhow::Result<Vec<(String, Option<u16>)>> {
+    if !args.addresses.is_empty() {
+        return Ok(args.addresses.clone());
+    }
+    let list: ManagerList = client.get(MANAGERS_PATH).await?;
+    let advertised = list.addresses.values().filter_map(|address| address.parse::<SocketAddr>().ok());
+    Ok(advertised.map(|address| (address.ip().to_string(), None)).collect())
+}
+
+/// Opens the default port of the API if the user agrees. Otherwise, names the command that opens the port.
+async fn offer_to_open_port(args: &CreateClientCertArgs, client: &ApiClient) -> anyhow::Result<()> {
+    let mut agrees = args.yes;
+    if !agrees && std::io::stdin().is_terminal() && std::io::stderr().is_terminal() {
+        note(&format!(
+            "Clients need TCP port {PORT}. All managers will open this port for clients with a certificate."
+        ));
+        agrees = prompt::confirm()?;
+    }
+    if agrees {
+        let flags = ClusterFlags { api_port: Some(PORT), ..ClusterFlags::default() };
+        edit::cluster(client, KeysToRotate::default(), |spec| flags.apply(spec)).await?;
+        note(&format!(
+            "The managers now open TCP port {PORT}. Also permit this port in firewalls that Swarm has not set up."
+        ));
+    } else {
+        let text = format!("Warning: clients cannot connect until you run `swarm update --api-port {PORT}`.");
+        note(&client.options.add_to_text(&text));
+    }
     Ok(())
 }
 

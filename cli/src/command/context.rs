@@ -5,6 +5,7 @@ use common::paths::DaemonSocket;
 use model::identity::certificate::certificates_from_pem;
 use serde_json::{Value, json};
 
+use crate::context::access_line::{ACCESS_VARIABLE, AccessLine};
 use crate::context::endpoint::DaemonAddress;
 use crate::context::machines::KnownMachines;
 use crate::context::store::{ContextStore, StoredContext, TlsContent};
@@ -13,10 +14,17 @@ use crate::exit::{CommandFailure, join_errors};
 use crate::output::listing::{ListFlags, Listing};
 use crate::output::{inspect, note, print, print_line};
 use crate::parse::csv;
+use crate::prompt;
 
 #[derive(Clone, Debug, Subcommand)]
 pub enum Command {
     Create(CreateContextArgs),
+    /// Store an access line as the current context
+    ///
+    /// Reads the line of `swarm client-cert create` from the variable SWARM_ACCESS, or else from standard input.
+    Import {
+        name: String,
+    },
     /// List contexts
     #[command(visible_alias = "list")]
     Ls(ListContextsArgs),
@@ -110,13 +118,8 @@ pub fn run(command: Command, selection: &DaemonSelection) -> anyhow::Result<()> 
         Command::Create(args) => create(&args, &store)?,
         Command::Ls(args) => ls(&args, selection, &store)?,
         Command::Inspect(args) => inspect(&args, selection, &store)?,
-        Command::Use { name } => {
-            store.set_current(&name)?;
-            print_line(&name)?;
-            if std::env::var_os("SWARM_HOST").is_some_and(|host| !host.is_empty()) {
-                note("Warning: SWARM_HOST environment variable overrides the active context.");
-            }
-        }
+        Command::Import { name } => import(&name, &store)?,
+        Command::Use { name } => select(&name, &store)?,
         Command::Rm(args) => {
             let mut errors = Vec::new();
             for name in &args.names {
@@ -130,6 +133,32 @@ pub fn run(command: Command, selection: &DaemonSelection) -> anyhow::Result<()> 
         Command::Show => print_line(&selected_context(selection, &store)?.unwrap_or_else(|| DEFAULT.into()))?,
     }
     Ok(())
+}
+
+fn select(name: &str, store: &ContextStore) -> anyhow::Result<()> {
+    store.set_current(name)?;
+    print_line(name)?;
+    for variable in ["SWARM_HOST", ACCESS_VARIABLE] {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            note(&format!("Warning: {variable} environment variable overrides the active context."));
+        }
+    }
+    Ok(())
+}
+
+fn import(name: &str, store: &ContextStore) -> anyhow::Result<()> {
+    let line = if AccessLine::is_in_environment() {
+        note(&format!("Reading the access line from {ACCESS_VARIABLE}."));
+        AccessLine::from_environment()?
+    } else {
+        AccessLine::decode(prompt::read_long_secret("Access line: ")?.reveal(), "the input")?
+    };
+    line.client()?;
+    let AccessLine { managers, ca, certificate, key } = line;
+    let tls = TlsContent { ca: Some(ca), certificate: Some(certificate), key: Some(key.reveal().into()) };
+    store.create(name, "", &managers[0], &tls)?;
+    store.update_machines(name, |stored| *stored = KnownMachines::at(managers))?;
+    select(name, store)
 }
 
 fn create(args: &CreateContextArgs, store: &ContextStore) -> anyhow::Result<()> {
@@ -247,11 +276,15 @@ fn inspect(
 }
 
 fn context_json(store: &ContextStore, name: &str) -> anyhow::Result<Value> {
-    if name == DEFAULT {
-        let host = DaemonSocket::default_for_this_user().to_string();
+    let predefined = match name {
+        DEFAULT => Some(("The daemon of this user", DaemonSocket::default_for_this_user().to_string())),
+        ACCESS_VARIABLE => Some(("The access line", AccessLine::from_environment()?.managers.remove(0))),
+        _ => None,
+    };
+    if let Some((description, host)) = predefined {
         return Ok(json!({
-            "Name": DEFAULT,
-            "Metadata": {"Description": "The daemon of this user"},
+            "Name": name,
+            "Metadata": {"Description": description},
             "Endpoints": {"docker": {"Host": host, "SkipTLSVerify": false}},
             "TLSMaterial": {},
             "Storage": {"MetadataPath": "<IN MEMORY>", "TLSPath": "<IN MEMORY>"},

@@ -157,7 +157,7 @@ pub async fn run_over_ssh(mut args: Args, address: SshAddress) -> anyhow::Result
     print(&format!(
         "Commands now use the context {name}. Add machines with `swarm node add ssh://USER@HOST`.\n"
     ))?;
-    for variable in ["SWARM_HOST", "SWARM_CONTEXT"] {
+    for variable in ["SWARM_HOST", "SWARM_ACCESS", "SWARM_CONTEXT"] {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
             crate::output::note(&format!(
                 "Warning: the environment variable {variable} overrides this context."

@@ -10,6 +10,7 @@ use anyhow::Context;
 use common::paths::{DaemonSocket, DaemonSocketError};
 use transport::tls::TlsClient;
 
+use super::access_line::AccessLine;
 use super::managers::ContextManagers;
 use super::ssh::SshAddress;
 use super::store;
@@ -25,7 +26,7 @@ pub enum DaemonAddress {
 }
 
 /// Default port of the API over TLS, the same as in Docker.
-const PORT: u16 = 2376;
+pub const PORT: u16 = 2376;
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DaemonAddressError {
@@ -52,7 +53,7 @@ impl FromStr for DaemonAddress {
     }
 }
 
-pub(super) fn host_and_port(place: &str) -> Option<(String, Option<u16>)> {
+pub fn host_and_port(place: &str) -> Option<(String, Option<u16>)> {
     let place = place.strip_suffix('/').unwrap_or(place);
     let (host, port) = match place.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
         Some((host, "")) => (host, None),
@@ -115,6 +116,10 @@ impl TlsFiles {
         }
     }
 
+    fn is_unset(&self) -> bool {
+        self.tlscacert.is_none() && self.tlscert.is_none() && self.tlskey.is_none()
+    }
+
     /// Sets missing paths to their defaults, and makes all paths absolute.
     fn with_defaults(self) -> Self {
         let folder = ["SWARM_CERT_PATH", "DOCKER_CERT_PATH"]
@@ -166,10 +171,19 @@ pub enum DaemonEndpoint {
 }
 
 impl DaemonEndpoint {
+    /// If `tls` names no files, the credentials in `SWARM_ACCESS` take precedence over the default files.
     pub fn at(address: &DaemonAddress, tls: &TlsFiles) -> anyhow::Result<Self> {
         Ok(match address {
             DaemonAddress::Socket(host) => Self::Socket(host.clone()),
             DaemonAddress::Ssh(address) => Self::Ssh(address.clone()),
+            DaemonAddress::Tcp(host, port) if tls.is_unset() && AccessLine::is_in_environment() => {
+                Self::Tcp {
+                    host: host.clone(),
+                    port: *port,
+                    tls: AccessLine::from_environment()?.client()?,
+                    files: tls.clone(),
+                }
+            }
             DaemonAddress::Tcp(host, port) => {
                 let files = tls.clone().with_defaults();
                 let tls = files.client().with_context(|| format!("cannot connect to {address}"))?;

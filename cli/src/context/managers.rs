@@ -4,6 +4,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use model::engine_api::program::ManagerList;
 
+use super::access_line::{ACCESS_VARIABLE, AccessLine};
 use super::endpoint::{DaemonEndpoint, TlsFiles};
 use super::machines::KnownMachines;
 use super::store::{ContextStore, StoredContext};
@@ -24,6 +25,17 @@ impl ContextManagers {
             known: Mutex::new(stored.machines()),
             selected: Mutex::default(),
         }
+    }
+
+    /// Returns the context of `SWARM_ACCESS`, which only exists in memory.
+    pub fn from_environment() -> anyhow::Result<Self> {
+        let line = AccessLine::from_environment()?;
+        line.client()?;
+        Ok(Self {
+            name: ACCESS_VARIABLE.into(),
+            known: Mutex::new(KnownMachines::at(line.managers)),
+            ..Self::default()
+        })
     }
 
     /// Returns the managers in the order in which to try them.
@@ -62,6 +74,9 @@ impl ContextManagers {
     /// Changes the context for this command and on disk, where another command can have changed it, too.
     pub fn update(&self, change: impl Fn(&mut KnownMachines)) -> anyhow::Result<()> {
         change(&mut self.known());
+        if self.name == ACCESS_VARIABLE {
+            return Ok(());
+        }
         let cluster_id = self.known().cluster_id.clone();
         ContextStore::of_this_user().update_machines(&self.name, |stored| {
             if stored.cluster_id.is_empty() || stored.cluster_id == cluster_id {

@@ -1,9 +1,12 @@
 //! Selects the daemon that a command connects to: a local socket, an SSH address, or a TCP address with certificates.
 //!
-//! The first of these settings applies: `--host`, `--context`, `SWARM_HOST`, `SWARM_CONTEXT`, the context selected with
-//! `swarm context use`, the local socket of the current user's daemon. `store` reads and writes contexts on disk.
+//! The first of these settings applies: `--host`, `--context`, `SWARM_HOST`, `SWARM_ACCESS`, `SWARM_CONTEXT`, the context
+//! selected with `swarm context use`, the local socket of the current user's daemon.
+//!
+//! `access_line` is the format of `SWARM_ACCESS`. `store` reads and writes contexts on disk.
 //! `endpoint` contains the address of a daemon and the certificates. `machines`, `managers`: the addresses of a context.
 
+pub mod access_line;
 pub mod endpoint;
 pub mod machines;
 pub mod managers;
@@ -14,6 +17,7 @@ use anyhow::Context as _;
 use common::paths::DaemonSocket;
 use dashboard::cluster_options::ClusterOptions;
 
+use self::access_line::{ACCESS_VARIABLE, AccessLine};
 use self::endpoint::{DaemonAddress, DaemonEndpoint, TlsFiles};
 use self::store::ContextStore;
 use crate::exit::CommandFailure;
@@ -40,7 +44,8 @@ pub fn selected_context(selection: &DaemonSelection, store: &ContextStore) -> an
     if selection.host_is_given || (selection.host.is_some() && selection.context.is_none()) {
         return Ok(None);
     }
-    let named = selection.context.clone().or_else(|| std::env::var("SWARM_CONTEXT").ok());
+    let of_line = AccessLine::is_in_environment().then(|| ACCESS_VARIABLE.into());
+    let named = selection.context.clone().or(of_line).or_else(|| std::env::var("SWARM_CONTEXT").ok());
     let named = match named.filter(|name| !name.is_empty()) {
         Some(name) => Some(name),
         None => store.current()?,
@@ -87,6 +92,9 @@ pub fn endpoint(selection: &DaemonSelection) -> anyhow::Result<DaemonEndpoint> {
             None => Ok(DaemonEndpoint::Socket(DaemonSocket::default_for_this_user())),
         },
         Some(name) if name == DEFAULT => Ok(DaemonEndpoint::Socket(DaemonSocket::default_for_this_user())),
+        Some(name) if name == ACCESS_VARIABLE => {
+            Ok(DaemonEndpoint::Context(managers::ContextManagers::from_environment()?.into()))
+        }
         Some(name) => {
             let found = store.find(&name)?;
             let address: DaemonAddress =

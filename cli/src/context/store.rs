@@ -16,6 +16,7 @@ use model::identity::token::{root_digest, to_hex};
 use serde::{Deserialize, Serialize};
 
 use super::DEFAULT;
+use super::access_line::ACCESS_VARIABLE;
 use super::endpoint::{DaemonAddress, TlsFiles};
 use super::machines::KnownMachines;
 use super::ssh::SshAddress;
@@ -298,8 +299,10 @@ fn check_name(name: &str) -> anyhow::Result<()> {
     let good = name.bytes().next().is_some_and(letter)
         && name.len() > 1
         && name.bytes().all(|byte| letter(byte) || b"_.+-".contains(&byte));
-    if name == DEFAULT {
-        return Err(CommandFailure::usage("\"default\" is reserved for the predefined context").into());
+    if name == DEFAULT || name == ACCESS_VARIABLE {
+        return Err(
+            CommandFailure::usage(format!("\"{name}\" is reserved for the predefined context")).into()
+        );
     }
     if !good {
         let text = format!(

@@ -15,7 +15,7 @@ const COMMANDS: &[&str] = &[
     "service rebalance", "service ls", "service ps", "service inspect", "service logs", "service rm", "service wait", "rollout", "rollout pause", "rollout resume", "stack", "stack config", "task",
     "task ls", "task inspect", "run", "cp", "port-forward", "registry", "registry login", "registry ls", "registry logout", "events", "client-cert", "client-cert create", "client-cert ls", "client-cert revoke", "audit", "debug", "debug bundle", "doctor",
     "notify", "notify add", "notify ls", "notify test", "notify rm",
-    "context", "context create", "context ls", "context inspect", "context use", "context rm",
+    "context", "context create", "context import", "context ls", "context inspect", "context use", "context rm",
     "secret", "secret create", "secret rotate", "secret history", "secret ls", "secret inspect", "secret rm",
     "mesh", "mesh ls", "mesh inspect", "mesh top", "service stats", "node stats", "top",
     "network", "network create", "network ls", "network inspect", "network rm", "network update",

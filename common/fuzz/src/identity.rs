@@ -75,6 +75,7 @@ fn client() -> ClientRecord {
         issued: NOW,
         expires: NOW.plus(DAY),
         was_used: false,
+        hosts: Vec::new(),
         revoked: None,
     }
 }

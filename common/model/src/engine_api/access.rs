@@ -13,6 +13,8 @@ pub struct ClientCertRequest {
     /// Certificate signing request in PEM format.
     #[serde(rename = "CSR")]
     pub csr: String,
+    /// Further names and addresses at which the client reaches managers, for example through NAT.
+    pub hosts: Vec<String>,
 }
 
 /// Response of `POST /swarm/x/client-certs`: the client certificate, and the root CA certificates with which the client
@@ -25,6 +27,9 @@ pub struct ClientCertIssued {
     pub certificate: String,
     #[serde(rename = "CA")]
     pub ca: String,
+    /// TCP port of the API on the responding manager, or 0 if the port is closed.
+    #[serde(rename = "APIPort")]
+    pub api_port: u16,
 }
 
 /// A client certificate, as returned by `GET /swarm/x/client-certs`.

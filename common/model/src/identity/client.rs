@@ -176,6 +176,7 @@ mod tests {
             issued: NOW,
             expires: NOW.plus(HOUR),
             was_used: false,
+            hosts: Vec::new(),
             revoked: None,
         };
         der(&root().sign_client(&csr, ClusterId(9), ClientSerial(7 | 1 << 126), &record).expect("signed"))

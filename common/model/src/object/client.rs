@@ -92,6 +92,9 @@ pub struct ClientRecord {
     /// `true` after the first connection with the certificate.
     #[serde(default, skip_serializing_if = "is_default")]
     pub was_used: bool,
+    /// Further names and addresses at which the client reaches managers. Their server certificates contain them.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,6 +202,7 @@ mod tests {
             issued: NOW,
             expires: NOW.plus(Duration::from_secs(expires)),
             was_used: false,
+            hosts: Vec::new(),
             revoked: revoked.map(|at| NOW.plus(Duration::from_secs(at))),
         }
     }

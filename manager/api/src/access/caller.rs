@@ -314,6 +314,7 @@ mod tests {
             issued: NOW,
             expires: NOW.plus(Duration::from_secs(expires)),
             was_used: false,
+            hosts: Vec::new(),
             revoked,
         };
         let cluster = Cluster {

@@ -29,6 +29,9 @@ const CLIENT_EXPIRY_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// How long the first connection of a client waits until its use is recorded.
 const FIRST_USE_WAIT: Duration = Duration::from_secs(1);
 
+/// Maximum total length of the hosts of one certificate. A request with more is rejected.
+const HOSTS_BYTES_MAX: usize = 512;
+
 /// Default validity of a client certificate.
 const VALID_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -40,10 +43,13 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         .map_err(|error: model::object::UnknownWord| ApiError::invalid(error.to_string()))?;
     let valid_for = valid_for(request.valid_for)?;
     check_client_name(&request.name).map_err(|error| ApiError::invalid(error.to_string()))?;
+    if request.hosts.join(",").len() > HOSTS_BYTES_MAX {
+        return Err(ApiError::invalid(format!("the addresses have more than {HOSTS_BYTES_MAX} bytes")));
+    }
     let csr = request_from_pem(&request.csr).map_err(|error| ApiError::invalid(error.to_string()))?;
     let control = context.control()?;
     let serial = ClientSerial::generate(&mut SystemRandom);
-    let (certificate, ca, expires) = change(&*control, &call.caller, |tables| {
+    let (certificate, ca, expires, api_port) = change(&*control, &call.caller, |tables| {
         let cluster = tables.cluster().ok_or_else(no_cluster)?;
         let now = control.now().max(tables.newest);
         let record = ClientRecord {
@@ -52,6 +58,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
             issued: now,
             expires: now.plus(valid_for),
             was_used: false,
+            hosts: request.hosts.clone(),
             revoked: None,
         };
         let certificate = issue_client(cluster, &csr, serial, &record).map_err(|error| {
@@ -63,12 +70,17 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let next = Cluster { clients, ..Cluster::clone(cluster) };
         Ok((
             vec![ProposedChange::Cluster(ObjectWrite::update(next))],
-            (certificate, trusted_roots(cluster), expires),
+            (certificate, trusted_roots(cluster), expires, cluster.spec.api_port),
         ))
     })
     .await?;
-    let issued =
-        ClientCertIssued { serial: serial.to_string(), expires: expires.to_rfc3339(), certificate, ca };
+    let issued = ClientCertIssued {
+        serial: serial.to_string(),
+        expires: expires.to_rfc3339(),
+        certificate,
+        ca,
+        api_port: context.host.fixed_api_port().unwrap_or(api_port),
+    };
     let mut response = response::created(&issued)?;
     response.extensions_mut().insert(CreatedObjectId(issued.serial));
     Ok(response)

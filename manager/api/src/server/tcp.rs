@@ -24,6 +24,7 @@ use model::error_chain::Report;
 use model::identity::ApiServerNames;
 use model::limits::{API_HANDSHAKES_MAX, API_SERVER_CERTIFICATE_TIME};
 use model::object::ClientSerial;
+use model::object::client::ClientState;
 use model::rate_limit::{RateLimiter, client_network};
 use model::time::{Clock, Timestamp};
 use tokio::io::AsyncWriteExt;
@@ -59,6 +60,8 @@ const API_FAILING_ADDRESSES_MAX: usize = 4_096;
 /// Maximum number of addresses of this machine in the server certificate. An address is added when a client connects to
 /// it.
 const OWN_ADDRESSES_MAX: usize = 64;
+/// Maximum number of hosts from the records of clients in the server certificate. Further hosts are omitted.
+const CLIENT_HOSTS_MAX: usize = 128;
 
 model::message_error! {
     /// Why the API has no certificate for a connection.
@@ -275,7 +278,15 @@ impl TcpApiServer {
         let tables = control.local_tables();
         let cluster = tables.cluster().ok_or("this manager has not received the cluster state yet")?;
         let (roots, issuer) = (trusted_roots(cluster), &cluster.authority.certificate_pem);
-        let (names, now) = (self.names(own), control.now());
+        let (mut names, now) = (self.names(own), control.now());
+        let valid = cluster.clients.values().filter(|record| record.state(now) == ClientState::Valid);
+        let hosts: BTreeSet<_> = valid.flat_map(|record| &record.hosts).collect();
+        for host in hosts.into_iter().take(CLIENT_HOSTS_MAX) {
+            match host.parse() {
+                Ok(address) => names.addresses.insert(address),
+                Err(_) => names.names.insert(host.clone()),
+            };
+        }
         let mut shown = self.shown.lock().expect("no holder panics");
         if let Some(shown) = &*shown
             && (&shown.roots, &shown.issuer, &shown.names) == (&roots, issuer, &names)

@@ -73,7 +73,8 @@ impl TcpApiTest {
     async fn client(&self, role: &str) -> TlsApiClient {
         let key = NodeKey::generate().expect("generate a key");
         let csr = request_to_pem(&key).expect("create a signing request");
-        let request = ClientCertRequest { name: role.into(), role: role.into(), valid_for: 0, csr };
+        let request =
+            ClientCertRequest { name: role.into(), role: role.into(), csr, ..ClientCertRequest::default() };
         let request = serde_json::to_string(&request).expect("valid request");
         let answer = self.socket.post("/swarm/x/client-certs", &request).await;
         let issued: ClientCertIssued = serde_json::from_value(answer.json()).expect("receive a certificate");

@@ -218,6 +218,7 @@ async fn api_certificate_is_rejected_by_nodes() {
             issued: now,
             expires: now.plus(DAY),
             was_used: false,
+            hosts: Vec::new(),
             revoked: None,
         };
         root.sign_client(&csr, CLUSTER, ClientSerial(1 << 126), &record).unwrap()
