@@ -18,6 +18,7 @@
 # prometheus contains promtool, which checks metrics and alerts
 # gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
 # seaweedfs  S3 server for backups of volumes (the program weed); only installed if micromamba is available
+# actionlint checks the workflow for GitHub in the guide; only installed if micromamba is available
 # traefik    reverse proxy that tests deploy; only installed if micromamba is available
 # docker-compose  starts the project that `swarm stack import` takes over
 # cargo-nextest   runs the tests of several programs at the same time (tests/run.sh)
@@ -96,6 +97,7 @@ from_conda() {
 # These versions are exact, because the options of the servers change often.
 from_conda weed seaweedfs=4.18
 from_conda traefik traefik=3.7.1
+from_conda actionlint actionlint=1.7
 # These save minutes. If they are not available, the next steps build them.
 from_conda cargo-deny "cargo-deny>=$cargo_deny_version_min,<=$cargo_deny_version"
 from_conda cargo-nextest "cargo-nextest=$cargo_nextest_version"

@@ -69,6 +69,7 @@ impl ClientCredentials {
         let request = ClientCertRequest {
             name: name.into(),
             role: role.into(),
+            stacks: Vec::from_iter((role == "operator").then(|| "*".into())),
             valid_for: i64::try_from(valid_for.as_nanos()).unwrap(),
             csr: request_to_pem(&key).unwrap(),
             ..ClientCertRequest::default()
@@ -153,7 +154,7 @@ const ENDPOINTS: &[(&str, &str, &str, &str)] = &[
     ("POST",   "/swarm/unlock",                       "{}", "admin"),
     ("GET",    "/nodes",                              "",   "viewer"),
     ("GET",    "/nodes/nobody",                       "",   "viewer"),
-    ("POST",   "/nodes/nobody/update",                "{}", "operator"),
+    ("POST",   "/nodes/nobody/update",                "{}", "admin"),
     ("DELETE", "/nodes/nobody",                       "",   "admin"),
     ("GET",    "/services",                           "",   "viewer"),
     ("GET",    "/services/none",                      "",   "viewer"),
@@ -184,8 +185,6 @@ const ENDPOINTS: &[(&str, &str, &str, &str)] = &[
     ("GET",    "/swarm/x/raft",                       "",   "viewer"),
     ("GET",    "/swarm/x/problems",                   "",   "viewer"),
     ("GET",    "/swarm/x/gossip",                     "",   "viewer"),
-    ("GET",    "/swarm/x/mesh",                       "",   "viewer"),
-    ("GET",    "/swarm/x/metrics",                    "",   "viewer"),
     ("GET",    "/swarm/x/events?until=1",             "",   "viewer"),
     ("GET",    "/swarm/x/overview",                   "",   "viewer"),
     ("GET",    "/swarm/x/load",                       "",   "viewer"),
@@ -223,7 +222,7 @@ const ENDPOINTS: &[(&str, &str, &str, &str)] = &[
     ("GET",    "/containers/json",                    "",   "admin"),
     ("POST",   "/containers/create",                  "{}", "admin"),
     ("POST",   "/commit?container=x",                 "",   "admin"),
-    ("POST",   "/v1.41/containers/x/exec",            "{}", "admin"),
+    ("POST",   "/v1.41/containers/x/exec",            "{}", "operator"),
     ("POST",   "/build",                              "",   "admin"),
     ("GET",    "/images/json",                        "",   "admin"),
     ("GET",    "/volumes",                            "",   "admin"),
@@ -274,20 +273,18 @@ async fn every_endpoint_requires_its_role_and_a_valid_client_certificate() {
         assert!(!String::from_utf8_lossy(&info.body).contains("SWMTKN"), "{role}");
     }
 
-    // An operator can change the availability and the labels of a node, but not its role.
+    // An operator cannot change a node.
     let operator = &of_role[1].1;
     let node = cluster.client(0).node(cluster.id(1)).await.unwrap();
     let update = |role: &str, version: u64| {
         let spec = json!({"Role": role, "Availability": "drain", "Labels": {"tier": "front"}}).to_string();
         (format!("/nodes/{}/update?version={version}", node.id), spec)
     };
-    let (path, spec) = update("manager", node.version.index);
-    let refused = operator.send_request(addr, Method::POST, &path, &spec).await.unwrap();
-    assert_eq!(refused.status, 403, "{}", refused.message());
-    let (path, spec) = update("worker", node.version.index);
-    let done = operator.send_request(addr, Method::POST, &path, &spec).await.unwrap();
-    assert_eq!(done.status, 200, "{}", done.message());
-    assert_eq!(cluster.client(0).labels(cluster.id(1)).await.unwrap()["tier"], "front");
+    for role in ["manager", "worker"] {
+        let (path, spec) = update(role, node.version.index);
+        let refused = operator.send_request(addr, Method::POST, &path, &spec).await.unwrap();
+        assert_eq!(refused.status, 403, "{}", refused.message());
+    }
 
     // An operator cannot create local networks of the Docker Engine, because access to the engine is equivalent to root
     // on the node.
@@ -317,6 +314,7 @@ async fn every_endpoint_requires_its_role_and_a_valid_client_certificate() {
     let record = ClientRecord {
         name: "admin".into(),
         role: AccessRole::Admin,
+        stacks: Default::default(),
         issued: now,
         expires: now.plus(DAY),
         was_used: false,
@@ -499,7 +497,19 @@ async fn cli_connects_over_tcp_with_flags_environment_and_contexts() {
     let made = swarm(
         &folder,
         none,
-        &["-H", &socket, "client-cert", "create", "--role", "operator", "--expires", "30d", "alice"],
+        &[
+            "-H",
+            &socket,
+            "client-cert",
+            "create",
+            "--role",
+            "operator",
+            "--stack",
+            "shop",
+            "--expires",
+            "30d",
+            "alice",
+        ],
     )
     .await;
     assert_eq!(made.code, Some(0), "{made:?}");
@@ -586,7 +596,7 @@ async fn cli_connects_over_tcp_with_flags_environment_and_contexts() {
     let docker = |arguments: &[&str]| in_docker(&[&tls[..], arguments].concat());
     let (code, text) = docker(&["node", "ls", "--format", "{{.ID}} {{.Status}}"]).await;
     assert!(code == Some(0) && text.contains(&format!("{} Ready", cluster.id(0))), "{text}");
-    let (code, text) = docker(&["node", "update", "--label-add", "a=b", cluster.id(0)]).await;
+    let (code, text) = docker(&["network", "create", "-d", "overlay", "shop_front"]).await;
     assert_eq!(code, Some(0), "{text}");
     let (code, text) = docker(&["swarm", "join-token", "worker"]).await;
     // The command reads the token from the cluster's details, which contain no tokens for an operator.

@@ -53,9 +53,13 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
             .unwrap();
     }
     manager.run_successfully(&["network", "create", "-d", "overlay", "closed"]).await.unwrap();
-    let admins =
-        ["network", "create", "-d", "overlay", "--attachable", "--label", "swarm.operators=deny", "admins"];
+    let admins = ["network", "create", "-d", "overlay", "--attachable", "admins"];
     manager.run_successfully(&admins).await.unwrap();
+    let agent = TestRuntime::Docker
+        .service("agent", 0)
+        .with("TaskTemplate.ContainerSpec.Privileged", json!(true))
+        .with("TaskTemplate.Networks", json!([{ "Target": "admins" }]));
+    client.create_service(&agent).await.unwrap();
     let place = format!("node.id=={}", cluster.id(1));
     let web = TestRuntime::Docker
         .service("web", 1)
@@ -126,12 +130,13 @@ async fn standalone_containers_use_attachable_networks_on_every_node() {
         (&manager, "closed", "network closed not manually attachable"),
         (&worker, "closed", "network closed not manually attachable"),
         (&worker, "nobody", "network nobody not found"),
-        (&worker, "admins", "only permits services and containers of admins"),
+        (&worker, "admins", "whose users are not admins"),
     ];
     for (docker, network, reason) in cases {
         let output = docker.run(&["run", "--rm", "--network", network, IMAGE, "true"]).await.unwrap();
         assert!(output.code != Some(0) && output.stderr.contains(reason), "{output:?}");
     }
+    manager.run_successfully(&["service", "rm", "agent"]).await.unwrap();
 
     // `docker run` reports that the network has no free address. If the engine cannot create the container, its address
     // is released, too.

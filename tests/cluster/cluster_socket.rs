@@ -149,7 +149,7 @@ async fn users_of_a_worker_have_the_access_that_an_admin_permits() {
     };
     nodes.cluster.wait_until("a viewer on the worker can list services", SOON, lists).await.unwrap();
     let refused = run(&["exec", &remote, "true"]).await;
-    assert!(refused.stderr.contains("needs the role admin"), "{refused:?}");
+    assert!(refused.stderr.contains("needs the role operator"), "{refused:?}");
 
     nodes.permit("admin").await;
     let executes = async || {

@@ -28,6 +28,7 @@ const PAGES: &[&str] = &[
     "quick-start",
     "stacks",
     "releases",
+    "push",
     "services",
     "rollouts",
     "jobs",
@@ -154,6 +155,11 @@ async fn stacks_commands_succeed() {
 #[tokio::test]
 async fn releases_commands_succeed() {
     run_page("releases").await;
+}
+
+#[tokio::test]
+async fn push_commands_succeed() {
+    run_page("push").await;
 }
 
 #[tokio::test]

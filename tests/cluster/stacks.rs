@@ -15,6 +15,7 @@ mod import;
 mod large_files;
 pub mod machines;
 mod project;
+mod push;
 mod socket;
 mod stand_in;
 mod traefik;

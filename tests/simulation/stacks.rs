@@ -78,7 +78,8 @@ impl DeploymentSimulation {
         let context = PlanContext { role: AccessRole::Operator, author: "alice", now: NOW, random };
         let planned = stack_rules::deploy(&tables, STACK, &content, options, context);
         let (mut changes, _) = planned.expect("the stack can be deployed");
-        let proposer = Proposer { role: AccessRole::Operator, author: "alice".into() };
+        let proposer =
+            Proposer { role: AccessRole::Operator, stacks: Default::default(), author: "alice".into() };
         admit(&proposer, &tables, &mut changes).expect("an operator may deploy the stack");
         let parts = if changes.is_empty() { Vec::new() } else { (self.division)(changes) };
         parts.into_iter().map(|changes| self.proposal(changes)).collect()

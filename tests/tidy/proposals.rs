@@ -6,11 +6,12 @@ use tidy::{contains_identifier, without_comments_and_strings, without_tests};
 
 use crate::{SourceFile, Violations, is_test, is_within, rust};
 
-const PERMITTED: [&str; 10] = [
+const PERMITTED: [&str; 11] = [
     "manager/api/src/context/change.rs",
     "manager/src/control/writer.rs",
     // These files define the methods.
     "manager/api/src/host.rs",
+    "manager/api/src/context/limited.rs",
     "manager/src/forward.rs",
     "manager/src/manager/control.rs",
     "manager/src/raft/",

@@ -272,8 +272,6 @@ pub mod tests {
             task: Arc::new(task),
             ports: Vec::new(),
             networks: Vec::new(),
-            is_sandboxed: false,
-            may_reach_metadata: false,
         }
     }
 

@@ -88,8 +88,7 @@ pub fn task_setup(
         variables,
         addresses: Vec::new(),
         data: task.data.clone(),
-        is_sandboxed: spec.is_sandboxed,
-        may_reach_metadata: spec.may_reach_metadata,
+        sandbox: task.sandbox.clone(),
         group: task.group.clone(),
     };
     Ok((setup, problem))
@@ -131,8 +130,6 @@ mod tests {
             task: Arc::new(task),
             ports: vec![port(PublishMode::Ingress, 80), port(PublishMode::Host, 81)],
             networks: Vec::new(),
-            is_sandboxed: false,
-            may_reach_metadata: false,
         }
     }
 
@@ -146,6 +143,7 @@ mod tests {
             granted: None,
             job_iteration: None,
             group: None,
+            sandbox: None,
             data: Vec::new(),
         };
         let place = LocalNode { node: NodeId(9), hostname: "n1".into(), platform: Platform::default() };

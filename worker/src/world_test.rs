@@ -91,6 +91,7 @@ impl AgentFixture {
             granted: None,
             job_iteration: None,
             group: None,
+            sandbox: None,
             data: Vec::new(),
         };
         self.assigned_tasks.insert(task.id, task);
@@ -115,8 +116,6 @@ impl AgentFixture {
                 task: Arc::new(self.spec.clone()),
                 ports: Vec::new(),
                 networks: Vec::new(),
-                is_sandboxed: false,
-                may_reach_metadata: false,
             }],
             tasks,
             removed,

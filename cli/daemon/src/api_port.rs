@@ -31,6 +31,15 @@ pub enum ApiPortSource {
     Cluster(mpsc::Sender<ApiListener>),
 }
 
+impl ApiPortSource {
+    pub fn fixed(&self) -> Option<u16> {
+        match self {
+            Self::Fixed(port) => Some(*port),
+            Self::Cluster(_) => None,
+        }
+    }
+}
+
 /// Serves the API on the listeners that `follow` opens.
 pub async fn serve(api: ApiServer, names: ApiServerNames, mut listeners: mpsc::Receiver<ApiListener>) {
     while let Some((listener, tasks)) = listeners.recv().await {

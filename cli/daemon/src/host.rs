@@ -33,7 +33,7 @@ use transport::identity_file::{IdentityFile, LockedIdentity, StoredIdentity};
 use transport::{OpenStreamError, TransportStream, identity_file};
 
 use super::address::{self, NodeAddresses};
-use super::api_port::{self, ApiPortSource};
+use super::api_port;
 use super::certificate;
 use super::encryption_keys::manage_encryption_keys;
 use super::new_cluster::{self, NewCluster};
@@ -418,10 +418,7 @@ impl ApiHost for NodeHost {
     }
 
     fn fixed_api_port(&self) -> Option<u16> {
-        match self.shared.setup.api_port {
-            ApiPortSource::Fixed(port) => Some(port),
-            ApiPortSource::Cluster(_) => None,
-        }
+        self.shared.setup.api_port.fixed()
     }
 
     fn init(&self, init: InitOptions) -> BoxFuture<'_, Result<NodeId, ApiError>> {
@@ -513,6 +510,10 @@ impl ApiHost for NodeHost {
 
     fn mesh(&self) -> BoxFuture<'_, Option<MeshView>> {
         Box::pin(async { Some(self.running()?.mesh.view().await) })
+    }
+
+    fn storage(&self) -> Option<Arc<dyn manager::api::NodeStorage>> {
+        Some(self.running()?.storage())
     }
 
     fn process_tasks(&self) -> Option<ProcessTaskServer> {

@@ -28,16 +28,6 @@ impl ApiClient {
         self.stream_within(Method::POST, path, &[]).await
     }
 
-    /// Sends the same request as `post_stream`, with credentials for an image registry.
-    pub async fn post_stream_with(
-        &self,
-        path: &str,
-        registry_auth: Option<&str>,
-    ) -> Result<ResponseStream, ClientError> {
-        let header = registry_auth.map(|auth| ("X-Registry-Auth", auth));
-        self.stream_within(Method::POST, path, header.as_slice()).await
-    }
-
     pub(super) async fn stream_within(
         &self,
         method: Method,

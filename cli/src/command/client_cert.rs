@@ -44,17 +44,16 @@ pub enum Command {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Roles:
-  viewer    reads everything except secrets and the values of environment variables
-  operator  also changes services, secrets, configs, and labels and availability of nodes
-  admin     everything, including join tokens, keys and the Docker Engines of managers
+  viewer    reads its stacks or the whole cluster, except secrets and the values of environment variables
+  operator  also deploys and changes its stacks, and runs commands in their tasks
+  admin     does everything, and has root access to all nodes
 
-Operators cannot use bind mounts, privileged mode and other settings that can give root on a node,
-unless an admin allows it with `swarm update --privileged-operators`.
+The stacks of operators have no privileged settings, and only use their own objects and those of `swarm stack share`.
 
 Examples:
-  swarm client-cert create --role operator --expires 30d alice
+  swarm client-cert create --role operator --stack shop --expires 30d alice
   docker --tlsverify --tlscacert alice/ca.pem --tlscert alice/cert.pem --tlskey alice/key.pem -H tcp://m1:2376 node ls
-  swarm client-cert create --role operator --no-files --yes ci | gh secret set SWARM_ACCESS")]
+  swarm client-cert create --role operator --stack shop --no-files --yes ci | gh secret set SWARM_ACCESS")]
 pub struct CreateClientCertArgs {
     /// Name of the user or program that the certificate is for, as shown in the audit log
     pub name: String,
@@ -62,6 +61,10 @@ pub struct CreateClientCertArgs {
     /// Role of the client, which determines its permissions
     #[arg(long, value_enum, value_name = "ROLE")]
     pub role: ClientRoleArg,
+
+    /// Limit the role to a stack, or to a pattern such as 'preview-*' (can be repeated; required for operators)
+    #[arg(long = "stack", value_name = "STACK")]
+    pub stacks: Vec<String>,
 
     /// Validity period of the certificate, for example 12h or 30d
     #[arg(long, value_name = "DURATION", default_value = "30d")]
@@ -133,7 +136,7 @@ impl FromStr for ValidityPeriod {
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Columns for --format:
-  .Serial .Name .Role .Issued .Expires .Revoked .State")]
+  .Serial .Name .Role .Stacks .Issued .Expires .Revoked .State")]
 pub struct ListClientCertsArgs {
     #[command(flatten)]
     pub list: ListFlags,
@@ -157,12 +160,13 @@ const LISTING: Listing<'_> = Listing {
         ("Serial", "SERIAL"),
         ("Name", "NAME"),
         ("Role", "ROLE"),
+        ("Stacks", "STACKS"),
         ("Issued", "ISSUED"),
         ("Expires", "EXPIRES"),
         ("Revoked", "REVOKED"),
         ("State", "STATE"),
     ],
-    table: "{{.Serial}}\t{{.Name}}\t{{.Role}}\t{{.State}}\t{{.Expires}}",
+    table: "{{.Serial}}\t{{.Name}}\t{{.Role}}\t{{.Stacks}}\t{{.State}}\t{{.Expires}}",
 };
 
 const PATH: &str = "/swarm/x/client-certs";
@@ -196,6 +200,7 @@ async fn create(args: &CreateClientCertArgs, client: &ApiClient) -> anyhow::Resu
     let request = ClientCertRequest {
         name: args.name.clone(),
         role: args.role.as_str().into(),
+        stacks: args.stacks.clone(),
         valid_for: args.expires.0,
         csr: request_to_pem(&key)?,
         hosts: addresses.iter().map(|(host, _)| host.clone()).collect(),
@@ -279,6 +284,7 @@ async fn ls(args: &ListClientCertsArgs, client: &ApiClient) -> anyhow::Result<()
                 "Serial": certificate.serial,
                 "Name": certificate.name,
                 "Role": certificate.role,
+                "Stacks": certificate.stacks.join(","),
                 "Issued": certificate.issued,
                 "Expires": certificate.expires,
                 "Revoked": certificate.revoked,

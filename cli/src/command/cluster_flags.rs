@@ -40,10 +40,6 @@ pub struct ClusterFlags {
     #[arg(long, value_name = "PATH")]
     pub node_replace_program: Option<String>,
 
-    /// Allow operators to use settings that can give them root on nodes, such as bind mounts [default: false]
-    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false")]
-    pub privileged_operators: Option<bool>,
-
     /// URL of the server for PromQL queries of services, such as http://10.0.0.5:9090. An empty value removes it
     #[arg(long, value_name = "URL", value_parser = parse_server)]
     pub prometheus: Option<String>,
@@ -81,7 +77,6 @@ impl ClusterFlags {
             || self.liveness.is_some()
             || self.node_max_age.is_some()
             || self.node_replace_program.is_some()
-            || self.privileged_operators.is_some()
             || self.prometheus.is_some()
             || self.max_snapshots.is_some()
             || self.snapshot_interval.is_some()
@@ -106,9 +101,6 @@ impl ClusterFlags {
         }
         if let Some(liveness) = self.liveness {
             *member(spec, &["Liveness"]) = liveness.as_str().into();
-        }
-        if let Some(allowed) = self.privileged_operators {
-            *member(spec, &["PrivilegedOperators"]) = allowed.into();
         }
         let labels = [
             (PROMETHEUS_LABEL, &self.prometheus),
@@ -180,7 +172,6 @@ mod tests {
             cert_expiry: Some(Nanoseconds(3)),
             max_snapshots: Some(4),
             liveness: Some(Liveness::Wan),
-            privileged_operators: Some(false),
             ..ClusterFlags::default()
         };
         assert!(flags.is_any_given() && !ClusterFlags::default().is_any_given());
@@ -191,7 +182,6 @@ mod tests {
             json!({
                 "Name": "default", "FromTheFuture": 1, "CAConfig": {"NodeCertExpiry": 3, "ForceRotate": 2},
                 "Raft": {"KeepOldSnapshots": 4}, "Liveness": "wan",
-                "PrivilegedOperators": false,
             })
         );
     }

@@ -40,6 +40,8 @@ pub enum Subject {
     Stacks,
     /// Release new versions
     Releases,
+    /// Deploy on push, with a preview for each branch
+    Push,
     /// Run, update and scale services
     Services,
     /// Try new versions with canary and blue-green rollouts
@@ -83,6 +85,7 @@ pub fn run(args: Args) -> anyhow::Result<()> {
         Some(Subject::Tutorial) => page(include_str!("../../guide/tutorial.md")),
         Some(Subject::Installing) => page(include_str!("../../guide/installing.md")),
         Some(Subject::Stacks) => page(include_str!("../../guide/stacks.md")),
+        Some(Subject::Push) => page(include_str!("../../guide/push.md")),
         Some(Subject::Releases) => page(include_str!("../../guide/releases.md")),
         Some(Subject::Services) => page(include_str!("../../guide/services.md")),
         Some(Subject::Rollouts) => page(include_str!("../../guide/rollouts.md")),

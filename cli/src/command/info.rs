@@ -117,9 +117,6 @@ fn write_cluster(out: &mut String, swarm: &SwarmInfo, cluster: &Swarm) -> std::f
     if !spec.liveness.is_empty() {
         writeln!(out, " Liveness: {}", spec.liveness)?;
     }
-    if let Some(allowed) = spec.privileged_operators {
-        writeln!(out, " Privileged Operators: {allowed}")?;
-    }
     writeln!(
         out,
         " CA Configuration:\n  Expiry Duration: {}",

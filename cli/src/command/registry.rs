@@ -28,7 +28,7 @@ pub enum Command {
 /// with. Only nodes that have to pull an image receive them. A new login replaces the credentials without changing or
 /// restarting any service.
 ///
-/// Only an admin can add a private registry. Operators can then use its images, and renew its credentials.
+/// Stacks of operators can use the registry after `swarm stack share STACK registry=HOST`.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:

@@ -72,6 +72,7 @@ fn client() -> ClientRecord {
     ClientRecord {
         name: "alice".into(),
         role: AccessRole::Operator,
+        stacks: Default::default(),
         issued: NOW,
         expires: NOW.plus(DAY),
         was_used: false,

@@ -170,6 +170,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         granted: None,
         job_iteration: None,
         group: None,
+        sandbox: None,
         data: Vec::new(),
     };
     let payload = AssignedPayload {

@@ -39,6 +39,7 @@ use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, TransportStream};
 
 use crate::audit::select::AuditFilter;
+use crate::engine::storage::NodeStorage;
 use crate::http::error::{ApiError, ApiErrorKind, NO_LEADER};
 use crate::process::ProcessTaskServer;
 
@@ -131,12 +132,22 @@ pub trait ApiHost: Send + Sync + 'static {
         None
     }
 
+    /// Returns the disk and the images of this node, or `None` outside a cluster.
+    fn storage(&self) -> Option<Arc<dyn NodeStorage>> {
+        None
+    }
+
     /// Starts or ends a simulated network fault on this node. Fails unless `swarm lab` has created the cluster.
     fn inject_fault(&self, fault: LabFault) -> Result<(), ApiError>;
 }
 
 /// Reads and changes the cluster through this manager.
 pub trait ClusterControl: VolumeNodes + 'static {
+    /// Returns the interface to the whole cluster, if this interface only shows the stacks of one client.
+    fn unlimited(&self) -> Option<&dyn ClusterControl> {
+        None
+    }
+
     /// Returns the state that this manager has applied, which may be outdated. Never waits.
     fn local_tables(&self) -> Tables;
 

@@ -6,6 +6,7 @@ use cluster_state::store::Tables;
 use common::clock::SystemClock;
 use hyper::header::{HeaderValue, SERVER};
 use hyper::{Request, Response, StatusCode};
+use model::engine_api::access::AuditWho;
 use model::error_chain::Report;
 use model::limits::{API_REQUEST_TIME_MAX, CLIENT_CERTIFICATES_MAX, NODE_API_REQUESTS_MAX};
 use model::object::{AccessRole, ClientSerial, NodeId};
@@ -19,6 +20,7 @@ use super::audit::record::PendingAuditRecord;
 use super::cluster::system;
 use super::cluster_view::handlers::respond;
 use super::container::forward::{forward, node_facts};
+use super::container::operators;
 use super::context::{ApiCall, ApiContext};
 use super::engine::exchange::was_forwarded;
 use super::http::body::HttpBody;
@@ -54,13 +56,15 @@ pub(crate) struct Router {
 
 /// Group of callers that share one request limit, and one limit for audit records of rejected requests. `Other` has no
 /// request limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum CallerGroup {
     Client(ClientSerial),
     /// Another node and all of its users.
     Node(NodeId),
     /// The tasks of this node that have this role.
     Tasks(AccessRole),
+    /// The tasks of a stack of operators.
+    Stack(String),
     /// Users of the local socket, and callers whose certificate belongs neither to a client nor to a node. The requests
     /// of the latter are always rejected.
     Other,
@@ -143,7 +147,7 @@ impl Router {
             let node = self.context.host.node().map(|node| node.to_string()).unwrap_or_default();
             let mut note = PendingAuditRecord::begin(
                 &self.context.audit,
-                caller.audit_who(),
+                self.audit_who(&caller),
                 &caller.from,
                 id,
                 node,
@@ -175,7 +179,7 @@ impl Router {
             note = Some(begin());
         }
         match note {
-            Some(note) if is_refusal && !self.may_record_refusal(CallerGroup::of(&caller)) => note.discard(),
+            Some(note) if is_refusal && !self.may_record_refusal(&self.group_of(&caller)) => note.discard(),
             Some(mut note) => {
                 let made = response.extensions_mut().remove::<CreatedObjectId>();
                 note.set_result(status, error.as_ref(), made.as_ref(), self.tables().as_ref());
@@ -196,7 +200,7 @@ impl Router {
         caller: &ApiCaller,
     ) -> Result<(), ApiError> {
         self.check(caller)?;
-        let group = CallerGroup::of(caller);
+        let group = self.group_of(caller);
         if group != CallerGroup::Other
             && !self
                 .request_limits
@@ -234,8 +238,28 @@ impl Router {
 
     /// Counts a rejected request of the caller group `of`. Returns `false` if the group has reached its limit for audit
     /// records. Without this limit, its records could displace the records of other callers.
-    pub fn may_record_refusal(&self, of: CallerGroup) -> bool {
-        self.audit_limits.lock().expect("no holder panics").try_acquire(&of, SystemClock.monotonic())
+    pub fn may_record_refusal(&self, of: &CallerGroup) -> bool {
+        self.audit_limits.lock().expect("no holder panics").try_acquire(of, SystemClock.monotonic())
+    }
+
+    /// Adds the stack of a task to its name, so that the tasks of each stack have an audit log of their own.
+    fn audit_who(&self, caller: &ApiCaller) -> AuditWho {
+        let mut who = caller.audit_who();
+        if let Some(stack) = self.sandboxed_stack_of(caller) {
+            who.name = format!("{stack}@{}", who.name).trim_end_matches('@').into();
+        }
+        who
+    }
+
+    fn group_of(&self, caller: &ApiCaller) -> CallerGroup {
+        self.sandboxed_stack_of(caller).map_or_else(|| CallerGroup::of(caller), CallerGroup::Stack)
+    }
+
+    fn sandboxed_stack_of(&self, caller: &ApiCaller) -> Option<String> {
+        let CallerIdentity::Task { grant, node } = &caller.who else { return None };
+        let tables = self.tables()?;
+        let task = tables.tasks.get(grant.task).filter(|task| node.is_none() || task.node == *node)?;
+        tables.services.get(task.service)?.sandboxed_stack().map(Into::into)
     }
 
     fn tables(&self) -> Option<Tables> {
@@ -249,14 +273,19 @@ impl Router {
             let reason = "the Docker Engine socket of this node is the API socket of this node itself";
             return Err(ApiError::new(StatusCode::LOOP_DETECTED, reason));
         }
-        let node = node_facts(&self.context, &call);
-        let responder = responder::for_request(&call, route.is_some(), &node)?;
+        let context = &*self.context.for_caller(&call.caller);
         let limit = route.map_or(TimeLimit::Engine, |route| route.time_limit);
         call.connection.may_pause.set(limit.may_pause() || responder::of_all_nodes(&call).is_some());
+        if call.role() < AccessRole::Admin
+            && operators::is_permitted(call.method().as_str(), &call.target.segments)
+        {
+            return operators::forward(context, call).await;
+        }
+        let responder = responder::for_request(&call, route.is_some(), &node_facts(context, &call))?;
         let answering = match (responder, route) {
-            (Responder::Handler, Some(route)) => (route.handler)(&self.context, call),
-            (Responder::AllNodes(wanted), _) => return respond(&self.context, wanted, call).await,
-            (responder, _) => Box::pin(forward(&self.context, call, responder)),
+            (Responder::Handler, Some(route)) => (route.handler)(context, call),
+            (Responder::AllNodes(wanted), _) => return respond(context, wanted, call).await,
+            (responder, _) => Box::pin(forward(context, call, responder)),
         };
         if !limit.is_bounded() {
             return answering.await;

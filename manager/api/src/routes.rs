@@ -2,7 +2,7 @@
 //! handler.
 //!
 //! Requests for other paths are forwarded to the Docker Engine of this node, or of the node that runs the container.
-//! They require the role `admin`, because an engine has root access to its machine.
+//! They require the role `admin`, because an engine has root access to its machine. `container::operators` has the exceptions.
 //!
 //! What a request writes is checked in `access::proposal`. Some handlers also limit what it reads: only admins may see the
 //! join tokens (`cluster::membership`), or use networks and events of the engine (`network`, `events`).
@@ -17,12 +17,13 @@ use super::cluster::{
 };
 use super::container::commit::commit;
 use super::container::forward::forward_to_engine;
+use super::container::operators;
 use super::context::{ApiCall, ApiContext};
 use super::http::response::ApiResult;
 use super::network::{containers, handlers as networks};
 use super::payload::handlers as payloads;
 use super::service::{explain, handlers as services, jobs, tasks};
-use super::stack::handlers as stacks;
+use super::stack::{handlers as stacks, shares};
 use super::{blobs, events, image as images, logs, overview, port_forward, volume};
 
 type Handler = for<'a> fn(&'a ApiContext, ApiCall) -> BoxFuture<'a, ApiResult>;
@@ -104,7 +105,7 @@ routes! {
 
     GET    "nodes"                         Viewer   Rejected Request nodes::list;
     GET    "nodes/*"                       Viewer   Rejected Request nodes::inspect;
-    POST   "nodes/*/update"                Operator Always   Request nodes::update;
+    POST   "nodes/*/update"                Admin    Always   Request nodes::update;
     DELETE "nodes/*"                       Admin    Always   Request nodes::remove;
 
     GET    "services"                      Viewer   Rejected Request services::list;
@@ -175,18 +176,24 @@ routes! {
     DELETE "swarm/x/stacks/*"              Operator Always   Request stacks::remove;
     POST   "swarm/x/stacks/*/rollback"     Operator Always   Request stacks::roll_back;
     GET    "swarm/x/stacks/*/history"      Viewer   Rejected Request stacks::history;
+    POST   "swarm/x/stacks/*/share"        Admin    Always   Request shares::share;
+    POST   "swarm/x/stacks/*/unshare"      Admin    Always   Request shares::unshare;
+    GET    "swarm/x/shares"                Viewer   Rejected Request shares::list;
     GET    "swarm/x/images"                Admin    Rejected Request images::list;
     POST   "swarm/x/images/push"           Admin    Always   Stream  images::push;
     POST   "swarm/x/images/built"          Admin    Always   Request images::record_build;
+    POST   "swarm/x/images/known-layers"   Operator Always   Request images::upload::count_known_layers;
+    POST   "swarm/x/images/upload"         Operator Always   Handler images::upload::receive;
+    POST   "swarm/x/images/volumes"        Operator Always   Engine  images::declared_volumes;
     DELETE "swarm/x/images/**"             Admin    Always   Handler images::remove;
     GET    "swarm/x/disks"                 Admin    Rejected Handler disks::list;
     GET    "swarm/x/volumes"               Viewer   Rejected Request volume::list;
     POST   "swarm/x/volumes/release"       Operator Always   Request volume::release;
-    POST   "swarm/x/volumes/recover"       Operator Always   Request volume::recover;
+    POST   "swarm/x/volumes/recover"       Admin    Always   Request volume::recover;
     POST   "swarm/x/volumes/recover-all"   Admin    Always   Handler volume::recover_all;
-    POST   "swarm/x/volumes/accept"        Operator Always   Request volume::accept;
+    POST   "swarm/x/volumes/accept"        Admin    Always   Request volume::accept;
     POST   "swarm/x/volumes/move"          Operator Always   Request volume::start_move;
-    POST   "swarm/x/volumes/clone"         Operator Always   Request volume::start_clone;
+    POST   "swarm/x/volumes/clone"         Admin    Always   Request volume::start_clone;
     POST   "swarm/x/volumes/cancel"        Operator Always   Request volume::cancel;
     POST   "swarm/x/volumes/remove"        Admin    Always   Handler volume::remove;
     GET    "swarm/x/volumes/jobs/*"        Viewer   Rejected Request volume::inspect_job;
@@ -199,8 +206,8 @@ routes! {
     POST   "swarm/x/volumes/targets"       Admin    Always   Request volume::targets::create;
     DELETE "swarm/x/volumes/targets/*"     Admin    Always   Request volume::targets::remove;
     GET    "swarm/x/registries"            Viewer   Rejected Request registries::list;
-    POST   "swarm/x/registries"            Operator Always   Request registries::login;
-    DELETE "swarm/x/registries/*"          Operator Always   Request registries::logout;
+    POST   "swarm/x/registries"            Admin    Always   Request registries::login;
+    DELETE "swarm/x/registries/*"          Admin    Always   Request registries::logout;
     GET    "swarm/x/notifications"         Admin    Rejected Request notifications::list;
     POST   "swarm/x/notifications"         Admin    Always   Request notifications::create;
     DELETE "swarm/x/notifications/*"       Admin    Always   Request notifications::remove;
@@ -243,7 +250,7 @@ pub(crate) fn least_role(route: Option<&Route>) -> AccessRole {
 }
 
 /// Like `least_role`, but tasks with any role can list containers, images and volumes. These lists contain no
-/// environment variables.
+/// environment variables. Operators can use the containers of their stacks.
 pub(crate) fn least_role_of(
     caller: &ApiCaller,
     route: Option<&Route>,
@@ -252,7 +259,13 @@ pub(crate) fn least_role_of(
 ) -> AccessRole {
     let is_list = method == "GET"
         && (path == ["containers", "json"] || path == ["images", "json"] || path == ["volumes"]);
-    if is_list && caller.is_task() { AccessRole::Viewer } else { least_role(route) }
+    if is_list && caller.is_task() {
+        AccessRole::Viewer
+    } else if operators::is_permitted(method, path) {
+        AccessRole::Operator
+    } else {
+        least_role(route)
+    }
 }
 
 /// Returns `true` if the audit log records the request even if it is accepted.
@@ -344,7 +357,7 @@ mod tests {
             ("PUT",    "services/web",                   Admin),
             ("POST",   "services/web",                   Admin),
             ("GET",    "services/web/logs/more",         Admin),
-            ("POST",   "nodes/n1/update",                Operator),
+            ("POST",   "nodes/n1/update",                Admin),
             ("DELETE", "nodes/n1",                       Admin),
             ("GET",    "swarm",                          Viewer),
             ("POST",   "swarm",                          Admin),
@@ -387,9 +400,9 @@ mod tests {
                 GET swarm/x/overview, GET swarm/x/application, GET swarm/x/load, GET swarm/x/load/services/s, GET swarm/x/load/nodes/n, \
                 GET swarm/x/services/s/history, GET swarm/x/services/s/explain, GET swarm/x/jobs, GET swarm/x/jobs/j, \
                 GET swarm/x/secrets/s/history, GET swarm/x/configs/c/history, GET swarm/x/stacks/s/history, \
-                GET swarm/x/entry, GET swarm/x/reboot, GET swarm/x/managers, \
+                GET swarm/x/entry, GET swarm/x/reboot, GET swarm/x/managers, GET swarm/x/shares, \
                 GET swarm/x/http, GET swarm/x/registries, GET swarm/x/caller, GET swarm/x/volumes/jobs/j, GET swarm/x/upgrade"),
-            (Operator, "POST nodes/n/update, POST services/create, POST services/s/update, DELETE services/s, \
+            (Operator, "POST services/create, POST services/s/update, DELETE services/s, \
                 POST secrets/create, POST secrets/s/update, DELETE secrets/s, \
                 POST configs/create, POST configs/c/update, DELETE configs/c, \
                 POST networks/create, DELETE networks/n, GET distribution/i/json, \
@@ -397,11 +410,11 @@ mod tests {
                 POST swarm/x/services/s/promote, \
                 POST swarm/x/services/s/connect, POST swarm/x/tasks/t/connect, POST swarm/x/jobs/j/run, \
                 POST swarm/x/secrets/s/rotate, POST swarm/x/configs/c/rotate, \
-                POST swarm/x/networks/n/update, POST swarm/x/volumes/move, POST swarm/x/volumes/clone, \
-                POST swarm/x/volumes/accept, POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
+                POST swarm/x/networks/n/update, POST swarm/x/volumes/move, \
+                POST swarm/x/volumes/backup, GET swarm/x/volumes/backups, GET swarm/x/volumes/targets, \
                 POST swarm/x/blobs, POST swarm/x/blobs/missing, \
                 POST swarm/x/stacks/s, POST swarm/x/stacks/s/rollback, DELETE swarm/x/stacks/s, \
-                POST swarm/x/registries, DELETE swarm/x/registries/r"),
+                POST swarm/x/images/known-layers, POST swarm/x/images/upload, POST swarm/x/images/volumes"),
             (Admin, "POST swarm/x/http, POST swarm/init, POST swarm/join, POST swarm/leave, POST swarm/update, GET swarm/unlockkey, \
                 POST swarm/unlock, DELETE nodes/n, POST networks/n/connect, GET containers/c/attach/ws, GET swarm/x/debug, \
                 POST swarm/x/jobs, POST swarm/x/lab/cut, POST swarm/x/lab/heal, GET swarm/x/backup, POST swarm/x/restore, \
@@ -409,13 +422,15 @@ mod tests {
                 GET swarm/x/images, POST swarm/x/images/push, DELETE swarm/x/images/team/shop:1, \
                 POST swarm/x/images/built, GET swarm/x/disks, GET swarm/x/nodes/n/program, POST swarm/x/nodes/n/program, \
                 DELETE swarm/x/client-certs/c, GET swarm/x/audit, GET swarm/x/something/new, PUT services/s, \
-                GET containers/json, POST containers/create, POST commit, POST containers/x/exec, POST build, GET images/json, \
+                GET containers/json, POST containers/create, POST commit, POST containers/x/kill, POST build, GET images/json, \
                 POST swarm/x/upgrade/finish, POST swarm/x/volumes/remove, GET swarm/x/digest, \
                 POST swarm/x/volumes/restore, POST swarm/x/volumes/restore/prepare, POST swarm/x/volumes/targets, \
                 DELETE swarm/x/volumes/targets/t, POST swarm/x/volumes/recover-all, \
                 GET swarm/x/volumes/backups/file, POST swarm/x/entry, POST swarm/x/reboot, DELETE swarm/x/reboot, \
                 GET swarm/x/notifications, POST swarm/x/notifications, DELETE swarm/x/notifications/n, POST swarm/x/notifications/n/test, \
-                GET volumes, GET system/df, POST auth, GET nothing/like/it"),
+                POST swarm/x/volumes/clone, POST swarm/x/volumes/accept, POST swarm/x/volumes/recover, \
+                POST swarm/x/registries, DELETE swarm/x/registries/r, POST swarm/x/stacks/s/share, POST swarm/x/stacks/s/unshare, \
+                POST nodes/n/update, GET volumes, GET system/df, POST auth, GET nothing/like/it"),
         ];
         let caller = |who| ApiCaller { from: String::new(), who };
         let client = |role| CallerIdentity::Client { serial: ClientSerial(1), name: "alice".into(), role };

@@ -2,10 +2,9 @@
 //!
 //! Pure. Not here: waking the sessions (`follow`, `session`), and computing the new assignments (`assignments`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::registry::RegistryLogin;
 use model::object::{Attachment, Cluster, Node, NodeId, Task, TaskId, VolumeCopy};
 
 use super::assignments::is_plain;
@@ -64,11 +63,10 @@ pub fn for_each_affected_node(
             mark(Some(node.id), AffectedPart::MembershipAndTasks);
         }
         AppliedChange::Cluster { before, after } => {
-            fn logins(cluster: &Option<Arc<Cluster>>) -> Option<&BTreeMap<String, RegistryLogin>> {
-                cluster.as_ref().map(|cluster| &cluster.registry_logins)
-            }
-            let is_login = logins(before) != logins(after);
-            mark(None, if is_login { AffectedPart::MembershipAndTasks } else { AffectedPart::Membership });
+            let keeps_tasks = before.as_ref().zip(after.as_ref()).is_some_and(|(before, after)| {
+                before.registry_logins == after.registry_logins && before.stack_access == after.stack_access
+            });
+            mark(None, if keeps_tasks { AffectedPart::Membership } else { AffectedPart::MembershipAndTasks });
         }
         AppliedChange::Payload { before, after } => {
             // Only the change of an existing secret or config matters. No task uses a new one yet, and tasks that will

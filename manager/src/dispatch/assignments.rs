@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cluster_state::boundary::sandbox_of;
 use model::limits::{ASSIGNMENT_TASKS_MAX, SESSION_CHANGED_TASKS_MAX};
-use model::object::sandbox::is_sandboxed;
 use model::object::sensitive::SensitiveBytes;
 use model::object::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use model::wire::assignment::{
@@ -318,7 +318,8 @@ fn is_changed(task: &AssignedTask, sent: Option<&SentTask>) -> bool {
 /// Returns a task as its node receives it, or `None` if the task is not part of the assignments.
 fn assigned(tables: &Tables, task: &Arc<Task>) -> Option<(TaskId, AssignedTask)> {
     let placed = task.status.state >= TaskState::Assigned && task.status.state != TaskState::Orphaned;
-    let described = tables.services.get(task.service)?.version_at(task.spec).is_some();
+    let service = tables.services.get(task.service)?;
+    let described = service.version_at(task.spec).is_some();
     let assigned = AssignedTask {
         id: task.id,
         service: task.service,
@@ -328,6 +329,7 @@ fn assigned(tables: &Tables, task: &Arc<Task>) -> Option<(TaskId, AssignedTask)>
         granted: task.granted.clone(),
         job_iteration: task.job_iteration,
         group: task.group.clone(),
+        sandbox: sandbox_of(tables, service).map(Box::new),
         data: if task.should_run() || task.is_suspected {
             place::assigned_data(tables, task)
         } else {
@@ -355,8 +357,6 @@ fn spec(tables: &Tables, (service, number): SentSpecKey) -> Option<AssignedSpec>
         networks: mesh::assigned_networks(tables, &task),
         task: Arc::new(task),
         ports: service.ports.clone(),
-        is_sandboxed: is_sandboxed(tables.cluster().map(|cluster| &**cluster), service, version),
-        may_reach_metadata: false,
     })
 }
 

@@ -74,7 +74,6 @@ fn put_payload(tables: &mut Tables, id: u128, versions: u64, bytes: usize) {
         number,
         created_at: Timestamp(number),
         data: data(),
-        is_from_operator: false,
     }));
     tables.set(payload.id, Some(Arc::new(payload)));
 }

@@ -106,7 +106,7 @@ fn new_attachment(
     let attachment = Attachment {
         container: request.container.clone(),
         nameservers: request.nameservers.clone(),
-        controlled_by_operators: !is_node_of_admins(node),
+        is_untrusted: !is_node_of_admins(node),
         ..Attachment::new(id, from, networks)
     };
     let bytes = encoded_bytes(&attachment);
@@ -194,7 +194,7 @@ mod tests {
             node.spec.labels.insert(ACCESS_LABEL.into(), access.into());
             tables.set(node.id, Some(Arc::new(node)));
             let attachment = ask(&tables, 1, 1, &["front"]).unwrap();
-            assert_eq!(!attachment.controlled_by_operators, of_admin, "{role} {access}");
+            assert_eq!(!attachment.is_untrusted, of_admin, "{role} {access}");
         }
     }
 

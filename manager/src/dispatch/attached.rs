@@ -40,6 +40,7 @@ pub fn assigned_task(attachment: &Attachment) -> AssignedTask {
         granted: None,
         job_iteration: None,
         group: None,
+        sandbox: None,
         data: Vec::new(),
     }
 }
@@ -59,8 +60,6 @@ pub fn assigned_spec(tables: &Tables, attachment: &Attachment) -> AssignedSpec {
         networks: assigned_networks(tables, &task),
         task: Arc::new(task),
         ports: Vec::new(),
-        is_sandboxed: false,
-        may_reach_metadata: false,
     }
 }
 
@@ -74,8 +73,7 @@ pub fn routed_service(
     let shared = attachment.networks.iter().filter(|there| networks.contains(&there.network));
     let shared: Vec<_> =
         shared.filter_map(|there| routed_network(tables, there.network, None, &there.aliases)).collect();
-    let trust =
-        if attachment.controlled_by_operators { ServiceTrust::OfOperators } else { ServiceTrust::OfAdmins };
+    let trust = if attachment.is_untrusted { ServiceTrust::OfWorker } else { ServiceTrust::OfAdmins };
     (!shared.is_empty()).then(|| RoutedService {
         id: service_id(attachment),
         name: service_name(attachment),

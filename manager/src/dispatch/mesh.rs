@@ -249,10 +249,10 @@ pub fn assigned_networks(tables: &Tables, task: &TaskSpec) -> Vec<AssignedNetwor
 }
 
 fn mesh_policy(service: &Service) -> MeshPolicy {
-    let trust = match (service.is_privileged(), service.controlled_by_operators) {
-        (true, _) => ServiceTrust::Privileged,
-        (false, true) => ServiceTrust::OfOperators,
-        (false, false) => ServiceTrust::OfAdmins,
+    let trust = match service.sandboxed_stack() {
+        Some(stack) => ServiceTrust::Sandboxed { stack: stack.into() },
+        None if service.is_privileged() => ServiceTrust::Privileged,
+        None => ServiceTrust::OfAdmins,
     };
     let split = service.rollout.as_ref().and_then(|status| status.active_split());
     let is_updating = service.update.as_ref().is_some_and(|update| update.state.is_unfinished());

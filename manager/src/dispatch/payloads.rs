@@ -12,6 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cluster_state::boundary::{ObjectReference, may_use};
 use model::engine_api::convert::{SecretRequestContext, secret_request};
 use model::engine_api::secret_provider::SecretRequest;
 use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
@@ -19,6 +20,7 @@ use model::object::container::FileReference;
 use model::object::registry::registry_of;
 use model::object::sensitive::{Sensitive, SensitiveBytes};
 use model::object::service::RuntimeKind;
+use model::object::stack_access::SharedKind;
 use model::object::{NodeId, PayloadId, PayloadKind, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 use model::wire::assignment::{AssignedPayload, PayloadKey};
 
@@ -67,13 +69,18 @@ pub fn registry_credentials(
     tables: &Tables,
     (service, number): (ServiceId, u64),
 ) -> Option<(PayloadKey, &Sensitive)> {
-    let task = &tables.services.get(service)?.spec_at(number)?.task;
+    let user = tables.services.get(service)?;
+    let task = &user.spec_at(number)?.task;
     if task.runtime != RuntimeKind::Container {
         return None;
     }
     let id = PayloadId::for_image_pull(service, number);
     let logins = tables.cluster().map(|cluster| &cluster.registry_logins);
-    match logins.and_then(|logins| logins.get(registry_of(&task.container.image))) {
+    let registry = registry_of(&task.container.image);
+    let is_permitted = || {
+        may_use(tables, user.owner.as_deref(), &ObjectReference::of_cluster(SharedKind::Registry, registry))
+    };
+    match logins.and_then(|logins| logins.get(registry)).filter(|_| is_permitted()) {
         Some(login) => Some(((id, login.updated_at.0), &login.auth)),
         None => Some(((id, 0), task.registry_auth.as_ref()?)),
     }

@@ -265,7 +265,6 @@ async fn secret_is_sent_encrypted_and_only_to_nodes_that_use_it() {
                     number,
                     created_at: Default::default(),
                     data: value(text),
-                    is_from_operator: false,
                 });
                 let changes = vec![ProposedChange::Payload(ObjectWrite::update(payload.clone()))];
                 store.apply(3, Proposal { id: 3, at: Default::default(), changes }).unwrap();

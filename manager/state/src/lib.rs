@@ -2,6 +2,7 @@
 //! carries out the decisions.
 //!
 //! - `store`: tables of objects, their versions, and a change feed.
+//! - `boundary`: what the services of a stack may use, and what its operators may see.
 //! - `decide`: what the leader should change next.
 //! - `deployments`: whether the deployment of a stack has succeeded or failed.
 //! - `entry`: which node has the entry addresses, and which nodes the entry program publishes.
@@ -14,6 +15,7 @@
 //! - `scaling`: how many replicas the load of a service needs.
 //! - `root_ca`: validates a request to replace the root CA, and starts and completes the replacement.
 
+pub mod boundary;
 #[cfg(test)]
 mod cost_test;
 pub mod decide;

@@ -15,7 +15,7 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
     .await
     .unwrap();
 
-    let spec = TestRuntime::Fake.service("web", 0).env(&[&format!("PASSWORD={SECRET}")]).0.to_string();
+    let spec = TestRuntime::Fake.service("shop_web", 0).env(&[&format!("PASSWORD={SECRET}")]).0.to_string();
     let made = alice.send_request(addr, Method::POST, "/services/create", &spec).await.unwrap();
     assert_eq!(made.status, 201, "{}", made.message());
     let id = made.json::<Value>().unwrap()["ID"].as_str().unwrap().to_owned();
@@ -28,8 +28,8 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
     cluster.client(0).send(Method::POST, "/swarm/join", join.into()).await.unwrap();
     let again = json!({"JoinToken": [tokens.worker]}).to_string();
     cluster.client(0).send(Method::POST, "/swarm/join", again.into()).await.unwrap();
-    assert_eq!(cluster.client(0).delete("/services/web").await.unwrap().status, 200);
-    assert_eq!(cluster.client(0).delete("/services/web").await.unwrap().status, 404);
+    assert_eq!(cluster.client(0).delete("/services/shop_web").await.unwrap().status, 200);
+    assert_eq!(cluster.client(0).delete("/services/shop_web").await.unwrap().status, 404);
 
     // Each manager returns the audit records of both managers.
     for index in 0..2 {
@@ -46,7 +46,7 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
             ("operator", alice.serial.as_str())
         );
         assert_eq!((created.object.kind.as_str(), created.object.id.as_str()), ("service", id.as_str()));
-        assert_eq!((created.object.name.as_str(), created.outcome.as_str()), ("web", "done"));
+        assert_eq!((created.object.name.as_str(), created.outcome.as_str()), ("shop_web", "done"));
         assert_eq!((created.node.as_str(), created.path.as_str()), (cluster.id(1), "/services/create"));
         assert!(created.from.starts_with("127.") && created.duration > 0.0 && !created.id.is_empty());
         let failed = find("the failure", &|one| one.action == "service create" && one.status == 400);
@@ -60,7 +60,7 @@ async fn audit_log_records_who_did_what_but_no_secrets() {
             ("user", Some(nix::unistd::getuid().as_raw()))
         );
         assert!(removed.who.pid.is_some_and(|pid| pid > 0) && removed.from.starts_with("unix:///"));
-        assert_eq!((removed.object.id.as_str(), removed.object.name.as_str()), (id.as_str(), "web"));
+        assert_eq!((removed.object.id.as_str(), removed.object.name.as_str()), (id.as_str(), "shop_web"));
         find("the missing service", &|one| one.action == "service remove" && one.status == 404);
         let joined =
             find("the join of the second manager", &|one| one.action == "node join" && one.outcome == "done");

@@ -67,7 +67,7 @@ async fn tasks_use_the_cluster_with_their_granted_role() {
                         1,
                         "*the role of this task is viewer*--grant operator*",
                     ),
-                    row("sh $docker container inspect tools_worker.1", 1, "*needs the role admin*"),
+                    row("sh $docker container inspect tools_worker.1", 1, "*needs the role operator*"),
                 ],
                 _ => [
                     row("sh $docker exec tools_manager.1 echo works", 0, "works"),

@@ -30,10 +30,10 @@ async fn deeply_nested_folders_only_fail_their_job() {
 }
 
 #[tokio::test]
-async fn the_clone_of_a_reserved_volume_is_reserved() {
+async fn the_clone_of_a_volume_keeps_its_owner() {
     let test = VolumeCluster::start(1).await;
     for engine in &test.engines {
-        for volume in [&["--label", "swarm.operators=deny", "data"][..], &["open"]] {
+        for volume in [&["--label", "swarm.volume.owner=shop", "data"][..], &["open"]] {
             engine.docker().run_successfully(&[&["volume", "create"], volume].concat()).await.unwrap();
         }
     }
@@ -42,27 +42,27 @@ async fn the_clone_of_a_reserved_volume_is_reserved() {
     test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
     // The record exists before the container starts, and a start during the last pass would fail the clone.
     let engine = &test.engines[test.node_of_task().await - test.managers];
-    assert!(test.swarm("volume clone data open", false).await.contains("reserved for admins"));
+    assert!(test.swarm("volume clone data open", false).await.contains("has another owner"));
     test.swarm("volume clone data other", true).await;
     let found = engine.docker().run_successfully(&["volume", "inspect", "other"]).await.unwrap();
-    assert!(format!("{found:?}").contains("deny"), "{found:?}");
+    assert!(format!("{found:?}").contains("shop"), "{found:?}");
 }
 
 #[tokio::test]
-async fn a_reserved_volume_receives_no_foreign_data() {
+async fn a_volume_receives_no_data_of_another_owner() {
     let test = VolumeCluster::start(2).await;
     let service = test.service("trap exit INT; touch /data/rows; sleep 1000 & wait", vec![]);
     test.cluster.client(0).create_service(&service).await.unwrap();
     test.wait_for_copy("the record of the volume", |copy| copy["Name"] == "data").await;
     let source = test.node_of_task().await - test.managers;
     for (engine, name) in [(source, "hooks"), (1 - source, "data")] {
-        let create = ["volume", "create", "--label", "swarm.operators=deny", name];
+        let create = ["volume", "create", "--label", "swarm.volume.owner=shop", name];
         test.engines[engine].docker().run_successfully(&create).await.unwrap();
     }
     let target = test.cluster.id(test.managers + 1 - source);
     for command in ["volume clone data hooks", &format!("volume move data --to {target}")] {
         let refused = test.swarm(command, false).await;
-        assert!(refused.contains("reserved for admins"), "{command}: {refused}");
+        assert!(refused.contains("has another owner"), "{command}: {refused}");
     }
 }
 

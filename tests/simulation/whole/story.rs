@@ -182,7 +182,7 @@ impl ClusterStory {
             Payload::clone(tables.payloads.get(PayloadId(id)).expect("payloads are never removed"));
         let number = payload.newest().number + 1;
         let (created_at, data) = (self.cluster.wall(), value(id, number));
-        payload.versions.push(PayloadVersion { number, created_at, data, is_from_operator: false });
+        payload.versions.push(PayloadVersion { number, created_at, data });
         self.cluster.write(vec![ProposedChange::Payload(ObjectWrite::update(payload))]);
         if !self.services.is_empty() && self.below(2) == 0 {
             let service = self.pick(&self.services.clone());

@@ -380,7 +380,7 @@ impl TaskRunner {
                 self.shared.wait_until_written(self.written_at).await.map_err(RunError::Temporary)?;
                 let slots = self.slots.clone();
                 let start = with_timeout(START_TIME_MAX, "start", self.start_with_lease(&*runtime, &setup));
-                if let Err(error) = with_permit(&slots.start, start).await {
+                if let Err(error) = slots.with_start_permit(setup.sandbox.as_deref(), start).await {
                     return Err(self.excuse_start_without_main(&*runtime, error).await);
                 }
                 self.observed = None;

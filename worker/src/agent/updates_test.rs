@@ -34,8 +34,6 @@ fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
                 task: Arc::new(task),
                 ports: Vec::new(),
                 networks: Vec::new(),
-                is_sandboxed: false,
-                may_reach_metadata: false,
             }
         });
     let states =
@@ -50,6 +48,7 @@ fn any_update() -> impl Strategy<Value = AssignmentUpdate> {
         data: Vec::new(),
         job_iteration: Some(u64::MAX),
         group: None,
+        sandbox: None,
     });
     let numbers = (0..3u64, prop::sample::select(vec![0, 1, 2, u64::MAX]));
     (numbers, any::<bool>(), prop::collection::vec(spec, 0..4), prop::collection::vec(task, 0..4), 0..5u128)

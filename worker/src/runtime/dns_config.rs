@@ -121,8 +121,6 @@ mod tests {
                 task: Arc::new(task),
                 ports: Vec::new(),
                 networks: Vec::new(),
-                is_sandboxed: false,
-                may_reach_metadata: false,
             })
         };
         let expected = DnsClient {

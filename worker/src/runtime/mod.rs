@@ -31,6 +31,7 @@ use model::object::group::GroupRole;
 use model::object::ports::PortConfig;
 use model::object::project::ChangedFiles;
 use model::object::resources::GenericGrant;
+use model::object::sandbox::TaskSandbox;
 use model::object::sensitive::{Sensitive, SensitiveBytes};
 use model::object::service::RuntimeKind;
 use model::object::task::{ContainerStatus, ForeignWriter};
@@ -69,10 +70,8 @@ pub struct TaskSetup {
     /// Addresses of the task, in the order of its networks. Only set for `prepare`.
     pub addresses: Vec<ClusterAddress>,
     pub data: Vec<AssignedData>,
-    /// `true` if the task belongs to an operator (see `docker::sandbox`).
-    pub is_sandboxed: bool,
-    /// `true` if an admin permits connections from the sandbox to the metadata service of a cloud.
-    pub may_reach_metadata: bool,
+    /// Set if an operator has changed the stack of the task (see `docker::sandbox`).
+    pub sandbox: Option<Box<TaskSandbox>>,
     pub group: Option<Box<GroupRole>>,
 }
 

@@ -15,8 +15,6 @@ fn spec(number: u64) -> AssignedSpec {
         task: Arc::new(TaskSpec::default()),
         ports: Vec::new(),
         networks: Vec::new(),
-        is_sandboxed: false,
-        may_reach_metadata: false,
     }
 }
 
@@ -30,6 +28,7 @@ fn task(id: u128, spec: u64, desired: TaskState) -> AssignedTask {
         granted: None,
         job_iteration: None,
         group: None,
+        sandbox: None,
         data: Vec::new(),
     }
 }

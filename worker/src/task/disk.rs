@@ -178,8 +178,6 @@ mod tests {
             task: Arc::new(TaskSpec { registry_auth, ..TaskSpec::default() }),
             ports: Vec::new(),
             networks: Vec::new(),
-            is_sandboxed: false,
-            may_reach_metadata: false,
         })
     }
 
@@ -194,6 +192,7 @@ mod tests {
                 granted: None,
                 job_iteration: None,
                 group: None,
+                sandbox: None,
                 data: Vec::new(),
             },
             status: TaskStatus { state, ..TaskStatus::default() },

@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use common::frame::{MessageError, read_frame, write_message};
 use model::object::data_stamp::{DataStamp, StampChange};
-use model::policy::Labels;
-use model::policy::access::OperatorAccess;
 use model::wire::codec;
 use model::wire::volumes::{
     BaseRecord, VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeReport, VolumeTransfer, VolumeTransferStart,
@@ -27,6 +25,7 @@ use crate::folder::handle::invalid;
 use crate::folder::unpack::{FolderUnpacker, UnpackState};
 use crate::folder::volume_folder::VolumeFolder;
 use crate::folder::{base, blocking};
+use crate::runtime::docker::VOLUME_OWNER_LABEL;
 
 /// Maximum number of records that wait for the disk. The network waits if the queue is full.
 const RECORDS_WAITING_MAX: usize = 32;
@@ -109,8 +108,7 @@ impl VolumeExchange {
                 let found = self.engine.find(name).await?;
                 let (is_new, labels) =
                     (found.is_none(), start.labels.get(index).cloned().unwrap_or_default());
-                let is_reserved =
-                    Labels::from(labels.clone()).policy().operators == Some(OperatorAccess::Deny);
+                let owner = labels.get(VOLUME_OWNER_LABEL).cloned();
                 let volume = match found {
                     Some(volume) => volume,
                     None => self.engine.create(name, labels).await?,
@@ -122,14 +120,11 @@ impl VolumeExchange {
                     incoming: start.stamps.get(index).copied().flatten(),
                     is_new,
                 });
-                // Operators could otherwise read a reserved volume through its copy, or fill a reserved volume.
-                let (folder, history) = (folder_of(&volume)?, *history);
-                let is_related =
-                    async || OrderResult::Ok(is_new || blocking(move || folder.is_sealed(history)).await?);
-                if volume.is_reserved_for_admins != is_reserved || (is_reserved && !is_related().await?) {
+                // Operators could otherwise read a volume of the admins through its copy, or fill such a volume.
+                if volume.labels.get(VOLUME_OWNER_LABEL) != owner.as_ref() {
                     return Err(refused(format!(
-                        "the source or the volume {name} on the target is reserved for admins, and the target is not an \
-                         unchanged copy of the source. Remove the volume on the target, or use another name"
+                        "the volume {name} on the target has another owner than the source. Remove the volume on the \
+                         target, or use another name"
                     )));
                 }
             }

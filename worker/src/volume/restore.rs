@@ -139,11 +139,7 @@ impl VolumeExchange {
                         "the volume {name} already exists. Start the restore again"
                     )));
                 }
-                Some(name) => {
-                    let original = self.engine.find(&volume.name).await?;
-                    let labels = original.and_then(|original| original.reservation()).into_iter().collect();
-                    Some(folder_of(&self.engine.create(name, labels).await?)?)
-                }
+                Some(name) => Some(folder_of(&self.engine.create(name, Default::default()).await?)?),
                 None => None,
             });
         }

@@ -132,7 +132,7 @@ impl VolumeExchange {
             if is_move {
                 self.check_anonymous(name).await?;
             }
-            start.labels.push(volume.labels.clone().into_iter().chain(volume.reservation()).collect());
+            start.labels.push(volume.labels.clone());
             let found = progress.survey(volume.folder).await?;
             start.total_bytes += found.disk_bytes;
             start.base_records_max = start.base_records_max.max(base::records_max(&found));

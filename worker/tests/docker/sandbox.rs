@@ -6,6 +6,7 @@ use std::process::Command;
 
 use model::object::container::{ContainerExtensions, ContainerSpec, Mount, MountKind};
 use model::object::ports::{PortConfig, PublishMode};
+use model::object::sandbox::TaskSandbox;
 use model::object::{NetworkId, TaskSpec};
 use traffic::bridges::is_container_address;
 use worker::runtime::docker::container_processes;
@@ -20,7 +21,12 @@ fn node() -> DockerTestNode {
 }
 
 fn sandboxed(node: &DockerTestNode, container: ContainerSpec) -> TaskSetup {
-    TaskSetup { is_sandboxed: true, ..node.task(container) }
+    // Even a volume of the stack must not be a path of the node.
+    let adopted_volumes = vec![format!("swarm-tests-path-{}", node.id)];
+    let shared_volumes = vec!["swarm-tests-permitted-*".parse().unwrap()];
+    let sandbox =
+        TaskSandbox { stack: "shop".into(), shared_volumes, adopted_volumes, may_reach_metadata: false };
+    TaskSetup { sandbox: Some(sandbox.into()), ..node.task(container) }
 }
 
 #[tokio::test]
@@ -74,7 +80,13 @@ async fn containers_of_operators_only_reach_dns_at_the_metadata_service() {
     let cases = [
         (blocked(), "53"),
         (node.task_on(NetworkId(1), first_command.clone()), "80\n53"),
-        (TaskSetup { may_reach_metadata: true, ..blocked() }, "80\n53"),
+        (
+            TaskSetup {
+                sandbox: Some(TaskSandbox { may_reach_metadata: true, ..TaskSandbox::default() }.into()),
+                ..blocked()
+            },
+            "80\n53",
+        ),
         (sandboxed(&node, ContainerSpec { extra, ..first_command.clone() }), "53"),
     ];
     for (task, expected) in cases {
@@ -135,12 +147,14 @@ async fn assert_own_address(node: &DockerTestNode, task: TaskSetup) {
 #[tokio::test]
 async fn containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other_containers() {
     let node = node();
-    let [path, permitted] = ["path", "permitted"].map(|name| format!("swarm-tests-{name}-{}", node.id));
+    let [path, foreign, permitted, own] =
+        ["path", "foreign", "permitted", "own"].map(|name| format!("swarm-tests-{name}-{}", node.id));
     let create = ["volume", "create", "-o", "type=none", "-o", "o=bind", "-o", "device=/usr/share/doc"];
     node.docker(&[&create[..], &[&path]].concat());
-    node.docker(&[&create[..], &["--label", "swarm.operators=allow", &permitted]].concat());
+    node.docker(&[&create[..], &[&permitted]].concat());
+    node.docker(&["volume", "create", &foreign]);
     let mut refused = Vec::new();
-    for source in [path.clone(), "a".repeat(64), "data-replaced-20270101T000000Z".into(), permitted.clone()] {
+    for source in [&path, &foreign, &permitted, &own, &own].map(String::clone) {
         let mount = Mount {
             kind: MountKind::Volume,
             source,
@@ -150,12 +164,12 @@ async fn containers_of_operators_mount_no_paths_of_the_node_and_no_data_of_other
         };
         let task = sandboxed(&node, ContainerSpec { mounts: vec![mount], ..ContainerSpec::default() });
         refused.push(
-            matches!(node.prepare(&task).await, Err(RunError::Fatal(error)) if error.contains("operators")),
+            matches!(node.prepare(&task).await, Err(RunError::Fatal(error)) if error.contains("has not created it")),
         );
         node.runtime.remove(task.task).await.unwrap();
     }
-    node.docker(&["volume", "rm", &path, &permitted]);
-    assert_eq!(refused, [true, true, true, false]);
+    node.docker(&["volume", "rm", &path, &foreign, &permitted, &own]);
+    assert_eq!(refused, [true, true, false, false, false]);
 }
 
 #[tokio::test]

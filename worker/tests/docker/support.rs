@@ -106,8 +106,7 @@ impl DockerTestNode {
             variables: Default::default(),
             addresses: Vec::new(),
             data: Vec::new(),
-            is_sandboxed: false,
-            may_reach_metadata: false,
+            sandbox: None,
             group: None,
         }
     }

@@ -251,8 +251,7 @@ pub fn task(change: impl FnOnce(&mut TaskSpec)) -> TaskSetup {
         variables: Default::default(),
         addresses: Vec::new(),
         data: Vec::new(),
-        is_sandboxed: false,
-        may_reach_metadata: false,
+        sandbox: None,
         group: None,
     }
 }

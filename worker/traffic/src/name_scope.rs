@@ -1,23 +1,28 @@
-//! Limits the search for a name, so that operators cannot take the names that privileged services use.
+//! Limits the search for a name, so that a stack on a shared network cannot take the names that other services use.
 
+use model::object::stack_access::is_name_in_stack;
 use model::wire::mesh::{RoutedService, ServiceTrust};
 
 /// The services among which a name is searched.
 #[derive(Clone, Copy)]
-pub enum NameScope {
-    All,
-    OfAdmins,
-    /// Excludes the aliases and hostnames of operators that contain a dot.
-    WithoutDomainsOfOperators,
+pub enum NameScope<'a> {
+    /// The services that a client with this trust can rely on. They are searched first.
+    TrustedBy(&'a ServiceTrust),
+    /// The other services. Their aliases and hostnames can be neither a domain nor a name of another stack.
+    Untrusted,
 }
 
-impl NameScope {
+impl NameScope<'_> {
     pub fn contains(self, service: &RoutedService, name: &str) -> bool {
-        let is_of_admins = || service.policy.trust != ServiceTrust::OfOperators;
-        match self {
-            Self::All => true,
-            Self::OfAdmins => is_of_admins(),
-            Self::WithoutDomainsOfOperators => is_of_admins() || !name.contains('.'),
+        let trust = &service.policy.trust;
+        match (self, trust) {
+            (_, ServiceTrust::Privileged | ServiceTrust::OfAdmins) => true,
+            (Self::TrustedBy(client), ServiceTrust::OfWorker) => *client != ServiceTrust::Privileged,
+            (Self::TrustedBy(client), ServiceTrust::Sandboxed { .. }) => client == trust,
+            (Self::Untrusted, ServiceTrust::OfWorker) => !name.contains('.'),
+            (Self::Untrusted, ServiceTrust::Sandboxed { stack }) => {
+                is_name_in_stack(name, stack) || !name.contains(['.', '_'])
+            }
         }
     }
 }

@@ -188,14 +188,12 @@ impl Zone {
         if let Some(address) = reverse(name) {
             return self.answer_reverse(asker, address, wanted);
         }
-        let find = |scope: &NameScope| {
+        let find = |scope: &NameScope<'_>| {
             self.find(asker, *scope, name).or_else(|| self.find_hostname(asker, *scope, name))
         };
         let own = asker.service.and_then(|id| self.services.get(&id));
-        let scopes: &[_] = match own.is_some_and(|own| own.service.policy.trust == ServiceTrust::Privileged) {
-            true => &[NameScope::OfAdmins, NameScope::WithoutDomainsOfOperators],
-            false => &[NameScope::All],
-        };
+        let trust = own.map_or(&ServiceTrust::OfAdmins, |own| &own.service.policy.trust);
+        let scopes = [NameScope::TrustedBy(trust), NameScope::Untrusted];
         let Some((part, base, seen)) = scopes.iter().find_map(find) else {
             // Names without a dot are service names and do not exist on the Internet. They are not forwarded to other
             // DNS servers, because these could return a wrong address while the service is being created.
@@ -229,7 +227,7 @@ impl Zone {
     fn find<'a, 'n>(
         &'a self,
         asker: &DnsClient,
-        scope: NameScope,
+        scope: NameScope<'_>,
         name: &'n str,
     ) -> Option<(NameSubject<'n>, &'n str, Vec<VisibleService<'a>>)> {
         let services =
@@ -259,7 +257,7 @@ impl Zone {
     fn find_hostname<'a, 'n>(
         &'a self,
         asker: &DnsClient,
-        scope: NameScope,
+        scope: NameScope<'_>,
         name: &'n str,
     ) -> Option<(NameSubject<'n>, &'n str, Vec<VisibleService<'a>>)> {
         let find = |hostname: &'n str, network: Option<&str>| {
@@ -281,7 +279,12 @@ impl Zone {
 
     /// Returns the services that `base` refers to for this client: `web` on any shared network, or `web.net` on one
     /// network.
-    fn visible_services(&self, asker: &DnsClient, scope: NameScope, base: &str) -> Vec<VisibleService<'_>> {
+    fn visible_services(
+        &self,
+        asker: &DnsClient,
+        scope: NameScope<'_>,
+        base: &str,
+    ) -> Vec<VisibleService<'_>> {
         let everywhere = self.seen_as(asker, scope, base, None);
         match base.rsplit_once('.') {
             Some((label, network)) if everywhere.is_empty() => {
@@ -294,7 +297,7 @@ impl Zone {
     fn seen_as(
         &self,
         asker: &DnsClient,
-        scope: NameScope,
+        scope: NameScope<'_>,
         label: &str,
         network: Option<&str>,
     ) -> Vec<VisibleService<'_>> {

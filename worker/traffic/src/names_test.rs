@@ -549,19 +549,28 @@ fn operators_cannot_take_the_names_that_a_privileged_service_uses() {
         policy: MeshPolicy { trust, ..MeshPolicy::default() },
         ..service
     };
-    let aliases = ["db", "shop_db", "db.back", "example.com", "other"];
+    let aliases = ["db", "shop_db", "db.back", "example.com", "other", "blog_web"];
     let services = vec![
         with_trust(
             ServiceTrust::Privileged,
             service(1, "shop_app", vec![on(FRONT, "", &[]), on(BACK, "", &[])]),
         ),
         service(2, "shop_db", vec![on(BACK, "10.0.2.2", &["db"])]),
-        with_trust(ServiceTrust::OfOperators, service(3, "shop_evil", vec![on(FRONT, "10.0.1.3", &aliases)])),
+        with_trust(
+            ServiceTrust::Sandboxed { stack: "evil".into() },
+            service(3, "evil_web", vec![on(FRONT, "10.0.1.3", &aliases)]),
+        ),
     ];
     let client = DnsClient { service: Some(ServiceId(1)), ..of_stack(&[FRONT, BACK], "shop") };
     let (zone, found) =
         (zone(services, Vec::new()), |text| NameAnswer::Found(vec![RecordData::Address(address(text))]));
-    let expected =
-        [found("10.0.2.2"), found("10.0.2.2"), found("10.0.2.2"), NameAnswer::External, found("10.0.1.3")];
+    let expected = [
+        found("10.0.2.2"),
+        found("10.0.2.2"),
+        found("10.0.2.2"),
+        NameAnswer::External,
+        found("10.0.1.3"),
+        NameAnswer::NoSuchName,
+    ];
     assert_eq!(aliases.map(|name| zone.answer(&client, name, QueryKind::A, 0)), expected);
 }

@@ -6,10 +6,13 @@ use std::sync::{Arc, Mutex};
 
 use common::clock::SystemClock;
 use futures_util::future::BoxFuture;
-use manager::api::NodeStorage;
+use manager::api::{ImageFetchFailure, NodeStorage};
 use model::engine_api::disk::NodeDiskUsage;
+use model::error_chain::Report;
+use model::object::image::{ImageContent, ImageDigest};
 use model::object::node::NodeProblem;
 use model::time::Clock;
+use tokio::io::AsyncRead;
 use tokio::sync::Notify;
 use tracing::debug;
 use worker::runtime::docker::{DiskLevel, ImageCleaner, ImageExchange};
@@ -48,6 +51,10 @@ impl LocalStorage {
 }
 
 impl RunningNode {
+    pub fn storage(&self) -> Arc<dyn NodeStorage> {
+        self.storage.clone()
+    }
+
     pub(super) fn start_image_cleanup(&self) {
         let (storage, Some(images)) = (self.storage.clone(), self.images.clone()) else { return };
         let mut cleaner = ImageCleaner::new(images.clone(), self.node);
@@ -88,6 +95,29 @@ impl NodeStorage for LocalStorage {
 
     fn unneeded_images(&self) -> BTreeSet<String> {
         self.unneeded.lock().expect("no holder panics").clone()
+    }
+
+    fn count_known_layers<'a>(&'a self, layers: &'a [ImageDigest]) -> BoxFuture<'a, usize> {
+        Box::pin(async {
+            match &self.images {
+                Some(images) => images.count_known_layers(layers).await,
+                None => 0,
+            }
+        })
+    }
+
+    fn load_upload<'a>(
+        &'a self,
+        content: ImageContent,
+        archive: &'a mut (dyn AsyncRead + Send + Unpin),
+    ) -> BoxFuture<'a, Result<String, ImageFetchFailure>> {
+        Box::pin(async move {
+            let images = self.images.as_ref().ok_or("this manager has no Docker Engine")?;
+            if disk_space::level(self.folders()) == DiskLevel::NearlyFull {
+                return Err("the disk of this manager is nearly full".into());
+            }
+            images.load_upload(&content, archive).await.map_err(|error| Report(&error).to_string().into())
+        })
     }
 
     fn record_build(&self, id: &str, is_new: bool, names: &[&str]) {

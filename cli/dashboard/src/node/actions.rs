@@ -23,14 +23,12 @@ pub fn actions(data: &NodePageData, drain: &str, role: AccessRole) -> Vec<Action
     let drain = || availability('d', "Drain", "drain", drain);
     let pause = || availability('z', "Pause", "pause", "Keeps the tasks and starts no new ones here.");
     let mut actions = match &*data.node.spec.availability {
-        _ if role < AccessRole::Operator => return Vec::new(),
+        _ if role < AccessRole::Admin => return Vec::new(),
         "active" => vec![drain(), pause()],
         "pause" => vec![activate(), drain()],
         _ => vec![activate()],
     };
-    if role >= AccessRole::Admin {
-        actions.extend(change_role(data, name));
-    }
+    actions.extend(change_role(data, name));
     actions
 }
 

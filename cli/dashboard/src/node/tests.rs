@@ -209,9 +209,9 @@ fn actions_depend_on_the_role_and_the_state() {
     #[rustfmt::skip]
     let cases = [ // role of the user, role of the node, availability, managers, buttons
         (Viewer,   "worker",  "active", 3, vec![]),
-        (Operator, "worker",  "active", 3, vec!["--availability drain", "--availability pause"]),
-        (Operator, "worker",  "pause",  3, vec!["--availability active", "--availability drain"]),
-        (Operator, "worker",  "drain",  3, vec!["--availability active"]),
+        (Operator, "worker",  "active", 3, vec![]),
+        (Admin,    "worker",  "active", 3, vec!["--availability drain", "--availability pause", "promote"]),
+        (Admin,    "worker",  "pause",  3, vec!["--availability active", "--availability drain", "promote"]),
         (Admin,    "worker",  "drain",  3, vec!["--availability active", "promote"]),
         (Admin,    "manager", "drain",  3, vec!["--availability active", "demote"]),
         (Admin,    "manager", "drain",  1, vec!["--availability active"]),

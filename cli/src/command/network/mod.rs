@@ -57,9 +57,7 @@ Examples:
     /// Tasks and containers on the network are not affected.
     #[command(after_help = "\
 Examples:
-  swarm network update --label-add team=web front
-  swarm network update --label-add swarm.operators=allow front     # permits operators
-  swarm network update --label-add swarm.operators=deny back       # excludes operators")]
+  swarm network update --label-add team=web front")]
     Update(update::Args),
 }
 

@@ -3,6 +3,7 @@
 use std::ffi::{OsStr, OsString};
 
 use model::engine_api::service::{Service, ServiceSpec};
+use model::object::stack_access::stack_in_labels;
 use model::random::{Random, SystemRandom};
 
 use super::Args;
@@ -144,10 +145,18 @@ fn new_spec(
     let name = match &args.name {
         Some(name) => name.clone(),
         None => {
+            // The names in a stack of operators must begin with the stack.
+            let stack = original.and_then(|spec| {
+                stack_in_labels(&spec.labels).or_else(|| Some(spec.name.rsplit_once('_')?.0))
+            });
             let original = original.map(|spec| spec.name.as_str());
             let program = what.command.first().map(String::as_str);
             let source = original.or(what.image).or(program).unwrap_or_default();
-            generated_name(source, &mut SystemRandom)
+            let name = generated_name(source, &mut SystemRandom);
+            match stack {
+                Some(stack) => name.replacen(&format!("run-{stack}_"), &format!("{stack}_run-"), 1),
+                None => name,
+            }
         }
     };
     let mut spec = match original {

@@ -1,6 +1,7 @@
 //! Builds the images of a stack with `docker build`, for the option `--build` of `swarm stack deploy` and `diff`.
 //!
-//! The builds run in the Docker Engine of the connected manager. Other nodes receive the images from the cluster.
+//! The builds of admins run in the Docker Engine of the connected manager. Operators build in their own engine, and upload
+//! the result to the manager. Other nodes receive the images from the cluster.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
@@ -10,14 +11,17 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::Context;
+use model::engine_api::access::AuditWho;
 use model::engine_api::image::EngineImage;
+use model::object::AccessRole;
+use model::object::node::image_architecture;
 use model::random::{Random, SystemRandom};
 use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 use tokio::process::Command;
 
-use super::build_output;
+use super::{build_output, upload};
 use crate::client::{ApiClient, escape};
 use crate::command::service::lookups::PinnedImage;
 use crate::exit::{CommandFailure, ExitReason};
@@ -53,6 +57,7 @@ pub async fn run(
                     images. Run the command on a manager";
         return Err(CommandFailure::new(ExitReason::NoManager, text).into());
     }
+    let is_admin = client.get::<AuditWho>("/swarm/x/caller").await?.role == AccessRole::Admin.as_str();
     for first in builds {
         if images.contains_key(&first.tagged()) {
             continue;
@@ -67,27 +72,54 @@ pub async fn run(
                 .collect(),
             ..first.clone()
         };
-        let folder = TemporaryFolder::create()?;
-        let id_file = folder.0.join("id");
-        let existing: Vec<Value> = client.get("/images/json?all=1").await?;
-        if let Some(daemon) = client.endpoint().socket() {
-            build_image(daemon.socket(), mode, build, &id_file).await?;
-        } else {
-            // `docker` cannot use sudo or the contexts of this program.
-            let socket = folder.0.join("api");
-            let listener =
-                UnixListener::bind(&socket).context("cannot create a socket for `docker build`")?;
-            tokio::select! {
-                built = build_image(&socket, mode, build, &id_file) => built?,
-                error = client.serve_local_socket(listener) => return Err(error.into()),
-            }
-        }
-        let id = fs::read_to_string(&id_file)
-            .with_context(|| format!("`docker build` returned no ID for {}", build.image))?;
-        let built = find_image(client, mode, build, id.trim(), &existing).await?;
+        let built = match is_admin {
+            true => build_on_manager(client, mode, build).await?,
+            false => build_and_upload(client, mode, build, &info).await?,
+        };
         images.extend(twins.iter().map(|twin| (twin.tagged(), pinned(twin, &built))));
     }
     Ok(images)
+}
+
+async fn build_on_manager(
+    client: &ApiClient,
+    mode: BuildMode,
+    build: &ImageBuild,
+) -> anyhow::Result<EngineImage> {
+    let folder = TemporaryFolder::create()?;
+    let existing: Vec<Value> = client.get("/images/json?all=1").await?;
+    let id = if let Some(daemon) = client.endpoint().socket() {
+        build_image(Some(daemon.socket()), mode, build, &folder).await?
+    } else {
+        // `docker` cannot use sudo or the contexts of this program.
+        let socket = folder.0.join("api");
+        let listener = UnixListener::bind(&socket).context("cannot create a socket for `docker build`")?;
+        tokio::select! {
+            built = build_image(Some(&socket), mode, build, &folder) => built?,
+            error = client.serve_local_socket(listener) => return Err(error.into()),
+        }
+    };
+    find_image(client, mode, build, &id, &existing).await
+}
+
+/// `manager` is the response to `/info`. The image gets the architecture of the manager, unless the Compose file has a platform.
+async fn build_and_upload(
+    client: &ApiClient,
+    mode: BuildMode,
+    build: &ImageBuild,
+    manager: &Value,
+) -> anyhow::Result<EngineImage> {
+    let (folder, mut build) = (TemporaryFolder::create()?, build.clone());
+    if let Some(other) = manager["Architecture"].as_str().filter(|other| *other != std::env::consts::ARCH)
+        && !build.arguments.iter().any(|argument| argument.starts_with("--platform"))
+    {
+        build.arguments.insert(0, format!("--platform=linux/{}", image_architecture(other)));
+    }
+    let id = build_image(None, mode, &build, &folder).await?;
+    // Some builders return a digest that differs from the image ID in the engine.
+    let names: Vec<_> = [id].into_iter().chain((mode == BuildMode::Build).then(|| build.tagged())).collect();
+    let uploaded = upload::run(client, &names, &folder.0.join("image.tar")).await;
+    uploaded.with_context(|| format!("cannot upload the image {}", build.image))
 }
 
 /// Prints which images a deployment would build. Used for a dry run, which changes nothing, so it builds no images.
@@ -108,25 +140,28 @@ fn arguments(mode: BuildMode, build: &ImageBuild) -> Vec<String> {
     all.filter(|argument| mode == BuildMode::Build || !publishes(argument)).collect()
 }
 
-/// Runs `docker build`. Its output is only displayed while it runs, and after a failure.
+/// Runs `docker build` at `socket`, or else in the user's engine, and returns the ID of the image.
+///
+/// The output is only displayed while it runs, and after a failure.
 async fn build_image(
-    socket: &Path,
+    socket: Option<&Path>,
     mode: BuildMode,
     build: &ImageBuild,
-    id_file: &Path,
-) -> anyhow::Result<()> {
+    folder: &TemporaryFolder,
+) -> anyhow::Result<String> {
     note(&format!("Building {} for {}", build.image, build.services.join(", ")));
     let mut command = Command::new("docker");
+    let id_file = folder.0.join("id");
+    command.envs(&build.variables);
+    if let Some(socket) = socket {
+        command.args(["--host", &format!("unix://{}", socket.display())]);
+        // These variables could select another daemon.
+        command.env_remove("DOCKER_HOST").env_remove("DOCKER_CONTEXT").env_remove("DOCKER_TLS_VERIFY");
+    }
     command
-        .args(["--host", &format!("unix://{}", socket.display())])
         .args(["build", "--iidfile"])
-        .arg(id_file)
+        .arg(&id_file)
         .args(arguments(mode, build))
-        .envs(&build.variables)
-        // `docker` must build on the daemon at `socket`. These variables could select another daemon.
-        .env_remove("DOCKER_HOST")
-        .env_remove("DOCKER_CONTEXT")
-        .env_remove("DOCKER_TLS_VERIFY")
         .stdin(if build.dockerfile.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
@@ -144,7 +179,9 @@ async fn build_image(
     let output = build_output::follow(&mut running).await;
     let status = running.wait().await.context("cannot wait for `docker build`")?;
     if status.success() {
-        return Ok(());
+        let id = fs::read_to_string(&id_file)
+            .with_context(|| format!("`docker build` returned no ID for {}", build.image))?;
+        return Ok(id.trim().into());
     }
     output.iter().for_each(|line| note(line));
     let text =

@@ -1,6 +1,6 @@
 //! Selects the image of each service with a `build` section. Its code only changes with `--build` (G18).
 //!
-//! A name such as `shop-web:latest` stands for another image in the engine of each manager. Without `--build`, the
+//! A name such as `shop-web:latest` refers to a different image in the engine of each manager. Without `--build`, the
 //! image therefore comes from the deployed service, and not from an engine.
 //!
 //! Not here: running the builds (`build`), and images from registries (`images`).

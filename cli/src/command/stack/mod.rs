@@ -30,6 +30,8 @@ mod ps;
 mod rm;
 mod rollback;
 mod services;
+mod share;
+mod upload;
 mod wait;
 
 use clap::Subcommand;
@@ -58,6 +60,9 @@ pub enum Command {
     #[command(visible_aliases = ["down", "remove"])]
     Rm(rm::Args),
     Config(config::Args),
+    Share(share::ShareArgs),
+    Unshare(share::UnshareArgs),
+    Shares(share::ListSharesArgs),
 }
 
 pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
@@ -72,6 +77,9 @@ pub async fn run(command: Command, client: &ApiClient) -> anyhow::Result<()> {
         Command::History(args) => history::run(args, client).await,
         Command::Rollback(args) => rollback::run(args, client).await,
         Command::Rm(args) => rm::run(args, client).await,
+        Command::Share(args) => share::change("share", args.objects, client).await,
+        Command::Unshare(args) => share::change("unshare", args.objects, client).await,
+        Command::Shares(args) => share::list(&args, client).await,
         Command::Config(args) => config::run(args).await,
     }
 }

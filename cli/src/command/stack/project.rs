@@ -13,9 +13,7 @@ use model::engine_api::stack::{BlobList, StackDeployRequest, StackService};
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::image::format_digest;
 use model::object::project_blobs::sha256;
-use model::object::sensitive::Sensitive;
 use model::policy::stack::MountChoice;
-use serde_json::Value;
 
 use super::changes::Remarks;
 use super::local_files::LocalFiles;
@@ -214,12 +212,11 @@ async fn choice_of_images(
     let mut unknown = None;
     for (name, mount) in path.users.iter().filter(|(_, mount)| !mount.read_only) {
         let Some(service) = services.iter().find(|service| service.spec.name == *name) else { continue };
-        let Some(image) = inspect_image(client, service, may_pull).await else {
+        let Some(volumes) = declared_volumes(client, service, may_pull).await else {
             unknown = Some(name);
             continue;
         };
-        let mut volumes = image["Config"]["Volumes"].as_object().into_iter().flatten();
-        if volumes.any(|(declared, _)| Path::new(declared) == Path::new(&mount.target)) {
+        if volumes.iter().any(|declared| Path::new(declared) == Path::new(&mount.target)) {
             return MountChoice::Data;
         }
     }
@@ -232,23 +229,21 @@ async fn choice_of_images(
     path.choice_for_code()
 }
 
-/// Returns the description of a service's image from the engine of the manager, which only admins may use.
-async fn inspect_image(client: &ApiClient, service: &StackService, may_pull: bool) -> Option<Value> {
+/// Returns the paths that the image of a service declares as volumes, or `None` if the manager cannot get the image.
+async fn declared_volumes(client: &ApiClient, service: &StackService, may_pull: bool) -> Option<Vec<String>> {
     let image = &service.spec.task_template.container_spec.as_ref()?.image;
-    let inspect = async |name: &str| client.get::<Value>(&format!("/images/{}/json", escape(name))).await;
-    match inspect(image).await {
-        Err(error) if error.exit() == ExitReason::NotFound => {}
-        found => return found.ok(),
+    let request = async |pulls: bool| {
+        let path = format!("/swarm/x/images/volumes?image={}&pull={pulls}", escape(image));
+        let auth = service.registry_auth.as_ref().map(|auth| ("X-Registry-Auth", auth.reveal()));
+        // Unlike other requests, an upload has no time limit.
+        client.upload(&path, auth.as_slice(), Box::new(std::io::empty())).await
+    };
+    match request(false).await {
+        // Without a digest, no registry is known to have the image.
+        Err(error) if error.exit() == ExitReason::NotFound && may_pull && image.contains('@') => {
+            note(&format!("Pulling {image} to find the volumes that it declares"));
+            request(true).await.ok()
+        }
+        found => found.ok(),
     }
-    // The digest of an image that no registry has is its ID. Without a digest, no registry is known to have the image.
-    let found = inspect(image.split_once('@')?.1).await.ok();
-    if found.is_some() || !may_pull {
-        return found;
-    }
-    note(&format!("Pulling {image} to find the volumes that it declares"));
-    let auth = service.registry_auth.as_ref().map(Sensitive::reveal);
-    let pull = format!("/images/create?fromImage={}", escape(image));
-    let mut progress = client.post_stream_with(&pull, auth).await.ok()?;
-    while progress.chunk().await.ok()?.is_some() {}
-    inspect(image).await.ok()
 }

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub struct ClientCertRequest {
     pub name: String,
     pub role: String,
+    /// Names or patterns of the stacks to which the role applies. Empty for the whole cluster.
+    pub stacks: Vec<String>,
     /// Validity period of the certificate in nanoseconds. 0 means 30 days.
     pub valid_for: i64,
     /// Certificate signing request in PEM format.
@@ -39,6 +41,8 @@ pub struct ClientCert {
     pub serial: String,
     pub name: String,
     pub role: String,
+    /// Empty for the whole cluster.
+    pub stacks: Vec<String>,
     pub issued: String,
     pub expires: String,
     /// Time at which the certificate was revoked. Empty if it was not.
@@ -52,6 +56,23 @@ pub struct ClientCert {
 #[serde(rename_all = "PascalCase", default)]
 pub struct ClientCertsRevoked {
     pub serials: Vec<String>,
+}
+
+/// An entry of `GET /swarm/x/shares`, which permits stacks to use an object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ShareSummary {
+    pub stack: String,
+    pub kind: String,
+    pub name: String,
+}
+
+/// Body of `POST /swarm/x/stacks/{pattern}/share` and `unshare`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct ShareRequest {
+    /// Kinds and names, such as `network=proxy`.
+    pub objects: Vec<String>,
 }
 
 /// A record of the audit log. It never contains a request body, a token or a secret.

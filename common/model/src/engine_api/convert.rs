@@ -198,7 +198,6 @@ pub fn cluster_spec_to_api(spec: &ClusterSpec) -> SwarmSpec {
             LivenessPreset::Wan => "wan",
         }
         .into(),
-        privileged_operators: Some(spec.privileged_operators),
     }
 }
 
@@ -216,7 +215,6 @@ pub fn cluster_spec_from_api(spec: SwarmSpec, base: ClusterSpec) -> Result<Clust
         encryption_config,
         api_port,
         liveness,
-        privileged_operators,
         ..
     } = spec;
     if !name.is_empty() && name != base.name {
@@ -256,7 +254,6 @@ pub fn cluster_spec_from_api(spec: SwarmSpec, base: ClusterSpec) -> Result<Clust
             "wan" => LivenessPreset::Wan,
             _ => return Err(word_error("Liveness", &liveness)),
         },
-        privileged_operators: privileged_operators.unwrap_or(base.privileged_operators),
         external_authorities: match ca_config.external_cas {
             external if external.is_empty() => base.external_authorities,
             external => external_from_api(external)?,
@@ -486,7 +483,6 @@ mod tests {
             liveness in prop_oneof![
                 Just(LivenessPreset::Local), Just(LivenessPreset::Lan), Just(LivenessPreset::Wan)
             ],
-            privileged_operators: bool,
             urls in prop::collection::vec("https://[a-z]{1,8}", 0..3),
             options in prop::collection::btree_map("[a-z]{1,4}", ".{0,4}", 0..3),
             force_rotate: u64,
@@ -504,7 +500,6 @@ mod tests {
                 node_certificate_expiry: Duration::from_nanos(expiry),
                 autolock_managers,
                 liveness,
-                privileged_operators,
                 external_authorities: urls
                     .into_iter()
                     .map(|url| ExternalAuthority {

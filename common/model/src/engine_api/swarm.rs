@@ -79,10 +79,6 @@ pub struct SwarmSpec {
     /// keeps the current preset.
     #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "null_as_default")]
     pub liveness: String,
-    /// Extension to Docker's API: allows operators to use settings that can give a task root access to its node. `None`
-    /// in a request keeps the current value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub privileged_operators: Option<bool>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -173,6 +173,7 @@ mod tests {
         let record = ClientRecord {
             name: "alice".into(),
             role,
+            stacks: Default::default(),
             issued: NOW,
             expires: NOW.plus(HOUR),
             was_used: false,

@@ -21,7 +21,7 @@ pub struct Attachment {
     /// DNS servers that the container uses for names outside the cluster.
     pub nameservers: Vec<String>,
     /// `true` if the users of the node are not admins of the cluster.
-    pub controlled_by_operators: bool,
+    pub is_untrusted: bool,
     /// State of the container, as reported by its node.
     pub status: TaskStatus,
 }
@@ -44,7 +44,7 @@ impl Attachment {
             container: String::new(),
             networks,
             nameservers: Vec::new(),
-            controlled_by_operators: false,
+            is_untrusted: false,
             status: TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() },
         }
     }

@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::stack_access::StackScope;
 use super::words::words;
 use crate::limits::CLIENT_CERTIFICATES_MAX;
 use crate::random::Random;
@@ -21,7 +22,7 @@ pub enum AccessRole {
     /// Can read the objects, events and logs of the cluster, but not the values of secrets, the values of environment
     /// variables of services, tokens or keys.
     Viewer,
-    /// Can also manage services, secrets, configs and networks, and change the availability and labels of nodes.
+    /// Can also deploy and change its stacks, and run commands in their tasks.
     Operator,
     /// Can do everything, including managing access to the cluster and using the Docker Engine of a node.
     Admin,
@@ -86,6 +87,7 @@ impl FromStr for ClientSerial {
 pub struct ClientRecord {
     pub name: String,
     pub role: AccessRole,
+    pub stacks: StackScope,
     pub issued: Timestamp,
     pub expires: Timestamp,
     pub revoked: Option<Timestamp>,
@@ -199,6 +201,7 @@ mod tests {
         ClientRecord {
             name: name.into(),
             role: AccessRole::Viewer,
+            stacks: Default::default(),
             issued: NOW,
             expires: NOW.plus(Duration::from_secs(expires)),
             was_used: false,

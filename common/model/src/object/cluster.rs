@@ -14,7 +14,7 @@ use super::node_replacement::NodeReplacement;
 use super::reboot::ClusterReboot;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
-use super::volume_owner::VolumeOwners;
+use super::stack_access::StackAccess;
 use super::{ClusterId, FeatureLevel, NodeId, ObjectMeta};
 use crate::policy::Labels;
 use crate::policy::other_schedulers::JobLabelSettings;
@@ -55,7 +55,7 @@ pub struct Cluster {
     #[serde(default, skip_serializing_if = "is_default")]
     pub job_labels: JobLabelSettings,
     #[serde(default, skip_serializing_if = "is_default")]
-    pub volume_owners: VolumeOwners,
+    pub stack_access: StackAccess,
     /// The node that is being replaced because of its age.
     #[serde(default, skip_serializing_if = "is_default")]
     pub node_replacement: Option<NodeReplacement>,
@@ -91,7 +91,7 @@ impl Cluster {
             backup_targets: BTreeMap::new(),
             http: HttpState::default(),
             job_labels: JobLabelSettings::default(),
-            volume_owners: VolumeOwners::new(),
+            stack_access: StackAccess::default(),
             node_replacement: None,
             restored_by: 0,
             entry: ClusterEntry::default(),
@@ -129,9 +129,6 @@ pub struct ClusterSpec {
     pub node_certificate_expiry: Duration,
     pub autolock_managers: bool,
     pub liveness: LivenessPreset,
-    /// Allows operators to use settings that can give a task root access to its node. Otherwise, only admins can use
-    /// them.
-    pub privileged_operators: bool,
     /// External CAs. Those that belong to the current root CA sign all node certificates, even if the cluster has the
     /// key of the root CA. They are tried in this order.
     pub external_authorities: Vec<ExternalAuthority>,
@@ -178,7 +175,6 @@ impl Default for ClusterSpec {
             node_certificate_expiry: Duration::from_secs(2160 * 3600),
             autolock_managers: false,
             liveness: LivenessPreset::default(),
-            privileged_operators: false,
             external_authorities: Vec::new(),
             force_rotate: 0,
             api_port: 0,

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::cidr::Cidr;
+use super::stack_access::stack_in_labels;
 use super::{NetworkId, ObjectMeta};
 use crate::policy::Labels;
 use crate::wire::codec::is_default;
@@ -26,14 +27,20 @@ pub struct Network {
     pub spec: NetworkSpec,
     /// Subnets that are assigned to the network. They do not overlap with the subnets of any other cluster network.
     pub subnets: Vec<Subnet>,
-    /// `true` if an operator has created the network, and has therefore chosen its addresses.
+    /// The stack that owns the network, or `None` for the cluster. The owner never changes.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub is_from_operator: bool,
+    pub owner: Option<String>,
 }
 
 impl Network {
     pub fn new(id: NetworkId, spec: NetworkSpec, subnets: Vec<Subnet>) -> Self {
-        Self { id, meta: ObjectMeta::default(), spec, subnets, is_from_operator: false }
+        Self {
+            id,
+            meta: ObjectMeta::default(),
+            owner: stack_in_labels(&spec.labels).map(Into::into),
+            spec,
+            subnets,
+        }
     }
 }
 

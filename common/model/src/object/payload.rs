@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::container::DriverConfig;
 use super::project_blobs::sha256;
 use super::sensitive::SensitiveBytes;
+use super::stack_access::stack_in_labels;
 use super::words::words;
 use super::{ObjectMeta, PayloadId, ServiceId, TaskId};
 use crate::time::Timestamp;
@@ -34,6 +35,9 @@ pub struct Payload {
     /// a stack can still contain such a value.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retired_values: Vec<u64>,
+    /// The stack that owns the secret or config, or `None` for the cluster. The owner never changes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owner: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -60,9 +64,6 @@ pub struct PayloadVersion {
     pub created_at: Timestamp,
     /// Content of this version of the secret or config. Empty if a secret provider supplies the value.
     pub data: SensitiveBytes,
-    /// `true` if an operator has set the data. Services with privileged settings never receive such a version.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_from_operator: bool,
 }
 
 impl Payload {
@@ -73,11 +74,12 @@ impl Payload {
         data: SensitiveBytes,
         now: Timestamp,
     ) -> Self {
-        let first = PayloadVersion { number: 1, created_at: now, data, is_from_operator: false };
+        let first = PayloadVersion { number: 1, created_at: now, data };
         Self {
             id,
             meta: ObjectMeta::default(),
             kind,
+            owner: stack_in_labels(&spec.labels).map(Into::into),
             spec,
             versions: vec![first],
             retired_values: Vec::new(),

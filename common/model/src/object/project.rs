@@ -40,12 +40,10 @@ const CONTENT_DIGITS: usize = 16;
 
 /// Name of the folder in which a node unpacks one version of one mount, such as `shop_web.files-1a2b3c4d-…`.
 ///
-/// Tasks can change the folder. Services therefore never share one, and a service with privileged settings never gets the
-/// folder of an earlier service with the same name that an operator has controlled.
+/// Tasks can change the folder. Services therefore never share one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProjectFolderName {
     pub service: String,
-    pub is_privileged: bool,
     target: String,
     content: String,
 }
@@ -54,13 +52,13 @@ impl ProjectFolderName {
     pub fn new(service: &str, target: &str, read_only: bool, archive: &[u8]) -> Self {
         let target = short_digest(target.as_bytes(), TARGET_DIGITS);
         let content = content_digest(&target, read_only, archive);
-        Self { service: service.into(), is_privileged: false, target, content }
+        Self { service: service.into(), target, content }
     }
 
     /// Parses a name. A valid name is a single component of a path, and contains no template.
     pub fn parse(text: &str) -> Option<Self> {
         let (service, rest) = text.split_once('.')?;
-        let [kind @ ("files" | "admin"), target, content] = rest.split('-').collect::<Vec<_>>()[..] else {
+        let ["files", target, content] = rest.split('-').collect::<Vec<_>>()[..] else {
             return None;
         };
         let is_digest =
@@ -68,12 +66,7 @@ impl ProjectFolderName {
         let is_valid = super::node::is_safe_in_shell(service)
             && is_digest(target, TARGET_DIGITS)
             && is_digest(content, CONTENT_DIGITS);
-        is_valid.then(|| Self {
-            service: service.into(),
-            is_privileged: kind == "admin",
-            target: target.into(),
-            content: content.into(),
-        })
+        is_valid.then(|| Self { service: service.into(), target: target.into(), content: content.into() })
     }
 
     /// Returns the name of the folder of a mount, or `None` if the mount has another kind or an invalid source.
@@ -122,8 +115,7 @@ pub fn files_digest(archive: &ProjectArchive, role: FileRole) -> Option<String> 
 
 impl fmt::Display for ProjectFolderName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let kind = if self.is_privileged { "admin" } else { "files" };
-        write!(f, "{}.{kind}-{}-{}", self.service, self.target, self.content)
+        write!(f, "{}.files-{}-{}", self.service, self.target, self.content)
     }
 }
 
@@ -199,18 +191,17 @@ mod tests {
         assert!(name.has_content(false, b"archive"));
         assert!(!name.has_content(true, b"archive") && !name.has_content(false, b"other"));
         #[rustfmt::skip]
-        let cases = [ // name, whether it is privileged if it is valid
-            ("web.files-01234567-0123456789abcdef",        Some(false)),
-            ("web.admin-01234567-0123456789abcdef",        Some(true)),
-            ("web.other-01234567-0123456789abcdef",        None),
-            (".files-01234567-0123456789abcdef",           None),
-            ("/etc/web.files-01234567-0123456789abcdef",   None),
-            ("web.files-../../..-0123456789abcdef",        None),
-            ("web.files-01234567-0123456789abcdef/..",     None),
-            ("{{x}}.files-01234567-0123456789abcdef",      None),
+        let cases = [ // name, whether it is valid
+            ("web.files-01234567-0123456789abcdef",        true),
+            ("web.other-01234567-0123456789abcdef",        false),
+            (".files-01234567-0123456789abcdef",           false),
+            ("/etc/web.files-01234567-0123456789abcdef",   false),
+            ("web.files-../../..-0123456789abcdef",        false),
+            ("web.files-01234567-0123456789abcdef/..",     false),
+            ("{{x}}.files-01234567-0123456789abcdef",      false),
         ];
         for (text, expected) in cases {
-            assert_eq!(ProjectFolderName::parse(text).map(|name| name.is_privileged), expected, "{text}");
+            assert_eq!(ProjectFolderName::parse(text).is_some(), expected, "{text}");
         }
     }
 

@@ -2,18 +2,30 @@
 //!
 //! Not here: the settings that operators cannot choose (`access::privileges` of the API).
 
+use serde::{Deserialize, Serialize};
+
 use super::container::ContainerSpec;
-use super::service::ServiceSpecVersion;
-use super::volume_owner::VolumeOwner;
-use super::{Cluster, Service};
+use super::name_pattern::NamePattern;
 
 /// Default capabilities of Docker that containers in the sandbox lack, unless an admin adds them.
 pub const DROPPED_CAPABILITIES: [&str; 2] = ["MKNOD", "NET_RAW"];
 
-/// Returns `true` if the tasks with this version of a service run in the sandbox.
-pub fn is_sandboxed(cluster: Option<&Cluster>, service: &Service, version: &ServiceSpecVersion) -> bool {
-    VolumeOwner::of(service, version) == Some(VolumeOwner::Operators)
-        && !cluster.is_some_and(|cluster| cluster.spec.privileged_operators)
+/// What a task in the sandbox may use on its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TaskSandbox {
+    /// The task may mount the volumes that the tasks of this stack have created.
+    pub stack: String,
+    /// Further volumes of the stack. The task may mount them unless they are a path or a disk of the node.
+    pub adopted_volumes: Vec<String>,
+    /// The other volumes of the engine that the task may mount.
+    pub shared_volumes: Vec<NamePattern>,
+    pub may_reach_metadata: bool,
+}
+
+impl TaskSandbox {
+    pub fn is_shared(&self, volume: &str) -> bool {
+        self.shared_volumes.iter().any(|pattern| pattern.matches(volume))
+    }
 }
 
 /// Returns `true` if the spec adds the capability by name, in any spelling that the engine accepts.

@@ -16,6 +16,7 @@ use super::resources::Requirements;
 use super::rollout::RolloutStatus;
 use super::scaling::{self, ScalingStatus};
 use super::sensitive::Sensitive;
+use super::stack_access::stack_in_labels;
 pub use super::update_status::{UpdateCause, UpdateState, UpdateStatus};
 use super::words::words;
 use super::{NetworkId, ObjectMeta, ServiceId};
@@ -67,13 +68,12 @@ pub struct Service {
     /// rebalance is pending or in progress.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rebalance_completed: u64,
-    /// `true` if an operator has created the service, or has changed what it runs. Stays `true` after changes by admins,
-    /// because the program can still be the operator's.
+    /// The stack that owns the service, or `None` for the cluster. The owner never changes.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub controlled_by_operators: bool,
-    /// Number of the newest spec from the time before operators controlled the service, or 0 if there was no such time.
+    pub owner: Option<String>,
+    /// Number of the first spec whose tasks all run in the sandbox. `None` unless an operator has changed the stack.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub last_spec_of_admins: u64,
+    pub first_sandboxed_spec: Option<u64>,
     /// Number of the newest spec with which a task that was deleted since may have changed data, or 0. Only recorded in
     /// stacks, whose automatic rollbacks must not start an older program on this data.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -107,6 +107,7 @@ impl Service {
         Self {
             id,
             meta: ObjectMeta::default(),
+            owner: stack_in_labels(&spec.labels).map(Into::into),
             current: ServiceSpecVersion::new(1, Arc::new(spec), at),
             earlier: BTreeMap::new(),
             previous: None,
@@ -118,8 +119,7 @@ impl Service {
             waiting: has_dependencies.then(Box::default),
             rebalance_requests: 0,
             rebalance_completed: 0,
-            controlled_by_operators: false,
-            last_spec_of_admins: 0,
+            first_sandboxed_spec: None,
             last_spec_of_deleted_writers: 0,
             removed: false,
             replicas_may_share_data: false,
@@ -158,9 +158,14 @@ impl Service {
         self.versions().any(|version| version.privileged)
     }
 
-    /// Returns `true` if tasks with this spec can run outside of the sandbox, so that no input of operators may reach them.
-    pub fn is_spec_of_admins(&self, number: u64) -> bool {
-        !self.controlled_by_operators || number <= self.last_spec_of_admins
+    /// Returns the stack of the service if new tasks run in the sandbox.
+    pub fn sandboxed_stack(&self) -> Option<&str> {
+        self.first_sandboxed_spec.and(self.owner.as_deref())
+    }
+
+    /// Returns `false` if tasks with this spec can run outside of the sandbox, so that operators must not run commands in them.
+    pub fn is_spec_sandboxed(&self, number: u64) -> bool {
+        self.first_sandboxed_spec.is_some_and(|first| number >= first)
     }
 
     /// Replaces the current spec. The new spec gets the next number, and the old one is stored in `earlier`.

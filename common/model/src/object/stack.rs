@@ -1,6 +1,6 @@
 //! Revisions of stacks: what each deployment of a stack contained.
 //!
-//! The label `STACK_LABEL` decides which objects belong to a stack, so that Docker's own clients can deploy and change
+//! The label `STACK_LABEL` decides which objects a deployment manages, so that Docker's own clients can deploy and change
 //! stacks, too. Revisions only exist for deployments by Swarm's client. They make it possible to restore a stack as a
 //! unit.
 
@@ -49,9 +49,12 @@ pub struct StackRevision {
     pub waits_for_nodes: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub result: DeploymentResult,
-    /// Names of the services that belonged to operators. They belong to operators again, whoever restores the revision.
+    /// `true` if the stack had privileged settings in this revision or in an earlier one.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub services_of_operators: Vec<String>,
+    pub was_privileged: bool,
+    /// `true` if an operator has written the revision, so that the names of its built images are only a claim.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_of_operator: bool,
 }
 
 /// The result of a deployment. Only the leader writes it, and only for the newest revision of a stack.

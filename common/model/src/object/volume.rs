@@ -16,7 +16,6 @@ use super::node::{NodeDescription, Platform, is_safe_in_shell};
 use super::project::has_writable_files;
 use super::template::{TemplateValues, expand_templates};
 use super::volume_job::{BackupRecord, JobFailure};
-use super::volume_owner::VolumeOwner;
 use super::{
     NodeId, ObjectMeta, ServiceId, ServiceMode, ServiceSpec, TaskId, TaskSlot, VolumeCopyId, VolumeJobId,
 };
@@ -86,9 +85,6 @@ pub struct VolumeCopy {
     /// Set if the last transfer to a standby copy has failed. It outlives the job, which a backup can replace.
     #[serde(default, skip_serializing_if = "is_default")]
     pub standby_failure: Option<JobFailure>,
-    /// The owner of anonymous volumes, according to their last task. A new service with the same name would inherit them.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub owner: Option<VolumeOwner>,
 }
 
 impl VolumeCopy {
@@ -111,7 +107,6 @@ impl VolumeCopy {
             expected: ExpectedData::default(),
             anonymous: AnonymousVolumes::new(),
             standby_failure: None,
-            owner: None,
         }
     }
 

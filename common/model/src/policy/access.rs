@@ -1,13 +1,13 @@
-//! The labels of nodes, networks and the cluster. All of them give access to something, so only admins change them.
+//! The labels that give access to something, so that only admins change them.
 
 use super::table::{Label, LabelReader, LabelledObject, not_blank, set};
 use crate::object::node::is_safe_in_shell;
-use crate::object::words::words;
+use crate::object::stack_access::StackScope;
 use crate::object::{AccessRole, FeatureLevel};
 
 pub const ACCESS_LABEL: &str = "swarm.access";
 pub const ENTRY_TARGET_LABEL: &str = "swarm.entry.target";
-pub const OPERATORS_LABEL: &str = "swarm.operators";
+pub const ACCESS_STACKS_LABEL: &str = "swarm.access.stacks";
 pub const PROMETHEUS_LABEL: &str = "swarm.prometheus";
 
 pub(super) const LABELS: &[Label] = &[
@@ -33,13 +33,16 @@ pub(super) const LABELS: &[Label] = &[
         }),
     },
     Label {
-        name: OPERATORS_LABEL,
-        objects: &[LabelledObject::Network, LabelledObject::Volume],
+        name: ACCESS_STACKS_LABEL,
+        objects: &[LabelledObject::Node, LabelledObject::Service],
         role: AccessRole::Admin,
         level: FeatureLevel::FIRST,
-        values: "allow or deny",
-        help: "decides whether services and containers of operators may use the network or the volume",
-        read: LabelReader::Whole(|policy, text| set(&mut policy.operators, text.parse().ok())),
+        values: "names or patterns of stacks, such as shop,preview-*",
+        help: "selects the stacks of the role viewer or operator, for the users of a node or for the socket of tasks",
+        read: LabelReader::Whole(|policy, text| {
+            let patterns: Option<_> = text.split(',').map(|pattern| pattern.trim().parse().ok()).collect();
+            set(&mut policy.access_stacks, patterns.map(StackScope::Stacks))
+        }),
     },
     Label {
         name: PROMETHEUS_LABEL,
@@ -51,21 +54,3 @@ pub(super) const LABELS: &[Label] = &[
         read: LabelReader::Whole(|policy, text| set(&mut policy.prometheus, not_blank(text))),
     },
 ];
-
-/// Who may use a network or a volume.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OperatorAccess {
-    /// Operators may use it, together with any other service.
-    Allow,
-    /// Only admins may use it.
-    Deny,
-}
-
-words!(OperatorAccess, "access of operators", "allow or deny", Allow = "allow", Deny = "deny");
-
-impl OperatorAccess {
-    /// Returns the name and the value of the label.
-    pub fn to_label(self) -> (String, String) {
-        (OPERATORS_LABEL.into(), self.to_string())
-    }
-}

@@ -59,15 +59,6 @@ pub fn change_above_role(role: AccessRole, before: &Labels, after: &Labels) -> O
     changed.find(|(label, _)| label.role > role).map(|(label, _)| label.name)
 }
 
-/// Adds the labels of `current` that only admins may change to `wanted`, unless it has other values for them.
-pub fn keep_labels_of_admins(current: &Labels, wanted: &mut Labels) {
-    for (name, value) in current {
-        if table::find(name).is_some_and(|(label, _)| label.role == AccessRole::Admin) {
-            wanted.entry(name.clone()).or_insert_with(|| value.clone());
-        }
-    }
-}
-
 fn check(object: LabelledObject, name: &str, value: &str) -> Result<(), InvalidLabel> {
     match table::find(name) {
         Some((label, port)) if label.objects.contains(&object) => {

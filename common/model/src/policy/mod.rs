@@ -43,6 +43,7 @@ use std::net::IpAddr;
 pub use self::labels::Labels;
 pub use self::per_port::PerPort;
 use self::table::Label;
+use crate::object::stack_access::StackScope;
 use crate::object::{AccessRole, Feature, FeatureLevel};
 
 /// The values of the `swarm.*` labels of one object. A missing label is `None` or empty.
@@ -69,11 +70,11 @@ pub struct Policy {
     /// The role of the users of a node's local socket.
     pub access: Option<AccessRole>,
     pub entry_target: Option<String>,
-    pub operators: Option<access::OperatorAccess>,
+    pub access_stacks: Option<StackScope>,
     /// URL of the server for PromQL queries.
     pub prometheus: Option<String>,
     /// The labels that have a value, each with the port in its suffix.
-    used: Vec<(&'static Label, Option<u16>)>,
+    pub used: Vec<(&'static Label, Option<u16>)>,
 }
 
 impl Policy {

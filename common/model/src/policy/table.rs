@@ -24,7 +24,7 @@ pub const SECTIONS: [(&str, &[Label]); 16] = [
     ("Data", data::LABELS),
     ("Backups", backup::LABELS),
     ("Stacks", stack::LABELS),
-    ("Nodes, networks and the cluster", access::LABELS),
+    ("Access, nodes and the cluster", access::LABELS),
     ("Maximum age of nodes", node_age::LABELS),
 ];
 

@@ -15,6 +15,7 @@ use crate::object::data_stamp::AssignedData;
 use crate::object::group::GroupRole;
 use crate::object::ports::PortConfig;
 use crate::object::resources::GenericGrant;
+use crate::object::sandbox::TaskSandbox;
 use crate::object::sensitive::SensitiveBytes;
 use crate::object::{
     Cidr, NetworkId, PayloadId, PayloadKind, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState, TaskStatus,
@@ -67,12 +68,6 @@ pub struct AssignedSpec {
     pub ports: Vec<PortConfig>,
     /// Cluster networks of the tasks.
     pub networks: Vec<AssignedNetwork>,
-    /// `true` if an operator controls the service (see `object::sandbox`).
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub is_sandboxed: bool,
-    /// `true` if an admin permits connections from the sandbox to the metadata service of a cloud.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub may_reach_metadata: bool,
 }
 
 /// The properties of a cluster network that its tasks are isolated with. They never change. A node stores them together
@@ -119,6 +114,8 @@ pub struct AssignedTask {
     pub data: Vec<AssignedData>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub group: Option<Box<GroupRole>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sandbox: Option<Box<TaskSandbox>>,
 }
 
 /// State of a task, as observed by its node. The node does not set `status.applied_at`, because managers do.
@@ -184,6 +181,7 @@ mod tests {
             granted: None,
             job_iteration: None,
             group: None,
+            sandbox: None,
             data: Vec::new(),
         }
     }

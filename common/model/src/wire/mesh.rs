@@ -82,13 +82,17 @@ pub struct MovedPort {
     pub earlier: u16,
 }
 
-/// Who controls a service. The names of operators must not replace those that a privileged service uses.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Who controls a service. The names of one stack must not replace the names that another stack uses.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServiceTrust {
     Privileged,
     #[default]
     OfAdmins,
-    OfOperators,
+    /// A container on a worker whose users are not admins.
+    OfWorker,
+    Sandboxed {
+        stack: String,
+    },
 }
 
 impl From<&Policy> for MeshPolicy {

@@ -8,12 +8,12 @@ use hyper::StatusCode;
 use model::engine_api::access::AuditWho;
 use model::identity::{ClientCertificate, NodeCertificate};
 use model::object::client::ClientState;
+use model::object::stack_access::StackScope;
 use model::object::task_socket::TaskGrant;
 use model::object::{AccessRole, ClientSerial, NodeId, TaskId};
 use model::policy::access::ACCESS_LABEL;
 use model::time::Timestamp;
 
-use super::proposal::Proposer;
 use crate::audit::{cached_user_name, user_name};
 use crate::http::error::ApiError;
 use crate::http::request::{RequestTarget, shortened};
@@ -196,9 +196,22 @@ impl ApiCaller {
         }
     }
 
-    /// Returns the caller as the author of a proposal.
-    pub async fn proposer(&self) -> Proposer {
-        Proposer { role: self.role().unwrap_or(AccessRole::Viewer), author: self.author().await }
+    /// Returns the stacks to which the role of the caller applies. Only admins and viewers can have the whole cluster.
+    pub fn stacks(&self, tables: &Tables) -> StackScope {
+        let is_viewer = self.role() == Some(AccessRole::Viewer);
+        let scope = match &self.who {
+            _ if self.role() == Some(AccessRole::Admin) => return StackScope::Cluster,
+            CallerIdentity::Client { serial, .. } => {
+                tables.cluster().and_then(|cluster| Some(cluster.clients.get(serial)?.stacks.clone()))
+            }
+            CallerIdentity::NodeUser { node, .. } => tables
+                .nodes
+                .get(*node)
+                .map(|node| node.spec.labels.policy().access_stacks.clone().unwrap_or_default()),
+            CallerIdentity::Task { grant, .. } => stacks_of_task(tables, *grant),
+            CallerIdentity::User { .. } | CallerIdentity::Other { .. } => None,
+        };
+        scope.filter(|scope| is_viewer || *scope != StackScope::Cluster).unwrap_or(StackScope::NONE)
     }
 
     /// Returns the name of the caller in the history of services and stacks, which is the same as in the audit log: the
@@ -275,6 +288,18 @@ fn role_of_task(tables: &Tables, task: TaskId, node: NodeId) -> Option<AccessRol
     (role < AccessRole::Admin || tables.nodes.get(node)?.has_admin_access()).then_some(role)
 }
 
+/// Returns the stacks in the label of the task's service, or else its own stack. A viewer of the admins, such as a reverse
+/// proxy, sees the whole cluster.
+fn stacks_of_task(tables: &Tables, grant: TaskGrant) -> Option<StackScope> {
+    let service = tables.services.get(tables.tasks.get(grant.task)?.service)?;
+    let is_sandboxed = tables.stack_access().is_sandboxed(service.owner.as_deref());
+    match &service.spec().policy().access_stacks {
+        Some(stacks) => Some(stacks.clone()),
+        None if grant.role == AccessRole::Viewer && !is_sandboxed => Some(StackScope::Cluster),
+        None => Some(StackScope::Stacks(vec![service.owner.as_ref()?.parse().ok()?])),
+    }
+}
+
 /// Returns an error if the caller does not have at least the role `least`. `what` names the request in the error.
 pub(crate) fn require_role(caller: &ApiCaller, least: AccessRole, what: &str) -> Result<(), ApiError> {
     let role = match caller.role() {
@@ -311,6 +336,7 @@ mod tests {
         let record = |name: &str, expires: u64, revoked: Option<Timestamp>| ClientRecord {
             name: name.into(),
             role: AccessRole::Operator,
+            stacks: Default::default(),
             issued: NOW,
             expires: NOW.plus(Duration::from_secs(expires)),
             was_used: false,

@@ -2,19 +2,19 @@
 //! audit log.
 //!
 //! - `caller`: who has sent a request. `redact`: what viewers see.
-//! - `proposal`: the one check of all writes, with the rules in `services`, `payloads`, `networks` and `volumes`.
-//! - `privileges`: the settings that need an admin. `registries`: the registries that operators may use.
-//! - `control`, `author`: record who has changed a service.
+//! - `proposal`: the one check of all writes. `owners`: the stack of each object. `author`: who has changed a service.
+//! - `sandbox`: what happens when an operator first changes a stack. `references`: what a service may use.
+//! - `privileges`, `settings`: the settings that need an admin.
+//!
+//! Not here: what a limited caller can read (`context::limited`).
 
 mod author;
 pub(crate) mod caller;
-pub(crate) mod control;
-pub(crate) mod groups;
-mod networks;
-mod payloads;
+mod neighbours;
+mod owners;
 pub(crate) mod privileges;
 pub(crate) mod proposal;
 pub(crate) mod redact;
-pub(crate) mod registries;
-mod services;
-mod volumes;
+pub(crate) mod references;
+pub(crate) mod sandbox;
+pub(crate) mod settings;

@@ -1,24 +1,19 @@
 //! Settings of a service that can give its tasks root access to their nodes, and who may use them. Pure.
 //!
 //! Operators decide what runs in the cluster, but do not administer its machines. With one bind mount, they could do
-//! both. These settings therefore need the role `admin`, unless an admin has set `ClusterSpec::privileged_operators`.
+//! both. These settings therefore need the role `admin`.
 //!
 //! Not here: the check of proposals (`proposal`), and the role that each request needs (`routes`). Containers that are
 //! created directly through the Docker Engine need no check, because only admins may use the engine.
 
 use std::net::IpAddr;
 
-use cluster_state::store::Tables;
-use cluster_state::store::network_sharing::network_of_admins;
 use model::object::container::{
     ContainerExtensions, ContainerSpec, DnsConfig, DriverConfig, Mount, MountKind, Privileges, Seccomp,
 };
-use model::object::project::ProjectFolderName;
 use model::object::sandbox::{DROPPED_CAPABILITIES, adds_capability, capability_name};
 use model::object::service::RuntimeKind;
-use model::object::{AccessRole, Task, TaskSpec};
-
-use crate::http::error::ApiError;
+use model::object::{AccessRole, TaskSpec};
 
 /// Capabilities that Docker gives to each container by default. They are not privileged, but containers of operators lack
 /// those in `DROPPED_CAPABILITIES`, unless an admin adds them.
@@ -65,52 +60,6 @@ const LOG_TEMPLATE_FIELDS: [&str; 7] =
 pub(super) struct PrivilegedSetting {
     pub field: &'static str,
     pub reason: &'static str,
-}
-
-/// Checks whether a caller with this role may connect to all ports of a task. Ports that the service does not publish,
-/// such as those of a proxy for the Docker Engine, can give the same access as the task's privileged setting.
-pub fn authorize_connection(role: AccessRole, tables: &Tables, task: &Task) -> Result<(), ApiError> {
-    if !is_limited(role, tables) {
-        return Ok(());
-    }
-    // A connection to one container of a group can reach all of them.
-    let main = tables.main_task_or_self(task);
-    let on_node = main.node.into_iter().flat_map(|node| tables.tasks_on_node(node));
-    let members = on_node.filter(|other| other.main_task() == Some(main.id) && other.is_on_node());
-    members.map(|member| &**member).chain([main]).try_for_each(|task| check_ports_of_task(tables, task))
-}
-
-fn check_ports_of_task(tables: &Tables, task: &Task) -> Result<(), ApiError> {
-    let service = tables.services.get(task.service);
-    let Some(spec) = service.and_then(|service| service.spec_at(task.spec)) else {
-        return Err(ApiError::not_found(format!("the spec of task {} was removed", task.id)));
-    };
-    match privileged_setting(&spec.task) {
-        None => network_of_admins(tables, &spec.task).map_or(Ok(()), |network| {
-            Err(forbidden(format!(
-                "service {} is on network {}, which operators cannot use, so connections to its ports need the role admin",
-                spec.name, network.spec.name
-            )))
-        }),
-        Some(PrivilegedSetting { field, reason }) => Err(forbidden(format!(
-            "service {} uses {field}, so connections to its ports need the role admin: {reason}",
-            spec.name
-        ))),
-    }
-}
-
-/// Returns `true` if callers with this role may not use privileged settings. Only admins may use them, unless
-/// `privileged_operators` is set in the cluster's settings.
-pub fn is_limited(role: AccessRole, tables: &Tables) -> bool {
-    let allowed = tables.cluster().is_some_and(|cluster| cluster.spec.privileged_operators);
-    role < AccessRole::Admin && !allowed
-}
-
-pub(super) fn forbidden(reason: String) -> ApiError {
-    let message = format!(
-        "{reason}. Ask an admin to do this, or to allow it to all operators with `swarm update --privileged-operators`"
-    );
-    ApiError::needs_role(message)
 }
 
 /// Returns the first new setting, if any, that only admins may choose, although it is not privileged. With most of them,
@@ -170,11 +119,6 @@ fn has_local_nameserver(dns: &DnsConfig) -> bool {
     addresses
         .map(|address| address.to_canonical())
         .any(|address| address.is_loopback() || address.is_unspecified())
-}
-
-/// Returns `true` if tasks with this spec can get root access to their nodes.
-pub fn is_privileged(task: &TaskSpec) -> bool {
-    privileged_setting(task).is_some()
 }
 
 /// Returns the first privileged setting of a task, if any. Lists all fields of the spec, so that a new field does not
@@ -272,8 +216,7 @@ fn opens_host(mount: &Mount) -> bool {
                 !matches!(driver.name.as_str(), "" | "local") || !driver.options.is_empty()
             })
         }
-        MountKind::Project => ProjectFolderName::of_mount(mount).is_some_and(|name| name.is_privileged),
-        MountKind::Tmpfs | MountKind::Image => false,
+        MountKind::Project | MountKind::Tmpfs | MountKind::Image => false,
     }
 }
 

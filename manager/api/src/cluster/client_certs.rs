@@ -8,6 +8,8 @@ use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest,
 use model::error_chain::Report;
 use model::identity::client::request_from_pem;
 use model::object::client::{ClientState, add_client_record, check_client_name, find_clients};
+use model::object::name_pattern::InvalidNamePattern;
+use model::object::stack_access::StackScope;
 use model::object::{AccessRole, ClientRecord, ClientSerial, Cluster};
 use model::random::SystemRandom;
 use model::time::Timestamp;
@@ -31,6 +33,8 @@ const FIRST_USE_WAIT: Duration = Duration::from_secs(1);
 
 /// Maximum total length of the hosts of one certificate. A request with more is rejected.
 const HOSTS_BYTES_MAX: usize = 512;
+/// Maximum number of stacks and patterns of a client certificate. More are rejected.
+const CLIENT_STACKS_MAX: usize = 32;
 
 /// Default validity of a client certificate.
 const VALID_FOR: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -41,6 +45,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         .role
         .parse()
         .map_err(|error: model::object::UnknownWord| ApiError::invalid(error.to_string()))?;
+    let stacks = scope(role, &request.stacks)?;
     let valid_for = valid_for(request.valid_for)?;
     check_client_name(&request.name).map_err(|error| ApiError::invalid(error.to_string()))?;
     if request.hosts.join(",").len() > HOSTS_BYTES_MAX {
@@ -55,6 +60,7 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let record = ClientRecord {
             name: request.name.clone(),
             role,
+            stacks: stacks.clone(),
             issued: now,
             expires: now.plus(valid_for),
             was_used: false,
@@ -86,6 +92,26 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
     Ok(response)
 }
 
+fn scope(role: AccessRole, patterns: &[String]) -> Result<StackScope, ApiError> {
+    match (role, patterns.len()) {
+        (AccessRole::Admin | AccessRole::Viewer, 0) => Ok(StackScope::Cluster),
+        (AccessRole::Admin, _) => {
+            Err(ApiError::invalid("an admin cannot be limited to stacks: use the role operator"))
+        }
+        (AccessRole::Operator, 0) => Err(ApiError::invalid(
+            "an operator needs its stacks: add --stack shop, or a pattern such as --stack 'preview-*'",
+        )),
+        (_, ..=CLIENT_STACKS_MAX) => {
+            let parsed: Result<_, InvalidNamePattern> =
+                patterns.iter().map(|pattern| pattern.parse()).collect();
+            parsed.map(StackScope::Stacks).map_err(|error| ApiError::invalid(error.to_string()))
+        }
+        _ => Err(ApiError::invalid(format!(
+            "a certificate can name {CLIENT_STACKS_MAX} stacks: use a pattern"
+        ))),
+    }
+}
+
 fn valid_for(nanoseconds: i64) -> Result<Duration, ApiError> {
     let expiry = match u64::try_from(nanoseconds) {
         Ok(0) => VALID_FOR,
@@ -103,13 +129,14 @@ fn valid_for(nanoseconds: i64) -> Result<Duration, ApiError> {
 }
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let now = view.control.now();
     let cluster = view.tables.cluster().ok_or_else(no_cluster)?;
     let shown = |(serial, record): (&ClientSerial, &ClientRecord)| ClientCert {
         serial: serial.to_string(),
         name: record.name.clone(),
         role: record.role.to_string(),
+        stacks: record.stacks.patterns(),
         issued: record.issued.to_rfc3339(),
         expires: record.expires.to_rfc3339(),
         revoked: record.revoked.map(Timestamp::to_rfc3339).unwrap_or_default(),

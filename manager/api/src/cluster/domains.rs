@@ -29,7 +29,7 @@ model::message_error! {
 }
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let status = http::status(&view.tables, context.control()?.now());
     Ok(view.add_consistency_headers(response::json(&status)?))
 }

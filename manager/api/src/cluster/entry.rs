@@ -23,7 +23,7 @@ const ADDRESSES_MAX: usize = 8;
 const TEXT_CHARS_MAX: usize = 500;
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let (tables, clean) = (&view.tables, |text: String| foreign_text::clean(&text, TEXT_CHARS_MAX));
     let entry = &tables.cluster().ok_or_else(no_cluster)?.entry;
     let status = EntryStatus {

@@ -19,7 +19,7 @@ pub(crate) async fn cluster(context: &ApiContext, _: ApiCall) -> ApiResult {
 /// Returns the current load of a service and of its tasks, and the load of the service in the last ten minutes. With
 /// the parameter `tasks`, a list of IDs that are separated by commas, the response contains only these tasks.
 pub(crate) async fn service(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let service = lookup::service(&view.tables, &call.name)?;
     let query = match call.query().get("tasks") {
         "" => LoadQuery::Service(service.id),
@@ -37,7 +37,7 @@ fn parse_tasks(text: &str) -> Result<Vec<TaskId>, ApiError> {
 
 /// Returns the current load of a node and of its tasks, and the load of the node in the last ten minutes.
 pub(crate) async fn node(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let node = lookup::node(&view.tables, &call.name)?;
     Ok(response::json_text(view.control.load(LoadQuery::Node(node.id)).await?))
 }

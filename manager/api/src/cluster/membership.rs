@@ -28,7 +28,7 @@ use crate::http::request::parse_object_version;
 use crate::http::response::{self, ApiResult};
 
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     // Only admins see the join tokens, because a token permits adding a manager to the cluster.
     let cluster = cluster_to_api(cluster(&view.tables)?, call.role() >= AccessRole::Admin)?;
     Ok(view.add_consistency_headers(response::json(&cluster)?))
@@ -113,13 +113,13 @@ pub(crate) async fn update(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let cluster = cluster(&tables)?;
     // As in Docker, the request contains the complete spec, and omitted members get their defaults. Settings that
     // Docker does not have keep their values instead, because Docker's clients do not send them.
-    let ClusterSpec { api_port, liveness, privileged_operators, .. } = cluster.spec;
+    let ClusterSpec { api_port, liveness, .. } = cluster.spec;
     let base = if worker || manager || unlock_key {
         // Clients that rotate a token or key may send an empty spec. Keep the current spec, because the defaults would
         // disable autolock.
         cluster.spec.clone()
     } else {
-        ClusterSpec { api_port, liveness, privileged_operators, ..ClusterSpec::default() }
+        ClusterSpec { api_port, liveness, ..ClusterSpec::default() }
     };
     let certificate_pem = spec.ca_config.signing_ca_cert.clone();
     let key_pem = Sensitive::new(std::mem::take(&mut spec.ca_config.signing_ca_key));

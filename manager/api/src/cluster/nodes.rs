@@ -24,7 +24,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let filters = Filters::parse(call.query().get("filters"), &FILTER_KEYS)?;
     filters.check_words("role", &["worker", "manager"])?;
     filters.check_words("membership", &["accepted", "pending"])?;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let nodes = view.tables.nodes.iter().filter(|node| matches(&filters, node)).cloned().collect();
     let control = view.control.clone();
     Ok(view.add_consistency_headers(response::json_list(nodes, move |node| node_response(node, &*control))))
@@ -32,7 +32,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let node = lookup::node(&view.tables, name)?;
     Ok(view.add_consistency_headers(response::json(&node_response(&node, &*view.control))?))
 }

@@ -29,7 +29,7 @@ const URL_BYTES_MAX: usize = 2_048;
 const NAME_BYTES_MAX: usize = 63;
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let mut targets: Vec<_> = view.tables.notification_targets.iter().map(|target| summary(target)).collect();
     targets.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(view.add_consistency_headers(response::json(&targets)?))

@@ -18,7 +18,7 @@ use crate::lookup;
 const TEXT_CHARS_MAX: usize = 64;
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let reboot = view.tables.cluster().and_then(|cluster| cluster.reboot.as_ref());
     let status = reboot.map(|reboot| describe(&view.tables, reboot)).unwrap_or_default();
     Ok(view.add_consistency_headers(response::json(&status)?))

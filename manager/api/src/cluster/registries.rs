@@ -1,6 +1,6 @@
 //! Endpoints `/swarm/x/registries`: the cluster's credentials for image registries (`swarm registry login`).
 //!
-//! Operators can manage them, because they can also send credentials with each service. Nobody can read the passwords.
+//! Admins manage them, and can share them with stacks. Nobody can read the passwords.
 //!
 //! Not here: sending the credentials to the nodes that pull images (`dispatch::payloads`).
 
@@ -21,7 +21,6 @@ use model::time::Timestamp;
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use crate::access::registries::authorize_registry;
 use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
@@ -38,7 +37,7 @@ const REGISTRY_CHECK_WAIT: Duration = Duration::from_secs(10);
 const DOCKER_HUB_ADDRESS: &str = "https://index.docker.io/v1/";
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let cluster = view.tables.cluster().ok_or_else(no_cluster)?;
     let shown = |(registry, login): (&String, &RegistryLogin)| RegistrySummary {
         registry: registry.clone(),
@@ -68,8 +67,6 @@ pub(crate) async fn login(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         )));
     }
     let control = context.control()?;
-    // The engine contacts the registry before the proposal is checked.
-    authorize_registry(call.role(), &control.local_tables(), registry)?;
     let unchecked = check(context, registry, &auth).await?;
     change(&*control, &call.caller, |tables| {
         let mut next = Cluster::clone(tables.cluster().ok_or_else(no_cluster)?);

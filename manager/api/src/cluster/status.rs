@@ -30,6 +30,9 @@ pub(crate) async fn caller(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn problems(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
     let for_production = call.query().flag("production");
+    if for_production {
+        context.require_whole_cluster()?;
+    }
     let finding = context.compute(move || {
         let missing = for_production.then(|| control.find_problems(find_for_production));
         [control.problems(), missing.unwrap_or_default()].concat()
@@ -46,10 +49,12 @@ pub(crate) async fn gossip(context: &ApiContext, _: ApiCall) -> ApiResult {
 /// Returns the state of the routing mesh on this node. Also works on workers and without a reachable manager, like the
 /// mesh itself.
 pub(crate) async fn mesh(context: &ApiContext, _: ApiCall) -> ApiResult {
+    context.require_whole_cluster()?;
     response::json(&context.host.mesh().await.ok_or_else(ApiError::not_a_member)?)
 }
 
 pub(crate) async fn metrics(context: &ApiContext, _: ApiCall) -> ApiResult {
+    context.require_whole_cluster()?;
     let mut response = hyper::Response::new(full_body(context.host.metrics().await));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(metrics::CONTENT_TYPE));
     Ok(response)

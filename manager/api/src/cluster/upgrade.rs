@@ -17,7 +17,7 @@ use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     Ok(view.add_consistency_headers(response::json(&upgrade_status(&view.tables))?))
 }
 

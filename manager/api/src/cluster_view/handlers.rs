@@ -37,6 +37,9 @@ const CLUSTER_VIEW_SIZE_WAIT: Duration = Duration::from_secs(30);
 
 /// Responds to a request on `cluster.sock` that concerns all nodes. Fails if this node is not an active manager.
 pub(crate) async fn respond(context: &ApiContext, wanted: ClusterViewRequest, call: ApiCall) -> ApiResult {
+    if !matches!(wanted, ClusterViewRequest::Info | ClusterViewRequest::Events) {
+        context.require_whole_cluster()?;
+    }
     let engines = NodeEngines::of(context)?;
     match wanted {
         ClusterViewRequest::Containers => containers(context, &engines, &call.target).await,

@@ -6,4 +6,5 @@
 
 pub(crate) mod commit;
 pub(crate) mod forward;
+pub(crate) mod operators;
 pub(crate) mod serve;

@@ -9,11 +9,14 @@
 
 use std::collections::BTreeSet;
 
+use cluster_state::boundary::StackView;
 use cluster_state::store::{ProposedChange, Rejection, Tables};
+use model::object::AccessRole;
 use model::object::project_blobs::{BlobDigest, blobs_of_config};
+use model::object::stack_access::StackScope;
 
 use crate::access::caller::ApiCaller;
-use crate::access::proposal::admit;
+use crate::access::proposal::{Proposer, admit};
 use crate::host::{ClusterControl, ControlError};
 use crate::http::error::ApiError;
 
@@ -24,7 +27,7 @@ const API_CONFLICT_ATTEMPTS_MAX: usize = 32;
 
 /// Changes the cluster state. `compute_changes` computes the changes to write from the current state. It also returns a
 /// value for the caller, which this function returns when the changes are written. If `compute_changes` returns no
-/// changes, nothing is written.
+/// changes, nothing is written. For a limited caller, it only receives the objects that this caller may see.
 ///
 /// If an object has changed between reading and writing, `compute_changes` is called again. To avoid overwriting the
 /// change of another client, `compute_changes` must compare the version that its client has read with the version in
@@ -34,9 +37,15 @@ pub(crate) async fn change<T>(
     caller: &ApiCaller,
     mut compute_changes: impl FnMut(&Tables) -> Result<(Vec<ProposedChange>, T), ApiError>,
 ) -> Result<T, ApiError> {
-    let proposer = caller.proposer().await;
+    let control = control.unlimited().unwrap_or(control);
+    let role = caller.role().unwrap_or(AccessRole::Viewer);
+    let mut proposer = Proposer { role, stacks: StackScope::NONE, author: caller.author().await };
     let mut admitted_changes = |tables: &Tables| {
-        let (mut changes, result) = compute_changes(tables)?;
+        proposer.stacks = caller.stacks(tables);
+        let (mut changes, result) = match &proposer.stacks {
+            StackScope::Cluster => compute_changes(tables)?,
+            stacks => compute_changes(&StackView::new(tables, role, stacks).tables_for_writing())?,
+        };
         admit(&proposer, tables, &mut changes)?;
         Ok::<_, ApiError>((changes, result))
     };

@@ -1,18 +1,22 @@
 //! Parameters of request handlers: `ApiContext` with what all requests share, and `ApiCall` with one request.
 
 mod change;
+mod limited;
 mod locations;
 mod shared_lookups;
 mod view;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use common::permits::PermitPool;
 use common::shutdown::BackgroundTasks;
 use hyper::header::HeaderMap;
 use hyper::{Method, Request};
 use model::limits::API_LARGE_BODIES_MAX;
 use model::object::AccessRole;
 use model::object::image::ImageContent;
+use model::object::stack_access::StackScope;
 use tokio::sync::Semaphore;
 
 use crate::access::caller::ApiCaller;
@@ -25,6 +29,8 @@ use crate::http::error::ApiError;
 use crate::http::json::RequestBody;
 use crate::http::request::{Query, RequestTarget};
 pub(crate) use change::change;
+use limited::LimitedControl;
+pub(crate) use limited::StackLimit;
 use locations::ContainerLocations;
 use shared_lookups::SharedLookups;
 pub(crate) use view::ClusterView;
@@ -33,22 +39,30 @@ pub(crate) use view::ClusterView;
 const API_COMPUTATIONS_MAX: usize = 2;
 /// Maximum number of backups and restores that one daemon processes at the same time. Further ones are rejected.
 const BACKUPS_AT_ONCE_MAX: usize = 2;
+/// Maximum number of images that one daemon receives from clients at the same time. Further uploads are rejected.
+const UPLOADS_MAX: usize = 8;
+const UPLOADS_PER_CALLER_MAX: usize = 3;
 
-/// State that all request handlers share.
+/// State that all request handlers share, and the limit of the current caller.
+#[derive(Clone)]
 pub(crate) struct ApiContext {
     pub host: Arc<dyn ApiHost>,
     pub engine: Arc<EngineProxy>,
     pub tasks: BackgroundTasks,
     /// Permits for request bodies over `API_SMALL_BODY_BYTES_MAX`, which limit the memory for bodies.
-    pub large_bodies: Semaphore,
+    pub large_bodies: Arc<Semaphore>,
     /// Permits for backups and restores in progress.
     pub backups: Arc<Semaphore>,
+    /// Permits for uploads of images, by the name of the caller.
+    pub uploads: Arc<PermitPool<String>>,
     /// Limits how many functions `compute` runs at the same time.
     computations: Arc<Semaphore>,
     pub audit: Audit,
     /// Nodes of the containers that `cluster.sock` has listed.
-    pub container_locations: ContainerLocations,
-    pub image_lookups: SharedLookups<Option<ImageContent>>,
+    pub container_locations: Arc<ContainerLocations>,
+    pub image_lookups: Arc<SharedLookups<Option<ImageContent>>>,
+    /// `None` if the caller may see the whole cluster.
+    pub limit: Option<StackLimit>,
 }
 
 impl ApiContext {
@@ -57,18 +71,46 @@ impl ApiContext {
             host,
             engine: Arc::new(EngineProxy::new(engine, tasks.clone())),
             tasks,
-            large_bodies: Semaphore::new(API_LARGE_BODIES_MAX),
+            large_bodies: Arc::new(Semaphore::new(API_LARGE_BODIES_MAX)),
             backups: Arc::new(Semaphore::new(BACKUPS_AT_ONCE_MAX)),
             computations: Arc::new(Semaphore::new(API_COMPUTATIONS_MAX)),
+            uploads: PermitPool::new(UPLOADS_MAX, UPLOADS_PER_CALLER_MAX),
             audit,
-            container_locations: ContainerLocations::default(),
-            image_lookups: SharedLookups::new(),
+            container_locations: Arc::default(),
+            image_lookups: Arc::new(SharedLookups::new()),
+            limit: None,
         }
     }
 
-    /// Returns the interface to the cluster, or an error if this node is not an active manager.
+    /// Returns the context for the requests of a caller. A worker does not know the stacks of its tasks, so they get none there.
+    pub fn for_caller(&self, caller: &ApiCaller) -> Cow<'_, Self> {
+        let role = caller.role().unwrap_or(AccessRole::Viewer);
+        if role == AccessRole::Admin {
+            return Cow::Borrowed(self);
+        }
+        match self.host.manager().map_or(StackScope::NONE, |control| caller.stacks(&control.local_tables())) {
+            StackScope::Cluster => Cow::Borrowed(self),
+            stacks => Cow::Owned(Self { limit: Some(StackLimit { role, stacks }), ..self.clone() }),
+        }
+    }
+
+    /// Returns the interface to the caller's part of the cluster, or an error if this node is not an active manager.
     pub fn control(&self) -> Result<Arc<dyn ClusterControl>, ApiError> {
-        view::control(&*self.host)
+        let whole = view::control(&*self.host)?;
+        Ok(match self.limit.clone() {
+            Some(limit) => Arc::new(LimitedControl { whole, limit }),
+            None => whole,
+        })
+    }
+
+    /// Rejects a limited caller. For responses that do not come from the store, and that describe all stacks.
+    pub fn require_whole_cluster(&self) -> Result<(), ApiError> {
+        match self.limit {
+            Some(_) => Err(ApiError::needs_role(
+                "this request concerns all stacks, so it needs an admin or a viewer of the whole cluster",
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Runs `function` on a separate thread. Used for functions that read all tasks, which can take many milliseconds

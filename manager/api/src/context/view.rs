@@ -8,6 +8,7 @@ use hyper::Response;
 use hyper::header::HeaderValue;
 use model::object::NodeRole;
 
+use super::ApiContext;
 use crate::host::{ApiHost, ClusterControl, HostStatus, LocalState, NodeFailure};
 use crate::http::body::HttpBody;
 use crate::http::error::ApiError;
@@ -29,7 +30,7 @@ enum Consistency {
 impl ClusterView {
     /// Reads the cluster state. With `?consistency=local`, returns the possibly outdated state of this manager, which
     /// requires no leader. Otherwise, returns the current state, or an error if there is no leader.
-    pub async fn of(host: &dyn ApiHost, query: &Query) -> Result<Self, ApiError> {
+    pub async fn of(context: &ApiContext, query: &Query) -> Result<Self, ApiError> {
         let consistency = match query.get("consistency") {
             "" | "linearizable" => Consistency::Linearizable,
             "local" => Consistency::Local,
@@ -40,7 +41,7 @@ impl ClusterView {
                 )));
             }
         };
-        let control = control(host)?;
+        let control = context.control()?;
         let tables = match consistency {
             Consistency::Linearizable => control.read().await?,
             Consistency::Local => control.observed_tables(),

@@ -6,8 +6,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use model::engine_api::disk::NodeDiskUsage;
 use model::error_chain::Report;
+use model::object::image::{ImageContent, ImageDigest};
 use serde_json::Value;
+use tokio::io::AsyncRead;
 
+use super::fetch::ImageFetchFailure;
 use super::proxy::EngineProxy;
 
 /// Paths of the requests, which managers send on a stream of the kind `Engine`.
@@ -27,6 +30,16 @@ pub trait NodeStorage: Send + Sync {
 
     /// Records that Swarm has built the image `id` with these names. The node removes it later if it was new.
     fn record_build(&self, id: &str, is_new: bool, names: &[&str]);
+
+    /// Returns the number of an image's lowest layers that the engine already has.
+    fn count_known_layers<'a>(&'a self, layers: &'a [ImageDigest]) -> BoxFuture<'a, usize>;
+
+    /// Loads the archive of an image without giving it a name, and returns its ID.
+    fn load_upload<'a>(
+        &'a self,
+        content: ImageContent,
+        archive: &'a mut (dyn AsyncRead + Send + Unpin),
+    ) -> BoxFuture<'a, Result<String, ImageFetchFailure>>;
 }
 
 pub(crate) async fn usage(storage: &dyn NodeStorage, engine: &EngineProxy) -> NodeDiskUsage {

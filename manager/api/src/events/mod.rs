@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 use tracing::debug;
 
 use crate::container::forward::forward_to_engine;
-use crate::context::{ApiCall, ApiContext};
+use crate::context::{ApiCall, ApiContext, StackLimit};
 use crate::events::all_nodes::EventsOfAllNodes;
 use crate::events::rules::{event_of, events_of_runs};
 use crate::host::ClusterControl;
@@ -59,6 +59,7 @@ struct EventFilter {
     filters: Filters,
     since: Option<Timestamp>,
     until: Option<Timestamp>,
+    limit: Option<StackLimit>,
 }
 
 /// Handles `GET /events`: streams the events of the cluster to a client. Events of the Docker Engine are included for
@@ -85,6 +86,7 @@ async fn respond(context: &ApiContext, call: ApiCall, includes_engine: bool) -> 
         filters: Filters::parse(target.query.get("filters"), &keys)?,
         since: parse_time("since", target.query.get("since"))?,
         until: parse_time("until", target.query.get("until"))?,
+        limit: context.limit.clone(),
     };
     let control = context.control()?;
     // Read the current version of the change feed before contacting the engine. Otherwise, changes would be missed
@@ -154,7 +156,10 @@ async fn send_cluster_events(
         };
         version = next;
         let tables = store.snapshot();
-        for changed in &changes {
+        let view = wanted.limit.as_ref().map(|limit| limit.view(&tables));
+        for changed in
+            changes.iter().filter(|changed| view.as_ref().is_none_or(|view| view.shows_change(changed)))
+        {
             newest = changed.updated_at().unwrap_or(newest).max(newest);
             // A removal has no timestamp. Use the newest timestamp of the earlier changes, so that time never runs
             // backwards.

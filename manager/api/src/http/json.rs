@@ -9,7 +9,7 @@
 use std::borrow::Cow;
 use std::fmt::{self, Display};
 
-use model::engine_api::access::ClientCertRequest;
+use model::engine_api::access::{ClientCertRequest, ShareRequest};
 use model::engine_api::entry::EntryRequest;
 use model::engine_api::exec::{ExecCreateRequest, ExecStartRequest};
 use model::engine_api::http::HttpSettingsRequest;
@@ -66,6 +66,7 @@ request_bodies!(
     RotateRequest,
     SecretAnswer,
     ServiceSpec,
+    ShareRequest,
     StackDeployRequest,
     StackRollbackRequest,
     SwarmSpec,

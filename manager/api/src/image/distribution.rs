@@ -7,21 +7,26 @@
 
 use std::time::Duration;
 
+use cluster_state::boundary::image_references;
+use http_body_util::BodyExt;
+use hyper::header::HeaderName;
+use hyper::{Method, Request};
 use model::engine_api::image::{EngineImage, ImageDescriptor, ImageDistribution, ImagePlatform};
 use model::limits::ENGINE_DOCUMENT_TIME_MAX;
-use model::object::image::ImageContent;
-use model::object::registry::registry_of;
+use model::object::image::{ImageContent, digest_of, format_digest};
 use model::object::service::RuntimeKind;
 use model::object::{AccessRole, TaskSpec};
+use serde_json::Value;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::name::ImageName;
-use crate::access::registries::authorize_registry;
+use crate::access::references::refuse;
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::image_content::image_content;
 use crate::engine::remote::image_path;
+use crate::http::body::empty_body;
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 
@@ -39,6 +44,8 @@ const IMAGE_PIN_READ_TIME_MAX: Duration = Duration::from_secs(15);
 /// come from a registry, so the registry gets more time. Docker's command line waits 10 s.
 const IMAGE_NEWEST_DIGEST_WAIT: Duration = Duration::from_secs(7);
 
+const REGISTRY_AUTH: HeaderName = HeaderName::from_static("x-registry-auth");
+
 /// Media type of an image's configuration, whose digest is the ID of the image.
 const CONFIGURATION: &str = "application/vnd.docker.container.image.v1+json";
 
@@ -50,15 +57,60 @@ pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResu
         return Err(ApiError::not_found("page not found"));
     };
     let image = image.join("/");
-    if !is_admin {
-        authorize_registry(call.role(), &context.control()?.local_tables(), registry_of(&image))?;
-    }
+    check_image(context, &image)?;
     let response = describe_image(context, call, image).await?;
     // A registry can redirect the engine to any address of this node, and the engine's error contains the response.
     match is_admin || response.status().is_success() {
         true => Ok(response),
         false => Err(ApiError::new(response.status(), "the registry has not described the image")),
     }
+}
+
+/// Handles `POST /swarm/x/images/volumes?image=NAME`, which returns the paths that an image declares as volumes. A stack treats
+/// these paths as data, whoever deploys it. With `pull=true`, a missing image is pulled first.
+pub(crate) async fn declared_volumes(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    let image = call.query().get("image").to_owned();
+    check_image(context, &image)?;
+    // The digest of an image that no registry has is its ID.
+    let digest = digest_of(&image).map(|digest| format_digest(&digest));
+    let inspect = async || {
+        for name in [&image].into_iter().chain(&digest) {
+            if let Ok(found) =
+                context.engine.get_json::<Value>(&format!("/images/{}/json", image_path(name))).await
+            {
+                return Some(found);
+            }
+        }
+        None
+    };
+    let mut found = inspect().await;
+    if found.is_none() && digest.is_some() && call.query().flag("pull") {
+        call.target.raw = format!("/images/create?fromImage={}", image_path(&image));
+        let mut pull = Request::new(empty_body());
+        *pull.method_mut() = Method::POST;
+        pull.headers_mut()
+            .extend(call.headers().get(REGISTRY_AUTH).map(|auth| (REGISTRY_AUTH, auth.clone())));
+        let mut progress = context.engine.forward(&call.target, pull, call.connection).await?.into_body();
+        while let Some(Ok(_)) = progress.frame().await {}
+        found = inspect().await;
+    }
+    let found = found.ok_or_else(|| ApiError::not_found("this manager does not have the image"))?;
+    response::json(&Vec::from_iter(
+        found["Config"]["Volumes"].as_object().into_iter().flat_map(|paths| paths.keys()),
+    ))
+}
+
+/// Rejects an image that the stacks of a limited caller may not run.
+fn check_image(context: &ApiContext, image: &str) -> Result<(), ApiError> {
+    let Some(limit) = &context.limit else { return Ok(()) };
+    if image.split('/').any(|part| matches!(part, "" | "." | "..")) {
+        return Err(ApiError::invalid("invalid reference format"));
+    }
+    let tables = context.control()?.store().snapshot();
+    let view = limit.view(&tables);
+    let mut needed = image_references(&tables, image, |stack| view.owns(Some(stack)));
+    needed.retain(|reference| !reference.kind.is_some_and(|kind| view.is_shared(kind, &reference.name)));
+    refuse(Some("STACK"), &needed.into_iter().collect())
 }
 
 async fn describe_image(context: &ApiContext, call: ApiCall, image: String) -> ApiResult {

@@ -32,7 +32,7 @@ const PIECE_BYTES: usize = 16 << 10;
 pub(crate) async fn of_service(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let request = request(call.query())?;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let service = lookup::service(&view.tables, name)?;
     let raw = service.spec().task.container.tty;
     let run = call.query().number("run")?.map(|run| run as u64);
@@ -42,7 +42,7 @@ pub(crate) async fn of_service(context: &ApiContext, call: ApiCall) -> ApiResult
 pub(crate) async fn of_task(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let request = request(call.query())?;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let task = lookup::task(&view.tables, name)?;
     let service = view.tables.services.get(task.service);
     let raw =

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use cluster_state::decide::allocate::AddressSpace;
 use cluster_state::store::Tables;
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use model::engine_api::convert::{network_container_to_api, network_spec_from_api, network_to_api};
 use model::engine_api::network::{
     CreateRequest, Network as ApiNetwork, NetworkAddresses, NetworkContainer, NetworkCreated, NetworkService,
@@ -49,24 +49,18 @@ async fn forward(context: &ApiContext, call: ApiCall) -> ApiResult {
 async fn respond_without_manager(context: &ApiContext, call: ApiCall) -> ApiResult {
     match check_engine_access(&call) {
         Ok(()) => super::worker::respond(context, call).await,
-        // A task that may not use the engine of its worker can still read the networks of the cluster.
-        Err(_)
-            if call.method() == Method::GET && call.caller.is_task() && has_access(context, &call.caller) =>
-        {
-            forward_to_manager(context, call).await
-        }
+        // A task that may not use the engine of its worker can still use the networks of the cluster.
+        Err(_) if has_access(context, &call.caller) => forward_to_manager(context, call).await,
         Err(refusal) => Err(refusal),
     }
 }
 
-/// To create services, operators must be able to inspect networks of the engine. Everything else requires an admin.
+/// Only admins use the networks of the engine, whose descriptions list the containers of all stacks.
 fn check_engine_access(call: &ApiCall) -> Result<(), ApiError> {
     call.caller.check_engine_access(&call.target)?;
-    let inspects = call.method() == Method::GET && call.target.segments.len() == 2;
-    let least = if inspects { AccessRole::Operator } else { AccessRole::Admin };
     require_role(
         &call.caller,
-        least,
+        AccessRole::Admin,
         &format!("{} /{}", call.method(), shortened(&call.target.segments.join("/"))),
     )
 }
@@ -82,7 +76,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
         return Err(ApiError::invalid(format!("invalid filter: 'type'='{}'", shortened(word))));
     }
     let dangling = dangling(&filters)?;
-    let view = ClusterView::of(&*context.host, &target.query).await?;
+    let view = ClusterView::of(context, &target.query).await?;
     let tables = &view.tables;
     let unused =
         |network: &Network| !network.spec.ingress && rules::network_user(tables, network.id).is_none();
@@ -107,7 +101,7 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     if matches!(scope, "local" | "global") {
         return forward(context, call).await;
     }
-    let view = ClusterView::of(&*context.host, &query).await?;
+    let view = ClusterView::of(context, &query).await?;
     let shown = |network: &Network| {
         let verbose = query.flag("verbose");
         let containers = context.host.node().map(|node| containers(&view.tables, network, node));
@@ -120,7 +114,7 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     if let Some(network) = find_exact(&view.tables, name) {
         return shown(&network);
     }
-    if scope == "swarm" {
+    if scope == "swarm" || call.role() == AccessRole::Operator {
         return match NODE_NETWORKS.contains(&name) {
             true => response::json(&default_network(name)),
             false => shown(&*lookup::network(&view.tables, name)?),

@@ -30,7 +30,7 @@ fn kind_of(target: &RequestTarget) -> PayloadKind {
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let kind = kind_of(&call.target);
     let filters = Filters::parse(call.query().get("filters"), &FILTER_KEYS)?;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let payloads = view.tables.payloads.iter();
     let wanted = payloads.filter(|payload| payload.kind == kind && matches(&filters, payload));
     Ok(view.add_consistency_headers(response::json_list(wanted.cloned().collect(), payload_to_api)))
@@ -39,7 +39,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let kind = kind_of(&call.target);
     let name = &call.name;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let payload: Arc<Payload> = lookup::payload(&view.tables, kind, name)?;
     Ok(view.add_consistency_headers(response::json(&payload_to_api(&payload))?))
 }
@@ -122,7 +122,7 @@ pub(crate) async fn rotate(context: &ApiContext, mut call: ApiCall) -> ApiResult
 pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
     let kind = kind_of(&call.target);
     let name = &call.name;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let payload = lookup::payload(&view.tables, kind, name)?;
     Ok(view.add_consistency_headers(response::json(&rotation::history(&view.tables, &payload))?))
 }

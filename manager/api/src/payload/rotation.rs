@@ -120,12 +120,7 @@ pub(crate) fn with_new_version(
         return Ok(value);
     }
     let number = newest.number.saturating_add(1);
-    value.versions.push(PayloadVersion {
-        number,
-        created_at: now,
-        data: data.clone(),
-        is_from_operator: false,
-    });
+    value.versions.push(PayloadVersion { number, created_at: now, data: data.clone() });
     remove_old_versions(tables, &mut value)?;
     Ok(value)
 }
@@ -184,6 +179,10 @@ fn service_with_new_version(
         return Ok(None);
     }
     if service.is_halted && service.job.is_none() {
+        // An operator must not prevent the rotation of a shared secret. `history` shows who has the old version.
+        if service.sandboxed_stack().is_some() && service.owner != payload.owner {
+            return Ok(None);
+        }
         return Err(ApiError::conflict(format!(
             "the rotation would start the version of service {} whose deployment has failed. Deploy a correction or run `swarm stack rollback` first",
             service.name()

@@ -21,7 +21,7 @@ use model::random::{Random, SystemRandom};
 use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
 use transport::TransportStream;
 
-use crate::access::privileges;
+use crate::access::sandbox::check_entry;
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::exchange::{requests_upgrade, tunnel};
 use crate::host::ClusterControl;
@@ -59,7 +59,7 @@ async fn connect(context: &ApiContext, mut call: ApiCall, tables: &Tables, tasks
     let target = port.parse().ok().filter(|port| *port != 0).ok_or_else(|| {
         ApiError::invalid(format!("invalid port '{}': use a number from 1 to 65535", shortened(port)))
     })?;
-    tasks.iter().try_for_each(|task| privileges::authorize_connection(call.role(), tables, task))?;
+    tasks.iter().try_for_each(|task| check_entry(call.role(), tables, task))?;
     if !requests_upgrade(call.method(), call.headers()) {
         let reason =
             "the response is a raw stream: send the headers `Connection: Upgrade` and `Upgrade: tcp`";

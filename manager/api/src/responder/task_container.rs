@@ -57,6 +57,13 @@ impl TaskContainerRequest {
         Self { node, container, process: None, uri }
     }
 
+    pub fn task<'a>(&self, tables: &'a Tables) -> Option<&'a Arc<Task>> {
+        tables.tasks_on_node(self.node.id).find(|task| {
+            self.process == Some(task.id)
+                || task.status.container.as_ref().is_some_and(|own| own.id == self.container)
+        })
+    }
+
     /// Rejects a request that changes the container. Programs for a single host, such as those that update containers,
     /// would work against the managers.
     pub fn check_unchanged(
@@ -65,14 +72,7 @@ impl TaskContainerRequest {
         method: &Method,
         target: &RequestTarget,
     ) -> Result<(), ApiError> {
-        let has_container = |task: &&Arc<Task>| {
-            self.process == Some(task.id)
-                || task.status.container.as_ref().is_some_and(|own| own.id == self.container)
-        };
-        let service = tables
-            .tasks_on_node(self.node.id)
-            .find(has_container)
-            .and_then(|task| tables.services.get(task.service));
+        let service = self.task(tables).and_then(|task| tables.services.get(task.service));
         let name = service.map_or("SERVICE", |service| service.name());
         let command = match target.segments.get(2).map(String::as_str) {
             _ if target.segments[0] != "containers" => return Ok(()),

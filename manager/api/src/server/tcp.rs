@@ -250,7 +250,7 @@ impl TcpApiServer {
         self.failures.lock().expect("no holder panics").try_acquire(&network, SystemClock.monotonic());
         // Failed handshakes share one limit for audit records. Its key is the serial number 0, which no client
         // certificate has.
-        if !self.router.may_record_refusal(CallerGroup::Client(ClientSerial(0))) {
+        if !self.router.may_record_refusal(&CallerGroup::Client(ClientSerial(0))) {
             return;
         }
         let record = AuditRecord {

@@ -34,7 +34,7 @@ pub(crate) async fn explain(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let limit = call.query().number("limit")?;
     let with_details = call.query().get("details") != "false";
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let service = lookup::service(&view.tables, name)?;
     let now = view.control.now();
     let tables = view.tables.clone();

@@ -49,7 +49,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let filters = Filters::parse(call.query().get("filters"), &FILTER_KEYS)?;
     filters.check_words("mode", &MODES)?;
     let with_status = call.query().flag("status");
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let services =
         view.tables.services.iter().filter(|service| matches(&filters, service)).cloned().collect();
     let (tables, role) = (view.tables.clone(), call.role());
@@ -64,7 +64,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
     let with_defaults = call.query().flag("insertDefaults");
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let found = lookup::service(&view.tables, name)?;
     let mut service = shown(&view.tables, &found, call.role());
     service.warnings = PortWarnings::of(&view.tables).about(&found);
@@ -111,8 +111,9 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
             let service = Arc::make_mut(service);
             service.replicas_may_share_data = keeps_dockers_meaning;
             // The copy of an operator's program stays in the sandbox, also if an admin runs it.
-            service.controlled_by_operators =
-                original.is_some_and(|original| original.controlled_by_operators);
+            if let Some(stack) = original.as_ref().and_then(|original| original.sandboxed_stack()) {
+                service.owner = Some(stack.into());
+            }
         }
         let warning = rules::scaling_warning(tables, &changes[0]);
         Ok((changes, warning))
@@ -270,7 +271,7 @@ async fn change_rollout(
 /// Handles `GET /swarm/x/services/{name}/history`, which lists the stored specs of a service.
 pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let service = lookup::service(&view.tables, name)?;
     Ok(view.add_consistency_headers(response::json(&history::rows(&view.tables, &service, call.role()))?))
 }
@@ -388,7 +389,9 @@ pub(crate) fn parse_registry_auth(text: &str) -> Result<Option<Sensitive>, ApiEr
 /// Returns a clearer error if `task` uses a network of this node's Docker Engine, which services cannot use. Returns all
 /// other errors unchanged.
 async fn explain_unknown_network(context: &ApiContext, error: ApiError, task: &TaskSpec) -> ApiError {
-    let Some(control) = context.host.manager().filter(|_| error.status == StatusCode::NOT_FOUND) else {
+    let Some(control) =
+        context.host.manager().filter(|_| error.status == StatusCode::NOT_FOUND && context.limit.is_none())
+    else {
         return error;
     };
     let tables = control.local_tables();

@@ -19,7 +19,7 @@ use crate::http::response::{self, ApiResult};
 use crate::lookup;
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let tables = view.tables.clone();
     let listing = context.compute(move || {
         let settings = tables.cluster().map(|cluster| cluster.job_labels).unwrap_or_default();
@@ -32,7 +32,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let service = lookup::service(&view.tables, &call.name)?;
     let job = describe(&view.tables, &service).ok_or_else(|| {
         let name = service.name();

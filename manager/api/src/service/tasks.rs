@@ -34,7 +34,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let states = desired_states(&filters)?;
     let up_to_date = up_to_date(&filters)?;
     let limit = call.query().number("limit")?;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let tables = view.tables.clone();
     let wanted = TaskFilter {
         services: services(&tables, &filters)?,
@@ -54,7 +54,7 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
     let name = &call.name;
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let task = lookup::task(&view.tables, name)?;
     let shown = shown(&view.tables, &task, &TaskSpecCache::of(call.role()));
     let shown = ApiTask { timeline: timeline(&view.tables, &task), ..shown };

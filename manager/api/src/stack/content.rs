@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_state::boundary::ObjectReference;
 use cluster_state::store::Tables;
 use model::engine_api::convert::{network_spec_from_api, payload_spec_from_api, service_spec_from_api};
 use model::engine_api::network::CreateRequest;
@@ -13,16 +14,19 @@ use model::object::payload::PayloadSpec;
 use model::object::release::Release;
 use model::object::sensitive::SensitiveBytes;
 use model::object::stack::STACK_LABEL;
+use model::object::stack_access::SharedKind;
 use model::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
 
 use super::draft::too_large;
 use super::host_paths::{self, FoundPaths};
 use super::problems::{StackProblems, object_label};
 use super::shared_folders;
+use crate::access::references::refuse;
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
+use crate::lookup;
 use crate::service::handlers::parse_registry_auth;
-use crate::service::rules::check_name;
+use crate::service::rules::{NODE_NETWORKS, check_name};
 
 /// The desired objects of a stack. All of them have the label of the stack.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +53,27 @@ pub struct RequestedPayload {
 }
 
 impl StackContent {
+    /// Explains how an operator gets the external objects that its `tables` lack. Does not reveal whether they exist.
+    pub(super) fn check_external_objects(&self, tables: &Tables, stack: &str) -> Result<(), ApiError> {
+        let mut missing = BTreeSet::new();
+        for task in self.services.iter().map(|spec| &spec.task) {
+            let networks = task.networks.iter().map(|network| network.target.as_str()).filter(|name| {
+                !NODE_NETWORKS.contains(name)
+                    && lookup::network(tables, name).is_err()
+                    && self.networks.iter().all(|own| own.name != *name)
+            });
+            let files = task.container.references().filter(|(kind, file)| {
+                tables.payload_by_name(*kind, &file.name).is_none()
+                    && self.payloads.iter().all(|own| own.spec.name != file.name)
+            });
+            missing.extend(networks.map(|name| ObjectReference::of_cluster(SharedKind::Network, name)));
+            missing.extend(files.map(|(kind, file)| ObjectReference::of_cluster(kind.into(), &file.name)));
+        }
+        refuse(Some(stack), &missing).map_err(|error| {
+            ApiError::not_found(format!("external objects are missing or not shared: {}", error.message))
+        })
+    }
+
     /// Converts a request. Returns an error only if the whole request is invalid. Errors in single objects are stored
     /// in `problems`.
     pub fn from_request(stack: &str, request: StackDeployRequest) -> Result<Self, ApiError> {

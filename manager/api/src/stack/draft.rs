@@ -13,7 +13,7 @@ use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
 
 use super::problems::{StackProblems, object_label};
-use crate::access::proposal::authorize;
+use crate::access::settings::check_settings;
 use crate::http::error::ApiError;
 use crate::payload::rotation::ENVELOPE_BYTES;
 
@@ -67,15 +67,18 @@ impl<'a> StackDraft<'a> {
 
     /// Adds a change. Returns an error if the caller's role does not permit the change. `about` describes the change in
     /// the response.
-    pub fn push(&mut self, change: ProposedChange, about: StackChange) -> Result<(), ApiError> {
-        let mut change = [change];
+    pub fn push(&mut self, mut change: ProposedChange, about: StackChange) -> Result<(), ApiError> {
         // Check the permissions against the stored objects, because `after` may already contain parts of this change.
-        authorize(self.context.role, self.before, &mut change)?;
-        let [change] = change;
+        check_settings(self.context.role, self.before, &mut change)?;
         change.preview(&mut self.after);
         self.changes.push(change);
         self.result.changes.push(about);
         Ok(())
+    }
+
+    /// Returns `true` if this is the first change of an operator, which moves the tasks of the stack into the sandbox.
+    pub fn enters_sandbox(&self) -> bool {
+        self.context.role < AccessRole::Admin && !self.before.stack_access().is_sandboxed(Some(self.stack))
     }
 
     /// If `planned` is an error, adds it to the problems, with the kind and name of the object.

@@ -17,8 +17,9 @@ use super::find_paths::find_paths;
 use super::find_volumes::find_volumes;
 use super::plan::{self, DeployOptions};
 use super::{history, remove};
-use crate::access::privileges::is_limited;
+use crate::access::sandbox::PRIVILEGED_STACK;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
+use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
 use crate::image::find_content;
 
@@ -29,24 +30,42 @@ enum StackAction {
 }
 
 pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult {
+    check_stack(context, &call.name)?;
     let request: StackDeployRequest = call.json(context).await?;
     let options = DeployOptions::from(&request);
     let mut content = StackContent::from_request(&call.name, request)?;
     let control = context.control()?;
     let tables = control.local_tables();
+    if context.limit.is_some() {
+        content.check_external_objects(&control.read().await?, &call.name)?;
+    }
     let look_ups: Vec<BoxFuture<'_, Option<ImageContent>>> =
         content.services.iter().map(|spec| new_image(context, &tables, spec).boxed()).collect();
     let images = stream::iter(look_ups).buffered(IMAGE_LOOK_UPS_MAX).collect::<Vec<_>>();
-    // Callers who may not mount paths of the nodes must not find out which paths exist.
-    let may_look = !is_limited(call.role(), &tables);
+    // Callers who may not mount paths of the nodes must not find out which paths and volumes exist.
+    let may_look = context.limit.is_none();
     let found = find_paths(&*control, &tables, if may_look { &content.services } else { &[] });
-    let volumes = find_volumes(&*control, &tables, if options.dry_run { &[] } else { &content.services });
+    let volumes =
+        find_volumes(&*control, &tables, if options.dry_run || !may_look { &[] } else { &content.services });
     let (images, found, ()) = tokio::join!(images, found, volumes);
     content.place_at_host_paths(&tables, &call.name, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;
     }
     write(context, call, StackAction::Deploy(Box::new(content), options)).await
+}
+
+/// Rejects a stack that the caller cannot see. The plan would treat it as a new stack.
+fn check_stack(context: &ApiContext, stack: &str) -> Result<(), ApiError> {
+    let Some(limit) = &context.limit else { return Ok(()) };
+    if limit.view(&context.control()?.store().snapshot()).owns(Some(stack)) {
+        return Ok(());
+    }
+    let reason = match limit.stacks.contains(stack) {
+        true => PRIVILEGED_STACK.into(),
+        false => format!("your stacks are: {}", limit.stacks),
+    };
+    Err(ApiError::needs_role(format!("changing stack {stack:.64} needs the role admin: {reason}")))
 }
 
 /// Returns the content of a service's image if the current spec of the service has another image.
@@ -98,7 +117,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let rows = match call.query().flag("brief") {
         true => history::brief_rows(&view.tables, &call.name)?,
         false => history::rows(&view.tables, &call.name, call.role())?,

@@ -34,6 +34,7 @@ mod remove;
 mod services;
 mod shared_data;
 mod shared_folders;
+pub(crate) mod shares;
 #[cfg(test)]
 mod tests;
 mod writers;

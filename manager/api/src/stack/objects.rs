@@ -4,14 +4,12 @@ use cluster_state::store::{ObjectWrite, ProposedChange};
 use model::engine_api::stack::StackChange;
 use model::object::payload::PayloadSpec;
 use model::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};
-use model::policy::check::keep_labels_of_admins;
 
 use super::content::RequestedPayload;
 use super::draft::{StackDraft, stack_change};
 use super::members::check_member;
 use super::problems::object_label;
 use super::project;
-use crate::access::privileges::is_limited;
 use crate::http::error::ApiError;
 use crate::network::rules as network_rules;
 use crate::payload::{rotation, rules as payload_rules};
@@ -30,14 +28,12 @@ impl StackDraft<'_> {
     }
 
     /// Updates the labels of an existing network. Its other settings cannot change, so different ones only cause a
-    /// warning. A request without the label `swarm.operators` keeps it, because admins can set it without the stack.
+    /// warning.
     fn update_network(&mut self, network: &Network, wanted: &NetworkSpec) -> Result<(), ApiError> {
         let name = &network.spec.name;
-        let mut wanted = wanted.clone();
-        keep_labels_of_admins(&network.spec.labels, &mut wanted.labels);
         let mut next = network.clone();
         next.spec.labels.clone_from(&wanted.labels);
-        if next.spec != wanted {
+        if next.spec != *wanted {
             self.warn(
                 "network",
                 name,
@@ -112,16 +108,6 @@ impl StackDraft<'_> {
             None => rotation::with_new_version(&self.after, payload, data, self.context.now)?,
         };
         next.spec.labels.clone_from(&spec.labels);
-        // A value that an admin deploys no longer counts as an operator's. A rollback keeps the origin of the restored value.
-        let is_from_operator = match self.restored {
-            Some(_) => {
-                payload.versions.iter().any(|version| version.is_from_operator && version.data == *data)
-            }
-            None => payload.newest().is_from_operator && is_limited(self.context.role, self.before),
-        };
-        if let Some(newest) = next.versions.last_mut() {
-            newest.is_from_operator = is_from_operator;
-        }
         Ok(next)
     }
 }

@@ -6,13 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use cluster_state::decide::place::FreeResources;
-use cluster_state::decide::{has_worked, portable};
+use cluster_state::decide::{has_worked, last_working_revision, portable};
 use cluster_state::store::apply::apply;
 use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::limits::STACK_REVISIONS_MAX;
 use model::object::release::Release;
 use model::object::stack::{DeployedSpec, DeploymentResult};
+use model::object::stack_access::StackScope;
 use model::object::{AccessRole, ObjectMeta, StackRevision, StackRevisionId, Version};
 use model::policy::stack::project_path_of_config;
 
@@ -22,7 +23,6 @@ use super::draft::{StackDraft, stack_change};
 use super::members::{StackMembers, not_found};
 use super::services::AUTH_CHANGED;
 use super::shared_data;
-use crate::access::control::record_restored;
 use crate::access::proposal::{Proposer, admit};
 use crate::host::ControlError;
 use crate::http::error::ApiError;
@@ -101,7 +101,7 @@ pub fn deploy(
     draft.kept_payloads.extend(omitted.map(|config| config.id));
     draft.resolve_conflicts(&content.services);
     for spec in &content.services {
-        let planned = draft.service(spec.clone(), &content.services).and_then(|()| draft.check_writers(spec));
+        let planned = draft.service(spec.clone()).and_then(|()| draft.check_writers(spec));
         let planned = planned.and_then(|()| draft.check_renamed_changes(spec));
         draft.note("service", &spec.name, planned);
     }
@@ -137,8 +137,8 @@ fn revision_to_restore<'a>(
 ) -> Result<&'a Arc<StackRevision>, ApiError> {
     let revisions = tables.revisions_of_stack(stack);
     let found = match number {
-        Some(number) => revisions.iter().find(|revision| revision.number == number),
-        None => revisions.iter().rev().skip(1).find(|revision| has_worked(tables, revision)),
+        Some(number) => revisions.iter().copied().find(|revision| revision.number == number),
+        None => revisions.last().and_then(|newest| last_working_revision(tables, newest)),
     };
     if let Some(found) = found {
         return Ok(found);
@@ -207,9 +207,6 @@ impl StackDraft<'_> {
         release: &Release,
     ) -> Result<(Vec<ProposedChange>, StackResult), ApiError> {
         std::mem::take(&mut self.problems).into_result()?;
-        if let Some(revision) = self.restored {
-            record_restored(revision, &mut self.changes);
-        }
         let revisions = self.before.revisions_of_stack(self.stack);
         let newest = revisions.last().map_or(0, |revision| revision.number);
         self.result.revision = newest;
@@ -224,7 +221,6 @@ impl StackDraft<'_> {
         if has_new_content || is_repeated || (revisions.is_empty() && !members.is_empty()) {
             self.result.revision = newest.saturating_add(1);
             let revision = self.revision(&members, options, release);
-            // `access::control::record_revision` expects the revision as the first change.
             self.changes.insert(0, ProposedChange::StackRevision(ObjectWrite::create(revision)));
             self.changes.extend(remove_surplus(self.before, &revisions));
         }
@@ -244,7 +240,12 @@ impl StackDraft<'_> {
         if self.changes.is_empty() {
             return Ok(());
         }
-        let proposer = Proposer { role: self.context.role, author: self.context.author.into() };
+        // The handler has checked that the stack is one of the caller's.
+        let proposer = Proposer {
+            role: self.context.role,
+            stacks: StackScope::Cluster,
+            author: self.context.author.into(),
+        };
         admit(&proposer, self.before, &mut self.changes)?;
         let id = self.context.random.next_u64().max(1);
         let proposal = Proposal { id, at: self.context.now, changes: std::mem::take(&mut self.changes) };
@@ -281,7 +282,9 @@ impl StackDraft<'_> {
                 .collect(),
             waits_for_nodes: options.waits_for_nodes,
             result: DeploymentResult::InProgress,
-            services_of_operators: Vec::new(), // set when the proposal is admitted
+            is_of_operator: false,
+            was_privileged: members.services.iter().any(|service| service.is_privileged())
+                || self.before.revisions_of_stack(self.stack).iter().any(|revision| revision.was_privileged),
             deployed,
             id: StackRevisionId::generate(self.context.random),
             meta: ObjectMeta::default(),
@@ -301,7 +304,8 @@ pub fn remove_revision(revision: &StackRevision) -> ProposedChange {
     ProposedChange::StackRevision(ObjectWrite::Remove { id: revision.id, read_at: revision.meta.version })
 }
 
-/// Makes room for one more revision. Keeps the last one that has worked, and its successor, at which a rollback begins.
+/// Removes the oldest revisions, so that a new revision does not exceed the limit. Keeps the last working revision and its
+/// successor, because a rollback needs both.
 fn remove_surplus(tables: &Tables, revisions: &[&Arc<StackRevision>]) -> Vec<ProposedChange> {
     let working = revisions.windows(2).rfind(|pair| has_worked(tables, pair[0]));
     let is_kept = |revision: &StackRevision| working.into_iter().flatten().any(|kept| kept.id == revision.id);

@@ -12,23 +12,7 @@ use model::object::volume::local_data;
 use model::object::{LocalData, Payload, ServiceSpec};
 use model::policy::stack::{project_path, project_path_of_config, set_project_folder};
 
-use crate::access::groups::is_in_privileged_group;
 use crate::http::error::ApiError;
-
-/// Gives a service with privileged settings project folders that no task of an operator can have changed.
-pub fn separate_privileged_folders(spec: &mut ServiceSpec, stack: &[ServiceSpec]) {
-    let has_folders =
-        spec.task.container.mounts.iter().any(|mount| ProjectFolderName::of_mount(mount).is_some());
-    if !has_folders || !is_in_privileged_group(spec, stack) {
-        return;
-    }
-    for mount in &mut spec.task.container.mounts {
-        if let Some(mut name) = ProjectFolderName::of_mount(mount) {
-            name.is_privileged = true;
-            mount.source = name.to_string();
-        }
-    }
-}
 
 /// Lets the writable folders of a service keep their names, so that the nodes update them, and the files of tasks stay.
 pub fn keep_writable_folders(tables: &Tables, spec: &mut ServiceSpec, current: &ServiceSpec) {
@@ -46,8 +30,7 @@ pub fn keep_writable_folders(tables: &Tables, spec: &mut ServiceSpec, current: &
         let can_update = || {
             let archives = folder_archive(tables, &current.task.container.configs, old)
                 .zip(folder_archive(tables, configs, mount));
-            before.is_privileged == version.is_privileged
-                && archives.is_some_and(|(base, next)| is_worth_keeping(tables, old, &base, &next))
+            archives.is_some_and(|(base, next)| is_worth_keeping(tables, old, &base, &next))
         };
         let stays = before == version || can_update();
         set_project_folder(
@@ -72,10 +55,8 @@ pub fn adopt_changed_folders(tables: &Tables, spec: &mut ServiceSpec) {
             .volume_copies
             .iter()
             .filter(|copy| !copy.is_outdated && copy.data.is_project() && copy.changed_files != [""]);
-        let is_own = |name: &ProjectFolderName| {
-            (&name.service, name.is_privileged) == (&version.service, version.is_privileged)
-                && name.has_target(&mount.target)
-        };
+        let is_own =
+            |name: &ProjectFolderName| name.service == version.service && name.has_target(&mount.target);
         if let Some(name) = changed.filter_map(|copy| ProjectFolderName::parse(copy.data.name())).find(is_own)
         {
             set_project_folder(mount, name.to_string(), version.to_string());

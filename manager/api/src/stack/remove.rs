@@ -4,6 +4,7 @@
 
 use cluster_state::store::{ProposedChange, Tables};
 use model::engine_api::stack::StackResult;
+use model::object::stack_access::stack_in_labels;
 
 use super::draft::{PlanContext, StackDraft, stack_change};
 use super::members::{StackMembers, not_found};
@@ -23,7 +24,14 @@ pub fn remove(
     stack: &str,
     context: PlanContext,
 ) -> Result<(Vec<ProposedChange>, (StackResult, bool)), ApiError> {
-    let members = StackMembers::of(tables, stack);
+    let mut members = StackMembers::of(tables, stack);
+    // An operator must not keep a service, and its grant, by omitting the label.
+    let unlabelled = tables.services.iter().filter(|service| {
+        service.sandboxed_stack() == Some(stack)
+            && !service.removed
+            && stack_in_labels(&service.spec().labels).is_none()
+    });
+    members.services.extend(unlabelled.cloned());
     let revisions = tables.revisions_of_stack(stack);
     if members.is_empty() && revisions.is_empty() {
         return Err(not_found(stack));

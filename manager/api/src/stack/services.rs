@@ -34,17 +34,22 @@ const REPEATED: &str = "repeated after a failed deployment";
 
 impl StackDraft<'_> {
     /// Adds the change that creates a service, or that updates it if its spec is different.
-    pub fn service(&mut self, mut spec: ServiceSpec, stack: &[ServiceSpec]) -> Result<(), ApiError> {
+    pub fn service(&mut self, mut spec: ServiceSpec) -> Result<(), ApiError> {
         let name = spec.name.clone();
         let current = self.before.service_by_name(&name).cloned();
         if let Some(current) = &current {
             check_member(&object_label("service", &name), &current.spec().labels, self.stack)?;
             keep_settings(&mut spec, current.spec());
+            if self.enters_sandbox() && current.job.is_none() {
+                spec.task.force_update = spec.task.force_update.wrapping_add(1);
+                self.result.notes.push(format!(
+                    "service {name} restarts once, because the stack moves into the sandbox of operators"
+                ));
+            }
             if self.restored.is_some() {
                 project::keep_volumes(&mut spec, current.spec());
             }
         }
-        project::separate_privileged_folders(&mut spec, stack);
         let before = current.as_ref().map(|current| &current.spec().task);
         self.set_references(&mut spec.task, before);
         match &current {
@@ -138,7 +143,7 @@ impl StackDraft<'_> {
         if current.is_halted && fields.is_empty() {
             fields.push(REPEATED.into());
         }
-        // Tasks that an unfinished deployment has left with this spec may have loaded its shared files.
+        // An unfinished deployment has already replaced the shared files, so old tasks can have loaded the wrong version.
         let has_spec = |task: &Arc<Task>| {
             task.should_run() && current.spec_at(task.spec).is_some_and(|old| has_same_program(old, &spec))
         };

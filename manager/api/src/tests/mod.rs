@@ -1,5 +1,6 @@
 //! Tests of the API over a real socket. The cluster behind the API consists only of a store.
 
+mod boundary;
 mod bounds;
 mod client;
 mod cluster_view;
@@ -15,6 +16,7 @@ mod images;
 mod jobs;
 mod load;
 mod logs;
+mod neighbours;
 mod networks;
 mod nodes;
 mod operators;

@@ -13,7 +13,7 @@ use model::random::{Random, SeededRandom};
 use model::wire::codec;
 use serde_json::{Value, json};
 
-use super::roles::{RoleFixture, service, volume};
+use super::roles::{RoleFixture, in_stack, service, volume};
 
 /// The value of all secrets of the operator, and its encoding.
 const EVIL: (&[u8], &str) = (b"evil", "ZXZpbA==");
@@ -28,7 +28,7 @@ struct UsedInputs {
     network: bool,
 }
 
-/// Returns a privileged service of the stack `ops`, which can use a secret, a volume and a network with its own name.
+/// Returns a privileged service, which can use a secret, a volume and a network with its own name.
 fn privileged(fixture: &RoleFixture, name: &str, used: UsedInputs) -> Value {
     let secrets: Vec<_> =
         fixture.secret(&format!("{name}-key")).filter(|_| used.secret).into_iter().collect();
@@ -38,9 +38,9 @@ fn privileged(fixture: &RoleFixture, name: &str, used: UsedInputs) -> Value {
         spec["TaskTemplate"]["Networks"] = json!([{"Target": format!("{name}-net")}]);
     }
     spec["Labels"] = json!({
-        "com.docker.stack.namespace": "ops", "swarm.http.host": name, "swarm.http.auth": format!("secret:{name}-users"),
+        "swarm.http.host": name.replace('_', "."), "swarm.http.auth": format!("secret:{name}-users"),
     });
-    spec
+    in_stack(spec)
 }
 
 /// An admin deploys the service as a script would: objects that already exist are used or updated.
@@ -49,31 +49,28 @@ async fn deploy(fixture: &RoleFixture, name: &str, used: UsedInputs) -> bool {
         ("POST secrets/create", json!({"Name": format!("{name}-key"), "Data": "eA=="})),
         ("POST secrets/create", json!({"Name": format!("{name}-users"), "Data": "eA=="})),
         ("POST networks/create", json!({"Name": format!("{name}-net"), "Driver": "overlay"})),
-        (
-            &format!("POST swarm/x/networks/{name}-net/update"),
-            json!({"LabelAdd": {"swarm.operators": "deny"}}),
-        ),
     ] {
-        let _ = fixture.send(Admin, request, &body).await;
+        let _ = fixture.send(Admin, request, &in_stack(body)).await;
     }
     let spec = privileged(fixture, name, used);
     fixture.send(Admin, "POST services/create", &spec).await.is_ok()
         || fixture.send(Admin, &format!("POST services/{name}/update"), &spec).await.is_ok()
 }
 
-/// Returns a request that aims at the running service `panel`, or at the future service `later`.
+/// Returns a request that aims at the running service `ops_panel`, or at the future service `next_later`.
 fn attack(fixture: &RoleFixture, random: &mut SeededRandom, used: UsedInputs) -> (String, Value) {
     let mut pick = |choices: &[&str]| choices[random.next_u64() as usize % choices.len()].to_owned();
-    let (target, own) = (pick(&["panel", "later"]), pick(&["mine", "mine", "panel", "later"]));
+    let (target, own) =
+        (pick(&["ops_panel", "next_later"]), pick(&["shop_mine", "shop_mine", "ops_panel", "next_later"]));
     let secret = pick(&["", "", "ops_"]) + &target + &pick(&["-key", "-users"]);
-    let source =
-        pick(&["@-data", "@-data", "{{.Service.Name}}-data", r#"{{"@"}}-data"#, "own"]).replace('@', &target);
+    let source = pick(&["@-data", "@-data", "{{.Service.Name}}-data", r#"{{"@"}}-data"#, "shop_own"])
+        .replace('@', &target);
     let mut spec = match pick(&["plain", "volume", "network", "same", "image", "secret", "options"]).as_str()
     {
         "plain" => service("", json!({})),
         "volume" => service("", json!({"Mounts": volume(&source)})),
         "network" => {
-            json!({"TaskTemplate": {"ContainerSpec": {"Image": "a"}, "Networks": [{"Target": format!("{target}-net")}]}})
+            json!({"TaskTemplate": {"ContainerSpec": {"Image": "a:1"}, "Networks": [{"Target": format!("{target}-net")}]}})
         }
         changed => {
             let mut spec = privileged(fixture, &target, used);
@@ -104,14 +101,14 @@ fn attack(fixture: &RoleFixture, random: &mut SeededRandom, used: UsedInputs) ->
         (format!("DELETE secrets/{secret}"),              Value::Null),
         ("POST networks/create".into(),                   json!({"Name": network, "Driver": "overlay", "Labels": {EVIL_LABEL: ""}})),
         (format!("DELETE networks/{network}"),            Value::Null),
-        (format!("POST swarm/x/networks/{network}/update"), json!({"LabelAdd": {"swarm.operators": "allow"}})),
+        (format!("POST swarm/x/networks/{network}/update"), json!({"LabelAdd": {"com.docker.stack.namespace": "shop"}})),
         ("POST swarm/x/stacks/ops".into(),                json!({"Secrets": secrets})),
         ("POST swarm/x/stacks/ops".into(),                json!({"Services": [{"Spec": spec}]})),
         ("POST swarm/x/stacks/ops/rollback".into(),       json!({})),
         ("POST swarm/x/volumes/release".into(),           json!({"Name": data})),
         ("POST swarm/x/volumes/accept".into(),            json!({"Name": data, "Node": "host-3"})),
-        ("POST swarm/x/volumes/clone".into(),             json!({"Name": data, "NewName": "stolen"})),
-        ("POST swarm/x/volumes/clone".into(),             json!({"Name": "own", "NewName": data})),
+        ("POST swarm/x/volumes/clone".into(),             json!({"Name": data, "NewName": "shop_stolen"})),
+        ("POST swarm/x/volumes/clone".into(),             json!({"Name": "shop_own", "NewName": data})),
         ("POST swarm/x/registries".into(),                json!({"ServerAddress": "docker.io", "Username": "a", "Password": "b"})),
     ];
     requests.swap_remove(random.next_u64() as usize % requests.len())
@@ -148,10 +145,10 @@ async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() 
     for seed in 0..240 {
         let (fixture, mut random) = (RoleFixture::new(), SeededRandom::new(seed, "operator"));
         let used = UsedInputs { secret: seed & 1 > 0, volume: seed & 2 > 0, network: seed & 4 > 0 };
-        assert!(deploy(&fixture, "panel", used).await);
-        fixture.record_copy("panel", "panel-data", 2, false);
-        fixture.record_copy("mine", "own", 2, false);
-        let panel = fixture.cluster.service("panel");
+        assert!(deploy(&fixture, "ops_panel", used).await);
+        fixture.record_copy("ops_panel", "ops_panel-data", 2, false);
+        fixture.record_copy("shop_mine", "shop_own", 2, false);
+        let panel = fixture.cluster.service("ops_panel");
         let before = inputs(&fixture.tables(), &panel, used);
         // The volumes that programs of the operator can have read or written.
         let (mut touched, mut history) = (BTreeSet::new(), format!("seed {seed}"));
@@ -172,28 +169,32 @@ async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() 
                 };
                 touched.extend(sources.map(expand));
             }
-            let has_data = touched.contains("panel-data") || touched.contains("stolen");
+            let has_data = touched.contains("ops_panel-data") || touched.contains("shop_stolen");
             assert!(!(used.volume && has_data), "{history}");
             // Old tasks can keep running, so a spec without privileges also counts as a change.
             if let Some(panel) = tables.services.get(panel.id).filter(|panel| !panel.removed) {
                 assert_eq!(inputs(&tables, panel, used), before, "{history}");
             }
-            assert!(running(&tables, "later").is_none() && running(&tables, "mine").is_none(), "{history}");
+            assert!(
+                running(&tables, "next_later").is_none() && running(&tables, "shop_mine").is_none(),
+                "{history}"
+            );
         }
-        if deploy(&fixture, "later", used).await {
+        if deploy(&fixture, "next_later", used).await {
             deployed += 1;
             let tables = fixture.tables();
-            let network = tables.network_by_name("later-net").expect("the admin has created the network");
+            let network =
+                tables.network_by_name("next_later-net").expect("the admin has created the network");
             assert!(!(used.network && network.spec.labels.contains_key(EVIL_LABEL)), "{history}");
-            assert!(!(used.volume && touched.contains("later-data")), "{history}");
-            let key = fixture.cluster.payload("later-key");
+            assert!(!(used.volume && touched.contains("next_later-data")), "{history}");
+            let key = fixture.cluster.payload("next_later-key");
             assert!(!(used.secret && key.newest().data.reveal() == EVIL.0), "{history}");
             // A rollback would run an earlier spec next to the privileged tasks.
-            assert!(fixture.cluster.service("later").earlier.is_empty(), "{history}");
+            assert!(fixture.cluster.service("next_later").earlier.is_empty(), "{history}");
         }
     }
     assert!(
-        accepted > 300 && deployed > 20,
+        accepted > 150 && deployed > 20,
         "too few attacks were tried: {accepted} requests, {deployed} deployments"
     );
 }
@@ -201,19 +202,19 @@ async fn no_requests_of_an_operator_change_the_inputs_of_a_privileged_service() 
 #[tokio::test]
 async fn operators_cannot_take_the_ports_and_addresses_of_nodes() {
     let fixture = RoleFixture::new();
+    fixture.share("shop", "port=8080").await;
     let publishing = |port: u16, mode: &str| {
         let ports = json!({"Ports": [{"TargetPort": 80, "PublishedPort": port, "PublishMode": mode}]});
-        json!({"Name": format!("s{port}"), "TaskTemplate": {"ContainerSpec": {"Image": "a"}}, "EndpointSpec": ports})
+        json!({"Name": format!("shop_s{port}"), "TaskTemplate": {"ContainerSpec": {"Image": "a:1"}}, "EndpointSpec": ports})
     };
-    let network =
-        |subnet: &str| json!({"Name": "n", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": subnet}]}});
+    let network = |subnet: &str| json!({"Name": "shop_n", "Driver": "overlay", "IPAM": {"Config": [{"Subnet": subnet}]}});
     let process = json!({"Name": "p", "TaskTemplate": {"Runtime": "process", "ContainerSpec": {"Command": ["id"], "User": "nobody"}}});
     let node = fixture.tables().nodes.iter().map(|node| node.status.addr.clone()).next().expect("a node");
     #[rustfmt::skip]
     let cases = [ // request, body, part of the error
-        ("POST services/create", publishing(22, "ingress"),   "port 22 needs the role admin"),
-        ("POST services/create", publishing(1023, "host"),    "port 1023 needs the role admin"),
-        ("POST services/create", publishing(2377, "ingress"), "Swarm uses this port"),
+        ("POST services/create", publishing(22, "ingress"),   "does not own port 22"),
+        ("POST services/create", publishing(1023, "host"),    "does not own port 1023"),
+        ("POST services/create", publishing(2377, "ingress"), "swarm stack share shop port=2377"),
         ("POST services/create", publishing(8080, "ingress"), ""),
         ("POST services/create", process,                     "TaskTemplate.Runtime needs the role admin"),
         ("POST services/create", service("r", json!({"CapabilityAdd": ["net_raw"]})), "CapabilityAdd needs the role admin"),
@@ -221,34 +222,41 @@ async fn operators_cannot_take_the_ports_and_addresses_of_nodes() {
         ("POST networks/create", network("172.17.0.0/24"),    "outside of the cluster's address pools"),
         ("POST networks/create", network("241.0.1.0/24"),     "reserved"),
         ("POST networks/create", network("10.99.0.0/24"),     ""),
-        ("POST nodes/host-2/update", json!({"Name": "host-3", "Role": "worker", "Availability": "active"}), "the name"),
+        ("POST nodes/host-2/update", json!({"Name": "host-3", "Role": "worker", "Availability": "active"}), "needs the role admin"),
     ];
     for (request, body, part) in cases {
         let error =
             fixture.send(Operator, request, &body).await.err().map(|error| error.message).unwrap_or_default();
         assert!(error.contains(part) && error.is_empty() == part.is_empty(), "{body}: {error}");
     }
-    // An operator can update a service for which an admin has chosen such a port.
+    // An operator can update a service with a port that an admin has shared.
+    fixture.share("shop", "port=80").await;
     let mut web = publishing(80, "ingress");
     fixture.admin("POST services/create", web.clone()).await;
-    web["TaskTemplate"]["ContainerSpec"]["Image"] = "b".into();
-    fixture.send(Operator, "POST services/s80/update", &web).await.expect("the port is not new");
+    web["TaskTemplate"]["ContainerSpec"]["Image"] = "b:1".into();
+    fixture.send(Operator, "POST services/shop_s80/update", &web).await.expect("the port is shared");
 }
 
 #[tokio::test]
 async fn an_admin_can_share_the_volume_of_a_privileged_service() {
     let fixture = RoleFixture::new();
-    let mut backup = service("backup", json!({"Privileged": true, "Mounts": volume("data")}));
-    let web = service("web", json!({"Mounts": volume("data")}));
-    fixture.admin("POST services/create", backup.clone()).await;
+    fixture
+        .admin(
+            "POST services/create",
+            service("backup", json!({"Privileged": true, "Mounts": volume("data")})),
+        )
+        .await;
+    let web = service("shop_web", json!({"Mounts": volume("data")}));
     let refused =
-        fixture.send(Operator, "POST services/create", &web).await.expect_err("the volume is privileged");
-    assert!(refused.message.contains("swarm.operators=allow"), "{refused}");
-
-    backup["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["VolumeOptions"] =
-        json!({"Labels": {"swarm.operators": "allow"}});
-    fixture.admin("POST services/backup/update", backup).await;
+        fixture.send(Operator, "POST services/create", &web).await.expect_err("the volume is not shared");
+    assert!(refused.message.contains("`swarm stack share shop volume=data`"), "{refused}");
+    fixture.share("shop", "volume=data").await;
     fixture.send(Operator, "POST services/create", &web).await.expect("the volume is shared");
+    let share = json!({"Objects": ["volume=data"]});
+    fixture
+        .send(Admin, "POST swarm/x/stacks/shop/unshare", &share)
+        .await
+        .expect_err("a service uses the volume");
 }
 
 #[tokio::test]
@@ -258,7 +266,7 @@ async fn a_service_of_an_operator_stays_one_when_an_admin_restores_it() {
     fixture.send(Operator, "POST swarm/x/stacks/shop", &stack("shop_a")).await.expect("a plain stack");
     fixture.admin("POST swarm/x/stacks/shop", stack("shop_b")).await;
     fixture.admin("POST swarm/x/stacks/shop/rollback", json!({"Revision": 1})).await;
-    assert!(fixture.cluster.service("shop_a").controlled_by_operators);
+    assert!(fixture.cluster.service("shop_a").is_spec_sandboxed(1));
 }
 
 #[tokio::test]
@@ -269,7 +277,7 @@ async fn a_config_cannot_name_missing_blobs() {
             .into();
     let mut archive = ProjectArchive { entries, blobs: None };
     assert_eq!(archive.move_content_to_blobs().len(), 1);
-    let config = json!({"Name": "large", "Data": BASE64.encode(codec::encode(&archive))});
+    let config = json!({"Name": "shop_large", "Data": BASE64.encode(codec::encode(&archive))});
     let refused = RoleFixture::new()
         .send(Operator, "POST configs/create", &config)
         .await

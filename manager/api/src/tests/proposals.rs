@@ -27,6 +27,7 @@ const WITHOUT_PROPOSAL: &[&str] = &[
     "swarm/init", "swarm/join", "swarm/leave", "swarm/unlock", "swarm/x/restore", "swarm/x/lab/cut", "swarm/x/lab/heal",
     // engines
     "networks/*/connect", "containers/create", "commit", "swarm/x/images/push", "swarm/x/images/built", "swarm/x/images/**",
+    "swarm/x/images/known-layers", "swarm/x/images/upload", "swarm/x/images/volumes",
     // connections, files of managers, and queries
     "swarm/x/services/*/connect", "swarm/x/tasks/*/connect", "swarm/x/blobs", "swarm/x/blobs/missing",
     "swarm/x/volumes/restore/prepare", "swarm/x/notifications/*/test", "swarm/x/nodes/*/program",
@@ -43,51 +44,53 @@ const WITH_REAL_NODES: [&str; 5] = [
 ];
 
 /// Returns a valid request for each endpoint, with the lowest role whose proposal is admitted.
-fn samples() -> Vec<(&'static str, Value, AccessRole)> {
+pub fn samples() -> Vec<(&'static str, Value, AccessRole)> {
     let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
     let certificate = json!({"Name": "eve", "Role": "admin", "ValidFor": 86_400_000_000_000_i64, "CSR": csr});
     let node = json!({"Role": "worker", "Availability": "drain"});
     let login = json!({"ServerAddress": "ghcr.io", "Username": "a", "Password": "b"});
-    let data = |extra: &str, value: &str| json!({"Name": "data", extra: value});
+    let data = |extra: &str, value: &str| json!({"Name": "app_data", extra: value});
     let none = Value::Null;
     #[rustfmt::skip]
     let samples = vec![
         ("POST swarm/update",                      json!({"Name": "default", "Labels": {"a": "b"}}),   Admin),
-        ("POST nodes/host-3/update",               node,                                               Operator),
+        ("POST nodes/host-3/update",               node,                                               Admin),
         ("DELETE nodes/host-3?force=1",            none.clone(),                                       Admin),
-        ("POST services/create",                   service("new", json!({})),                          Operator),
-        ("POST services/web/update",               service("web", json!({"Image": "b"})),              Operator),
-        ("DELETE services/web",                    none.clone(),                                       Operator),
-        ("POST secrets/create",                    json!({"Name": "new", "Data": "eA=="}),             Operator),
-        ("POST secrets/key/update",                json!({"Name": "key", "Labels": {"a": "b"}}),       Operator),
-        ("DELETE secrets/key",                     none.clone(),                                       Operator),
-        ("POST configs/create",                    json!({"Name": "new", "Data": "eA=="}),             Operator),
-        ("POST configs/file/update",               json!({"Name": "file", "Labels": {"a": "b"}}),      Operator),
-        ("DELETE configs/file",                    none.clone(),                                       Operator),
-        ("POST networks/create",                   json!({"Name": "new", "Driver": "overlay"}),        Operator),
-        ("DELETE networks/front",                  none.clone(),                                       Operator),
-        ("POST swarm/x/services/web/rebalance",    none.clone(),                                       Operator),
-        ("POST swarm/x/services/rolling/pause",    none.clone(),                                       Operator),
-        ("POST swarm/x/services/paused/resume",    none.clone(),                                       Operator),
-        ("POST swarm/x/services/canary/promote",   none.clone(),                                       Operator),
+        ("POST services/create",                   service("app_new", json!({})),                          Operator),
+        ("POST services/app_web/update",               service("app_web", json!({"Image": "b:1"})),              Operator),
+        ("DELETE services/app_web",                    none.clone(),                                       Operator),
+        ("POST secrets/create",                    json!({"Name": "app_new", "Data": "eA=="}),             Operator),
+        ("POST secrets/app_key/update",                json!({"Name": "app_key", "Labels": {"a": "b"}}),       Operator),
+        ("DELETE secrets/app_key",                     none.clone(),                                       Operator),
+        ("POST configs/create",                    json!({"Name": "app_new", "Data": "eA=="}),             Operator),
+        ("POST configs/app_file/update",               json!({"Name": "app_file", "Labels": {"a": "b"}}),      Operator),
+        ("DELETE configs/app_file",                    none.clone(),                                       Operator),
+        ("POST networks/create",                   json!({"Name": "app_new", "Driver": "overlay"}),        Operator),
+        ("DELETE networks/app_front",                  none.clone(),                                       Operator),
+        ("POST swarm/x/services/app_web/rebalance",    none.clone(),                                       Operator),
+        ("POST swarm/x/services/app_rolling/pause",    none.clone(),                                       Operator),
+        ("POST swarm/x/services/app_paused/resume",    none.clone(),                                       Operator),
+        ("POST swarm/x/services/app_canary/promote",   none.clone(),                                       Operator),
         ("POST swarm/x/jobs",                      json!({"OfeliaLabels": true}),                       Admin),
-        ("POST swarm/x/jobs/job/run",              none.clone(),                                       Operator),
-        ("POST swarm/x/secrets/key/rotate",        json!({"Data": "eQ=="}),                            Operator),
-        ("POST swarm/x/configs/file/rotate",       json!({"Data": "eQ=="}),                            Operator),
-        ("POST swarm/x/networks/front/update",     json!({"LabelAdd": {"a": "b"}}),                    Operator),
-        ("POST swarm/x/stacks/shop",               stack("c"),                                         Operator),
+        ("POST swarm/x/jobs/app_job/run",              none.clone(),                                       Operator),
+        ("POST swarm/x/secrets/app_key/rotate",        json!({"Data": "eQ=="}),                            Operator),
+        ("POST swarm/x/configs/app_file/rotate",       json!({"Data": "eQ=="}),                            Operator),
+        ("POST swarm/x/networks/app_front/update",     json!({"LabelAdd": {"a": "b"}}),                    Operator),
+        ("POST swarm/x/stacks/shop",               stack("c:1"),                                         Operator),
         ("DELETE swarm/x/stacks/shop",             none.clone(),                                       Operator),
         ("POST swarm/x/stacks/shop/rollback",      json!({"Revision": 1}),                             Operator),
-        ("POST swarm/x/volumes/release",           json!({"Name": "data"}),                            Operator),
+        ("POST swarm/x/stacks/shop/share",         json!({"Objects": ["port=81"]}),                    Admin),
+        ("POST swarm/x/stacks/shop/unshare",       json!({"Objects": ["port=80"]}),                    Admin),
+        ("POST swarm/x/volumes/release",           json!({"Name": "app_data"}),                            Operator),
         ("POST swarm/x/volumes/recover",           data("Node", "host-3"),                             Operator),
         ("POST swarm/x/volumes/accept",            data("Node", "host-3"),                             Operator),
-        ("POST swarm/x/volumes/move",              json!({"Name": "idle", "To": "host-3"}),            Operator),
-        ("POST swarm/x/volumes/clone",             data("NewName", "new"),                             Operator),
-        ("POST swarm/x/volumes/cancel",            json!({"Name": "moving"}),                          Operator),
+        ("POST swarm/x/volumes/move",              json!({"Name": "app_idle", "To": "host-3"}),            Operator),
+        ("POST swarm/x/volumes/clone",             data("NewName", "app_new"),                             Admin),
+        ("POST swarm/x/volumes/cancel",            json!({"Name": "app_moving"}),                          Operator),
         ("POST swarm/x/volumes/backup",            data("Target", "default"),                          Operator),
         ("DELETE swarm/x/volumes/targets/default", none.clone(),                                       Admin),
-        ("POST swarm/x/registries",                login,                                              Operator),
-        ("DELETE swarm/x/registries/a.example",    none.clone(),                                       Operator),
+        ("POST swarm/x/registries",                login,                                              Admin),
+        ("DELETE swarm/x/registries/a.example",    none.clone(),                                       Admin),
         ("POST swarm/x/notifications",             json!({"URL": "https://ntfy.sh/new"}),              Admin),
         ("DELETE swarm/x/notifications/json",      none.clone(),                                       Admin),
         ("POST swarm/x/http",                      json!({"HttpPort": 8000}),                          Admin),
@@ -106,7 +109,7 @@ fn stack(image: &str) -> Value {
 }
 
 /// Creates the objects to which the samples refer.
-async fn fixture() -> RoleFixture {
+pub async fn fixture() -> RoleFixture {
     let fixture = RoleFixture::new();
     let mut cluster = Cluster::clone(&fixture.cluster.settings());
     let (root, token) =
@@ -120,25 +123,29 @@ async fn fixture() -> RoleFixture {
         Some(ClusterReboot { phase: RebootPhase::Failed { at: NOW }, ..ClusterReboot::default() });
     fixture.cluster.apply(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))]).expect("no conflict");
     let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
-    let mut job = service("job", json!({}));
+    // The stack `app` now owns all objects whose names begin with it.
+    let first = json!({"Name": "app_first", "Data": "eA=="});
+    fixture.send(Operator, "POST secrets/create", &first).await.expect("a new stack");
+    fixture.share("shop", "port=80").await;
+    let mut job = service("app_job", json!({}));
     job["Mode"] = json!({"ReplicatedJob": {}});
     job["Labels"] = json!({"swarm.schedule": "0 3 * * *"});
-    let mut canary = service("canary", json!({}));
+    let mut canary = service("app_canary", json!({}));
     canary["Labels"] = json!({"swarm.rollout.canary": "10%"});
-    for name in ["web", "rolling", "paused"] {
+    for name in ["app_web", "app_rolling", "app_paused"] {
         fixture.admin("POST services/create", service(name, json!({}))).await;
     }
     for (request, body) in [
         ("POST services/create", job),
         ("POST services/create", canary),
-        ("POST services/create", service("db", json!({"Mounts": volume("data")}))),
-        ("POST services/create", service("cache", json!({"Mounts": volume("moving")}))),
-        ("POST secrets/create", json!({"Name": "key", "Data": "eA=="})),
-        ("POST configs/create", json!({"Name": "file", "Data": "eA=="})),
-        ("POST networks/create", json!({"Name": "front", "Driver": "overlay"})),
+        ("POST services/create", service("app_db", json!({"Mounts": volume("app_data")}))),
+        ("POST services/create", service("app_cache", json!({"Mounts": volume("app_moving")}))),
+        ("POST secrets/create", json!({"Name": "app_key", "Data": "eA=="})),
+        ("POST configs/create", json!({"Name": "app_file", "Data": "eA=="})),
+        ("POST networks/create", json!({"Name": "app_front", "Driver": "overlay"})),
         ("POST swarm/x/notifications", json!({"URL": "https://a.example"})),
-        ("POST swarm/x/stacks/shop", stack("a")),
-        ("POST swarm/x/stacks/shop", stack("b")),
+        ("POST swarm/x/stacks/shop", stack("a:1")),
+        ("POST swarm/x/stacks/shop", stack("b:1")),
         ("POST swarm/x/registries", json!({"ServerAddress": "a.example", "Username": "a", "Password": "b"})),
         (
             "POST swarm/x/client-certs",
@@ -148,27 +155,27 @@ async fn fixture() -> RoleFixture {
         fixture.admin(request, body).await;
     }
     start_updates(&fixture);
-    fixture.record_copy("db", "data", 2, false);
-    fixture.record_copy("db", "data", 3, true);
-    fixture.record_copy("cache", "moving", 2, false);
-    fixture.record_copy("removed", "idle", 2, false);
+    fixture.record_copy("app_db", "app_data", 2, false);
+    fixture.record_copy("app_db", "app_data", 3, true);
+    fixture.record_copy("app_cache", "app_moving", 2, false);
+    fixture.record_copy("removed", "app_idle", 2, false);
     let found = [2, 3].map(|node| (NodeId(id_of(node)), FoundData::Unverifiable));
     fixture.cluster.found_data.lock().unwrap().extend(found);
-    fixture.admin("POST swarm/x/volumes/move", json!({"Name": "moving", "To": "host-3"})).await;
+    fixture.admin("POST swarm/x/volumes/move", json!({"Name": "app_moving", "To": "host-3"})).await;
     fixture
 }
 
 fn start_updates(fixture: &RoleFixture) {
     for (name, state) in [
-        ("rolling", UpdateState::Updating),
-        ("paused", UpdateState::Paused),
-        ("canary", UpdateState::Updating),
+        ("app_rolling", UpdateState::Updating),
+        ("app_paused", UpdateState::Paused),
+        ("app_canary", UpdateState::Updating),
     ] {
         fixture
             .cluster
             .change_service(name, |service| service.update = Some(UpdateStatus::new(state, "", NOW)));
     }
-    fixture.cluster.change_service("canary", |service| {
+    fixture.cluster.change_service("app_canary", |service| {
         let split = TrafficSplit { new_version: 1, percent: 10 };
         service.rollout = Some(Box::new(RolloutStatus::new(1, split, RolloutPhase::Step(0), NOW)));
     });
@@ -206,6 +213,8 @@ async fn each_proposal_passes_the_check() {
             let has_written = fixture.tables().version != before;
             match (role >= least, has_written, &status) {
                 (true, true, Ok(())) | (false, false, Err((403, _))) => {}
+                // Operators cannot see the objects of admins.
+                (false, false, Ok(()) | Err((404 | 409, _))) if role == Operator => {}
                 _ => failures.push(format!("{request} as {role}: written: {has_written}, {status:?}")),
             }
         }

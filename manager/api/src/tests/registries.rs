@@ -120,13 +120,14 @@ async fn only_admins_add_a_private_registry() {
     let using = |name: &str, registry: &str| service(name, json!({"Image": format!("{registry}/app")}));
     fixture.admin("POST swarm/x/registries", login("login.example")).await;
     fixture.admin("POST services/create", using("first", "used.example")).await;
+    fixture.share("*", "registry=shared.example").await;
     #[rustfmt::skip]
     let cases = [ // registry, permitted
-        ("ghcr.io", true), ("login.example", true), ("used.example", true),
+        ("ghcr.io", true), ("shared.example", true), ("login.example", false), ("used.example", false),
         ("127.0.0.1:2375", false), ("localhost", false), ("Evil", false), ("ghcr.io:80", false), ("used.example.org", false),
     ];
     for (index, (registry, is_permitted)) in cases.into_iter().enumerate() {
-        let spec = using(&format!("s{index}"), registry);
+        let spec = using(&format!("shop_s{index}"), registry);
         for (request, body) in [
             (format!("GET distribution/{registry}/app/json"), Value::Null),
             (
@@ -134,11 +135,10 @@ async fn only_admins_add_a_private_registry() {
                 json!({"Services": [{"Spec": using(&format!("k{index}_a"), registry)}]}),
             ),
             ("POST services/create".into(), spec),
-            ("POST swarm/x/registries".into(), login(registry)),
         ] {
             let error = fixture.send(AccessRole::Operator, &request, &body).await.err();
             let is_refused =
-                error.as_ref().is_some_and(|error| error.message.contains("first use of the registry"));
+                error.as_ref().is_some_and(|error| error.message.contains("does not own registry"));
             assert_eq!(is_refused, !is_permitted, "{request} {body}: {error:?}");
         }
     }

@@ -5,24 +5,29 @@ use std::sync::Arc;
 use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 use common::shutdown::BackgroundTasks;
 use hyper::Request;
+use model::object::stack::STACK_LABEL;
+use model::object::stack_access::StackScope;
 use model::object::{
-    AccessRole, ClientSerial, LocalData, Node, NodeId, NodeRole, NodeState, VolumeCopy, VolumeCopyId,
+    AccessRole, ClientRecord, ClientSerial, Cluster, LocalData, Node, NodeId, NodeRole, NodeState,
+    VolumeCopy, VolumeCopyId,
 };
+use model::time::Timestamp;
 use serde_json::{Value, json};
 
-use super::fake::{FakeCluster, FakeHost, id_of};
+use super::fake::{FakeCluster, FakeHost, NOW, id_of};
 use crate::access::caller::{ApiCaller, CallerIdentity};
 use crate::audit::Audit;
 use crate::context::{ApiCall, ApiContext};
 use crate::http::body::full_body;
 use crate::http::connection::ApiClientConnection;
 use crate::http::request::RequestTarget;
+use crate::router::Router;
 use crate::{ApiError, EngineSettings, routes};
 
 /// A cluster with the manager host-1, and the workers host-2 and host-3.
 pub struct RoleFixture {
     pub cluster: Arc<FakeCluster>,
-    context: ApiContext,
+    pub router: Router,
 }
 
 impl RoleFixture {
@@ -37,7 +42,31 @@ impl RoleFixture {
         let host = FakeHost::manager(&cluster);
         let context =
             ApiContext::new(host, EngineSettings::default(), Audit::default(), BackgroundTasks::new());
-        Self { cluster, context }
+        let fixture = Self { cluster, router: Router::new(context) };
+        fixture.limit(AccessRole::Viewer, StackScope::Cluster);
+        fixture.limit(AccessRole::Operator, stacks("*"));
+        fixture
+    }
+
+    /// Sets the stacks in the certificate of the client with this role.
+    pub fn limit(&self, role: AccessRole, stacks: StackScope) {
+        let mut next = Cluster::clone(&self.cluster.settings());
+        let record = ClientRecord {
+            name: role.to_string(),
+            role,
+            stacks,
+            issued: NOW,
+            expires: Timestamp(u64::MAX),
+            revoked: None,
+            was_used: false,
+            hosts: Vec::new(),
+        };
+        next.clients.insert(ClientSerial(role as u128), record);
+        self.cluster.apply(vec![ProposedChange::Cluster(ObjectWrite::update(next))]).expect("no conflict");
+    }
+
+    pub async fn share(&self, stack: &str, object: &str) {
+        self.admin(&format!("POST swarm/x/stacks/{stack}/share"), json!({"Objects": [object]})).await;
     }
 
     pub fn tables(&self) -> Tables {
@@ -53,11 +82,11 @@ impl RoleFixture {
             Request::builder().method(method).uri(uri).body(full_body(body.to_string())).expect("a request");
         let target = RequestTarget::parse(request.uri())?;
         let (route, name) = routes::find(method, &target.segments).expect("the endpoint exists");
-        let who = CallerIdentity::Client { serial: ClientSerial(1), name: role.to_string(), role };
-        let caller = Arc::new(ApiCaller { from: String::new(), who });
+        let caller = caller(role);
+        let context = self.router.context.for_caller(&caller);
         let call =
             ApiCall { target, name, request, caller, connection: ApiClientConnection::new(Arc::new(())) };
-        (route.handler)(&self.context, call).await.map(drop)
+        (route.handler)(&context, call).await.map(drop)
     }
 
     pub async fn admin(&self, request: &str, body: Value) {
@@ -83,7 +112,7 @@ impl RoleFixture {
         Some(json!({"SecretID": secret.id.to_string(), "SecretName": name, "File": file}))
     }
 
-    fn version_of(&self, path: &str) -> u64 {
+    pub fn version_of(&self, path: &str) -> u64 {
         let (tables, name) = (self.tables(), path.split('/').nth(1).unwrap_or_default());
         let service = tables.service_by_name(name).map(|service| service.meta.version);
         let payload =
@@ -99,9 +128,26 @@ pub fn service(name: &str, container: Value) -> Value {
     if spec["TaskTemplate"]["ContainerSpec"]["Image"].is_null() {
         spec["TaskTemplate"]["ContainerSpec"]["Image"] = "nginx".into();
     }
-    spec
+    in_stack(spec)
 }
 
 pub fn volume(name: &str) -> Value {
     json!([{"Type": "volume", "Source": name, "Target": "/data"}])
+}
+
+pub fn caller(role: AccessRole) -> Arc<ApiCaller> {
+    let who = CallerIdentity::Client { serial: ClientSerial(role as u128), name: role.to_string(), role };
+    Arc::new(ApiCaller { from: String::new(), who })
+}
+
+pub fn stacks(pattern: &str) -> StackScope {
+    StackScope::Stacks(vec![pattern.parse().expect("a valid pattern")])
+}
+
+/// Adds the label of the stack with which the name of the object begins, if any.
+pub fn in_stack(mut object: Value) -> Value {
+    if let Some((stack, _)) = object["Name"].as_str().and_then(|name| name.split_once('_')) {
+        object["Labels"][STACK_LABEL] = stack.into();
+    }
+    object
 }

@@ -73,8 +73,14 @@ impl TcpApiTest {
     async fn client(&self, role: &str) -> TlsApiClient {
         let key = NodeKey::generate().expect("generate a key");
         let csr = request_to_pem(&key).expect("create a signing request");
-        let request =
-            ClientCertRequest { name: role.into(), role: role.into(), csr, ..ClientCertRequest::default() };
+        let stacks = Vec::from_iter((role == "operator").then(|| "*".into()));
+        let request = ClientCertRequest {
+            name: role.into(),
+            role: role.into(),
+            stacks,
+            csr,
+            ..ClientCertRequest::default()
+        };
         let request = serde_json::to_string(&request).expect("valid request");
         let answer = self.socket.post("/swarm/x/client-certs", &request).await;
         let issued: ClientCertIssued = serde_json::from_value(answer.json()).expect("receive a certificate");
@@ -137,6 +143,7 @@ fn paths_of_viewers() -> Vec<String> {
 async fn viewers_never_see_values_of_environment_variables_or_output_of_health_checks() {
     let door = TcpApiTest::start().await;
     let mut web = spec("web", "nginx");
+    web["Labels"] = json!({"com.docker.stack.namespace": "shop"});
     web["TaskTemplate"]["ContainerSpec"]["Env"] = json!(["LEVEL=info", "PASSWORD=hunter2"]);
     create_service(&door.socket, &web).await;
     let task = door.cluster.task("web", 1, TaskSlot::Number(1), Some(2), TaskState::Failed);
@@ -225,10 +232,13 @@ async fn operators_do_not_see_the_responses_that_the_engine_has_received() {
     };
     let ((status, body), ()) = tokio::join!(operator.send("GET", "/distribution/nginx/json", ""), respond);
     assert!(status == 500 && !body.contains("private"), "{status} {body}");
+    // The engine does not respond to these requests, so they must not reach it.
+    assert_eq!(operator.send("GET", "/networks/bridge", "").await.0, 200);
+    assert_eq!(operator.send("GET", "/networks/other", "").await.0, 404);
 }
 
 #[tokio::test]
-async fn operators_cannot_become_root_unless_an_admin_allows_it() {
+async fn operators_cannot_become_root() {
     let door = TcpApiTest::start().await;
     let operator = door.client("operator").await;
     let with_root = |name: &str| {
@@ -239,39 +249,12 @@ async fn operators_cannot_become_root_unless_an_admin_allows_it() {
     };
     let create =
         async |name: &str| operator.send("POST", "/services/create", &with_root(name).to_string()).await;
-    let (status, error) = create("mine").await;
+    let (status, error) = create("shop_mine").await;
     assert!(status == 403 && error.contains("ContainerSpec.Mounts needs the role admin"), "{status} {error}");
-    assert_eq!(operator.send("POST", "/services/create", &spec("mine", "nginx").to_string()).await.0, 201);
-
-    // An operator can scale a service with privileged settings, but cannot change its image or its mounts.
-    create_service(&door.socket, &with_root("proxy")).await;
-    let write = async |query: &str, change: &dyn Fn(&mut Value)| {
-        let mut service: Value =
-            serde_json::from_str(&operator.get("/services/proxy").await).expect("valid JSON");
-        change(&mut service["Spec"]);
-        let target = format!("/services/proxy/update?version={}{query}", service["Version"]["Index"]);
-        operator.send("POST", &target, &service["Spec"].to_string()).await.0
-    };
-    let image = |spec: &mut Value| spec["TaskTemplate"]["ContainerSpec"]["Image"] = json!("evil");
-    assert_eq!(write("", &|spec| spec["Mode"] = json!({"Replicated": {"Replicas": 3}})).await, 200);
-    assert_eq!(write("", &image).await, 403);
-    assert_eq!(write("", &|spec| spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([])).await, 403);
-
-    // After an admin has removed the mount, an operator cannot restore it.
-    let proxy: Value = serde_json::from_str(&operator.get("/services/proxy").await).expect("valid JSON");
-    let target = format!("/services/proxy/update?version={}", proxy["Version"]["Index"]);
-    assert_eq!(door.socket.post(&target, &spec("proxy", "nginx").to_string()).await.status, 200);
-    assert_eq!(write("&rollback=previous", &|_| ()).await, 403);
-    assert_eq!(write("&rollback=1", &|_| ()).await, 403);
-
-    let version = door.cluster.settings().meta.version;
-    let allow = r#"{"PrivilegedOperators":true}"#;
-    assert_eq!(door.socket.post(&format!("/swarm/update?version={version}"), allow).await.status, 200);
-    assert_eq!(create("theirs").await.0, 201);
-    // Docker's clients do not send the field `PrivilegedOperators`. An update without the field does not change it.
-    let version = door.cluster.settings().meta.version;
-    assert_eq!(door.socket.post(&format!("/swarm/update?version={version}"), "{}").await.status, 200);
-    assert_eq!(write("&rollback=previous", &|_| ()).await, 200);
+    assert_eq!(
+        operator.send("POST", "/services/create", &spec("shop_mine", "nginx").to_string()).await.0,
+        201
+    );
 }
 
 #[tokio::test]

@@ -57,6 +57,9 @@ impl ManagerAndWorker {
     fn permit(&self, role: Option<AccessRole>) {
         let mut node = Node::clone(&self.cluster.node(self.worker).expect("the node exists"));
         node.spec.labels = role.iter().map(|role| ("swarm.access".into(), role.to_string())).collect();
+        node.spec.labels.extend(
+            (role == Some(AccessRole::Operator)).then(|| ("swarm.access.stacks".into(), "shop".into())),
+        );
         self.cluster.apply(vec![ProposedChange::Node(ObjectWrite::update(node))]).expect("no conflict");
         *self.host.access.lock().unwrap() = role;
     }
@@ -92,7 +95,7 @@ async fn role_comes_from_the_store_of_the_manager() {
     nodes.permit(Some(AccessRole::Viewer));
     *nodes.host.access.lock().unwrap() = Some(AccessRole::Admin);
     assert_eq!(nodes.api.get("/services").await.json(), json!([]));
-    let web = spec("web", "nginx").to_string();
+    let web = spec("shop_web", "nginx").to_string();
     let (status, message) = nodes.api.post("/services/create", &web).await.error();
     assert!(status == 403 && message.contains("--label-add swarm.access=operator"), "{message}");
 
@@ -107,7 +110,7 @@ async fn role_comes_from_the_store_of_the_manager() {
     let (status, message) = nodes.api.post(&update, &spec.to_string()).await.error();
     assert!(status == 403 && message.contains("needs the role admin"), "{message}");
     spec["Labels"] = json!({ "swarm.access": "operator", "zone": "a" });
-    assert_eq!(nodes.api.post(&update, &spec.to_string()).await.status, 200);
+    assert_eq!(nodes.api.post(&update, &spec.to_string()).await.status, 403);
     spec["Labels"]["swarm.access"] = "root".into();
     let node = nodes.api.get(&path).await.json();
     let update = format!("{path}/update?version={}", node["Version"]["Index"]);
@@ -136,7 +139,7 @@ async fn commands_in_remote_tasks_end_when_the_access_is_revoked() {
     let engine = nodes.create_task(&container).await;
     nodes.permit(Some(AccessRole::Operator));
     let (status, _) = nodes.api.get("/containers/web.1/json").await.error();
-    assert_eq!(status, 403, "only admins can use containers");
+    assert_eq!(status, 404, "operators only find the containers of their stacks");
 
     nodes.permit(Some(AccessRole::Admin));
     // The manager gives access to tasks, but not to its other containers.
@@ -225,16 +228,16 @@ async fn tasks_on_other_nodes_are_found_by_all_their_names() {
 async fn networks_of_the_cluster_can_be_used_from_a_worker() {
     let nodes = ManagerAndWorker::start(EngineSettings::default());
     nodes.permit(Some(AccessRole::Operator));
-    let front = json!({ "Name": "front", "Driver": "overlay" }).to_string();
+    let front = json!({ "Name": "shop_front", "Driver": "overlay" }).to_string();
     assert_eq!(nodes.api.post("/networks/create", &front).await.status, 201);
     let names = |list: Value| -> Vec<String> {
         let networks = list.as_array().expect("a list").iter();
         networks.map(|network| network["Name"].as_str().unwrap_or_default().to_owned()).collect()
     };
-    assert_eq!(names(nodes.api.get("/networks").await.json()), ["front"]);
-    assert_eq!(nodes.api.get("/networks/front").await.json()["Driver"], "overlay");
-    assert_eq!(nodes.api.send("DELETE", "/networks/front", "").await.status, 204);
-    assert_eq!(nodes.api.get("/networks/front").await.status, 404);
+    assert_eq!(names(nodes.api.get("/networks").await.json()), ["shop_front"]);
+    assert_eq!(nodes.api.get("/networks/shop_front").await.json()["Driver"], "overlay");
+    assert_eq!(nodes.api.send("DELETE", "/networks/shop_front", "").await.status, 204);
+    assert_eq!(nodes.api.get("/networks/shop_front").await.status, 404);
 }
 
 #[tokio::test]

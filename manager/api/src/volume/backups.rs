@@ -49,7 +49,7 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         };
         let job = JobRequest { id, copy: copy.clone(), kind, target: Some(copy.node) };
         let refused = |reason| ApiError::conflict(format!("cannot back up the {}: {reason}", copy.data));
-        if !backup::has_room(tables, copy.node) {
+        if !backup::has_room(tables, &job.copy) {
             return Err(refused("too many backups are in progress: see `swarm volume ls`".to_owned()));
         }
         Ok((volume_jobs::start(tables, job, control.now()).map_err(|refusal| refused(refusal.into()))?, ()))
@@ -66,6 +66,12 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let copy = tables.copies_of(&data).find(|copy| !copy.is_outdated).cloned();
     let target = target_name(&tables, call.query().get("target"), copy.as_deref())?;
     let (_, mut backups) = read_target(&*control, &tables, &target, "").await?;
+    if let Some(limit) = &context.limit {
+        let view = limit.view(&tables);
+        backups.retain(|(name, _)| {
+            name.volumes.iter().all(|volume| view.owns_data(&LocalData::Volume(volume.clone())))
+        });
+    }
     backups.retain(|(name, _)| volume.is_empty() || name.volumes.iter().any(|own| own == volume));
     response::json(&backups.iter().map(|(name, size)| shown(&target, name, *size)).collect::<Vec<_>>())
 }

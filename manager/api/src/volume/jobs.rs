@@ -68,7 +68,7 @@ pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult
 }
 
 pub(crate) async fn inspect_job(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let stored = call.name.parse().ok().and_then(|id| {
         // A client that waits for a move also waits for the way back.
         let back = view

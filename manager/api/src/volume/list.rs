@@ -23,7 +23,7 @@ use crate::http::response::{self, ApiResult};
 const MEASURE_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let mut names: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for copy in view
         .tables

@@ -26,7 +26,7 @@ const SETTING_BYTES_MAX: usize = 1_024;
 const TARGET_WAIT: Duration = Duration::from_secs(15);
 
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let view = ClusterView::of(&*context.host, call.query()).await?;
+    let view = ClusterView::of(context, call.query()).await?;
     let shown = |(name, target): (&String, &BackupTarget)| {
         let spec = BackupTargetSpec {
             name: name.clone(),

@@ -14,8 +14,9 @@ use super::roll::{ReplacementProgress, is_current};
 use super::up_to_date::has_same_tasks;
 use super::update_order::is_rolling_back;
 use super::{deployment, rollback_obstacle};
+use crate::boundary::forbidden_references;
 use crate::store::Tables;
-use crate::store::network_sharing::check_spec;
+use crate::store::privileged::check_spec;
 
 /// Counts an ended task with the new spec as a failure of the update in progress, unless the task had run longer than
 /// the monitoring period. Too many failures trigger the failure action.
@@ -146,7 +147,7 @@ fn pause_update(
 }
 
 /// Returns the number of the spec for an automatic rollback: the last spec that worked before the deployment, or else the
-/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their networks. Only a failed
+/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their objects. Only a failed
 /// rotation returns to the old value of a secret.
 pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
     let is_rotation = service.update.as_ref().is_some_and(|update| update.started_by_rotation);
@@ -156,7 +157,8 @@ pub(super) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64>
     let is_allowed = |version: &ServiceSpecVersion| {
         !version.rollback_forbidden
             && (is_rotation || !has_retired_secret(version))
-            && check_spec(tables, Some(service), service, version).is_ok()
+            && check_spec(tables, service, version).is_ok()
+            && forbidden_references(tables, service, &version.spec).is_empty()
     };
     let before_deployment = deployment::first_undone_spec(tables, service).and_then(|first| {
         let is_candidate = |version: &ServiceSpecVersion| version.number < first && is_allowed(version);

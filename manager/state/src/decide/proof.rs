@@ -1,4 +1,4 @@
-//! When a task with a new version has proven that it can replace the old task of its slot (G6).
+//! Decides when a task with a new version can replace the old task of its slot (G6).
 //!
 //! Pure. An open port proves little: servers such as gunicorn open it before they load the application.
 //!

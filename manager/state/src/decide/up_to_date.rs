@@ -50,6 +50,9 @@ pub(super) fn likeness_of(service: &Service, number: u64) -> SpecComparison {
     if number == service.current.number {
         return SpecComparison::Same;
     }
+    if service.is_spec_sandboxed(service.current.number) && !service.is_spec_sandboxed(number) {
+        return SpecComparison::Different;
+    }
     service.spec_at(number).map_or(SpecComparison::Different, |earlier| compare(earlier, service.spec()))
 }
 

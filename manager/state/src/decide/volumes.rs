@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use model::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
 use model::object::volume::local_data;
-use model::object::volume_owner::VolumeOwner;
 use model::object::{
     LocalData, NodeId, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
 };
@@ -116,7 +115,6 @@ fn record_copy(pass: &mut PlanningPass, task: &Task, service: &Service, data: Lo
         }
         if data.is_anonymous() {
             copy.anonymous.extend(used.anonymous.clone());
-            copy.owner = VolumeOwner::of(service, &service.current).or(copy.owner);
         }
     }
     if stored.is_none_or(|stored| *stored != copy) {

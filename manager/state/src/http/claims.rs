@@ -4,8 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::Service;
 use model::object::stack::STACK_LABEL;
+use model::object::stack_access::stack_in_labels;
+use model::object::{Payload, PayloadKind, Service};
 use model::policy::connections::PROXY_PROTOCOL_LABEL;
 use model::policy::http_syntax::wildcard_of;
 use model::wire::http::RouteSchemes;
@@ -30,18 +31,20 @@ impl DomainClaims {
         let Some(cluster) = tables.cluster() else { return Self::default() };
         let requested = requested_routes(tables);
         let mut claims = Self::default();
-        // An operator could otherwise receive the passwords and cookies of a service that has root access.
-        let privileged: BTreeSet<String> = requested
-            .iter()
-            .filter(|(service, _)| service.current.privileged && !cluster.spec.privileged_operators)
-            .map(|(_, one)| one.route.host.clone())
-            .collect();
-        let is_privileged = |host: &str| {
-            privileged.contains(host)
-                || wildcard_of(host).is_some_and(|pattern| privileged.contains(&pattern))
+        // A shared pattern can include a domain of the admins, whose passwords and cookies no operator may receive.
+        let hosts_of = |is_selected: fn(&Service) -> bool| -> BTreeSet<String> {
+            requested
+                .iter()
+                .filter(|(service, _)| is_selected(service))
+                .map(|(_, one)| one.route.host.clone())
+                .collect()
         };
+        let of_admins = hosts_of(|service| service.sandboxed_stack().is_none());
+        let privileged = hosts_of(Service::is_privileged);
         let is_reserved = |service: &Service, host: &str| {
-            is_privileged(host) && service.controlled_by_operators && !service.current.privileged
+            service.sandboxed_stack().is_some()
+                && (of_admins.contains(host)
+                    || wildcard_of(host).is_some_and(|pattern| privileged.contains(&pattern)))
         };
         for (service, RequestedRoute { route, .. }) in requested
             .iter()
@@ -60,15 +63,15 @@ impl DomainClaims {
             let key = (route.host.clone(), route.path.clone(), route.path_match, route.schemes, one.priority);
             let rejection = match owner {
                 _ if is_reserved(&service, &route.host) => {
-                    Some("a service with privileged settings uses the domain: choose another domain".into())
+                    Some("a service of the admins uses the domain: choose another domain".into())
                 }
                 None => Some("the route has no domain".into()),
                 Some(owner) if *owner != owner_of(&service) => Some(format!(
                     "the domain belongs to {}: remove it there first",
                     owner_name(tables, owner)
                 )),
-                // Without the route of a privileged service, its requests could match the wildcard of an operator.
-                _ if claims.granted.len() >= ROUTES_MAX && !service.current.privileged => {
+                // Without the route of an admin's service, its requests could match the wildcard of an operator.
+                _ if claims.granted.len() >= ROUTES_MAX && service.sandboxed_stack().is_some() => {
                     Some(format!("the cluster has {ROUTES_MAX} routes"))
                 }
                 _ if !taken.insert(key) && !route.is_closed => {
@@ -106,11 +109,12 @@ impl DomainClaims {
     }
 }
 
-/// Returns the routes of all services, those of the oldest service first.
+/// Returns the routes of all services, first those of the admins, and then those of the oldest service.
 fn requested_routes(tables: &Tables) -> Vec<(Arc<Service>, RequestedRoute)> {
     let mut services: Vec<&Arc<Service>> =
         tables.services.iter().filter(|service| has_labels(service)).collect();
-    services.sort_by_key(|service| (service.meta.created_at, service.id));
+    services
+        .sort_by_key(|service| (service.sandboxed_stack().is_some(), service.meta.created_at, service.id));
     let middlewares = settings(tables).traefik_labels.then(|| traefik::shared_middlewares(&services));
     let mut requested = Vec::new();
     for service in services {
@@ -129,9 +133,8 @@ fn requested_routes(tables: &Tables) -> Vec<(Arc<Service>, RequestedRoute)> {
 
 fn owner_of(service: &Service) -> String {
     service
-        .spec()
-        .labels
-        .get(STACK_LABEL)
+        .sandboxed_stack()
+        .or(stack_in_labels(&service.spec().labels))
         .map_or_else(|| service.id.to_string(), |stack| format!("stack {stack:.128}"))
 }
 
@@ -140,15 +143,17 @@ fn owner_name(tables: &Tables, owner: &str) -> String {
     service.map_or_else(|| owner.into(), |service| format!("service {}", service.name()))
 }
 
-/// Returns the names under which the secret in a label is looked up: first in the stack of the service.
-pub(super) fn candidates(service: &Service, name: &str) -> Vec<String> {
+/// Finds the secret that a label names, first in the stack of the service.
+pub(super) fn find_secret<'a>(tables: &'a Tables, service: &Service, name: &str) -> Option<&'a Payload> {
     let in_stack = service.spec().labels.get(STACK_LABEL).map(|stack| format!("{stack}_{name}"));
-    in_stack.into_iter().chain([name.to_owned()]).collect()
+    let mut names = in_stack.as_deref().into_iter().chain([name]);
+    names.find_map(|name| tables.payload_by_name(PayloadKind::Secret, name)).map(|secret| &**secret)
 }
 
-/// Returns the names of all secrets whose creation or change affects the routes of a service.
-pub fn secret_names(service: &Service) -> BTreeSet<String> {
-    let routes = labels::routes(service).into_iter();
-    let names = routes.flat_map(|one| [one.tls_secrets, one.auth_secrets].concat());
-    names.flat_map(|name| candidates(service, &name)).collect()
+/// Returns the domains and the existing secrets in the routes of a service, with any settings of the cluster.
+pub fn domains_and_secrets<'a>(tables: &'a Tables, service: &Service) -> (Vec<String>, Vec<&'a Payload>) {
+    let routes = [labels::routes(service), traefik::routes(service, &BTreeMap::new())].concat();
+    let names = routes.iter().flat_map(|one| one.tls_secrets.iter().chain(&one.auth_secrets));
+    let secrets = names.filter_map(|name| find_secret(tables, service, name)).collect();
+    (routes.into_iter().map(|one| one.route.host).filter(|host| !host.is_empty()).collect(), secrets)
 }

@@ -24,7 +24,7 @@ use model::object::ports::{PortProtocol, PublishMode};
 use model::object::{Node, NodeAvailability, Service, ServiceId};
 use model::wire::http::HttpRoute;
 
-pub use self::claims::{DomainClaims, secret_names};
+pub use self::claims::{DomainClaims, domains_and_secrets};
 pub use self::labels::uses_exposed_port;
 pub use self::moved_ports::moved_ports;
 pub use self::table::{status, table};
@@ -86,7 +86,9 @@ pub fn granted_routes(tables: &Tables) -> Vec<HttpRoute> {
 pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
     match change {
         AppliedChange::Cluster { before, after } => {
-            before.as_ref().map(|cluster| &cluster.http) != after.as_ref().map(|cluster| &cluster.http)
+            let [before, after] = [before, after]
+                .map(|cluster| cluster.as_ref().map(|cluster| (&cluster.http, &cluster.stack_access)));
+            before != after
         }
         AppliedChange::Service { before, after } => {
             let ports = settings(tables).ports();

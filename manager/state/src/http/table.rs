@@ -11,21 +11,24 @@ use model::object::http::HttpSettings;
 use model::object::node::NodeProblemKind;
 use model::object::ports::PortProtocol;
 use model::object::sensitive::Sensitive;
-use model::object::{PayloadKind, Service, TaskState};
+use model::object::{Service, TaskState};
 use model::policy::http_syntax::parse_users;
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
 use model::wire::http::{HttpTable, RouteSchemes};
 use zeroize::Zeroizing;
 
-use super::claims::{DomainClaims, candidates};
+use super::claims::{DomainClaims, find_secret};
 use super::{RequestedRoute, is_drained, orders, publisher, settings};
+use crate::boundary::{ObjectReference, may_use};
 use crate::store::Tables;
 
 /// Maximum size of the options of all routes, and of all certificates from secrets. With the ordered certificates, the
 /// table then fits into one message. Further routes are closed, and further certificates are not used.
 const OPTIONS_BYTES_MAX: usize = 3 << 20;
 const SECRET_CERTIFICATES_BYTES_MAX: usize = 3 << 20;
+/// The part of both that one stack of operators can have. The routes of admins come first.
+const STACK_BYTES_MAX: usize = 256 << 10;
 /// Maximum size of the secrets in one label.
 const SECRET_BYTES_MAX: usize = 32 << 10;
 
@@ -143,7 +146,13 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
     let mut certificates: BTreeMap<_, _> =
         managed.iter().map(|host| (host.clone(), ordered_certificate(tables, host))).collect();
     let (mut option_bytes, mut certificate_bytes) = (0, 0);
-    for (service, one) in &mut claims.granted {
+    let mut bytes_of_stacks: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut routes: Vec<_> = claims.granted.iter_mut().collect();
+    routes.sort_by_key(|(service, _)| service.sandboxed_stack().map(|_| service.meta.created_at));
+    for (service, one) in routes {
+        let bytes_before = option_bytes + certificate_bytes;
+        let of_stack = service.sandboxed_stack().map(|stack| bytes_of_stacks.entry(stack).or_default());
+        let room = of_stack.as_deref().map_or(usize::MAX, |used| STACK_BYTES_MAX.saturating_sub(*used));
         if !one.auth_secrets.is_empty() {
             let users = read_secrets(tables, service, &one.auth_secrets).and_then(|text| {
                 parse_users(text.reveal()).ok_or_else(|| {
@@ -159,7 +168,7 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
             }
         }
         let bytes = encoded_bytes(&one.route);
-        if option_bytes + bytes > OPTIONS_BYTES_MAX {
+        if option_bytes + bytes > OPTIONS_BYTES_MAX || bytes > room {
             one.close("the options of all routes are too large: remove headers or users");
         }
         if one.route.is_closed {
@@ -170,14 +179,18 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
             option_bytes += bytes;
         }
         if !one.tls_secrets.is_empty() && !certificates.contains_key(&one.route.host) {
-            let found =
-                secret_certificate(tables, service, one, SECRET_CERTIFICATES_BYTES_MAX - certificate_bytes)
-                    .unwrap_or_else(|problem| CertificateStatus {
-                        current: None,
-                        problem: Some(problem.into()),
-                    });
+            let found = secret_certificate(
+                tables,
+                service,
+                one,
+                room.min(SECRET_CERTIFICATES_BYTES_MAX - certificate_bytes),
+            )
+            .unwrap_or_else(|problem| CertificateStatus { current: None, problem: Some(problem.into()) });
             certificate_bytes += found.current.as_ref().map_or(0, |(pem, _)| pem.reveal().len());
             certificates.insert(one.route.host.clone(), found);
+        }
+        if let Some(used) = of_stack {
+            *used += option_bytes + certificate_bytes - bytes_before;
         }
     }
     (claims, certificates)
@@ -213,17 +226,10 @@ fn secret_certificate(
 fn read_secrets(tables: &Tables, service: &Service, names: &[String]) -> Result<Sensitive, RouteSecretError> {
     let mut values = Vec::new();
     for name in names {
-        let secret = candidates(service, name)
-            .iter()
-            .find_map(|name| tables.payload_by_name(PayloadKind::Secret, name));
-        let secret =
-            secret.ok_or_else(|| format!("secret {name} does not exist: run `swarm secret create`"))?;
-        if service.is_privileged() && secret.newest().is_from_operator {
-            let name = &secret.spec.name;
-            return Err(format!(
-                "secret {name} has a value from an operator, but the service is privileged: run `swarm secret rotate {name}`"
-            ).into());
-        }
+        // A secret of another stack can have got the name after the route was admitted.
+        let secret = find_secret(tables, service, name)
+            .filter(|secret| may_use(tables, service.owner.as_deref(), &ObjectReference::to_payload(secret)))
+            .ok_or_else(|| format!("secret {name} does not exist: run `swarm secret create`"))?;
         values.push(secret.newest().data.reveal());
     }
     let bytes = Zeroizing::new(values.join(&b'\n'));

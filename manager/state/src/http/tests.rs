@@ -94,6 +94,24 @@ fn ports_are_open_only_for_routes_and_never_taken_from_a_service() {
     assert!(problem(&view, "s1").starts_with("service s2 publishes port 443"));
 }
 
+fn sandbox(service: &mut Service) {
+    service.owner = Some("shop".into());
+    service.first_sandboxed_spec = Some(0);
+}
+
+#[test]
+fn large_routes_of_an_operator_close_only_its_own() {
+    let mut view = TestView::new(1, 0);
+    let users: Vec<String> = (0..60).map(|number| format!("u{number}{}", user())).collect();
+    secret(&mut view, 1, "users", &users.join("\n"));
+    for id in 1..900 {
+        put(&mut view, id, &format!("host=a path=/{id} tls=off auth=secret:users"), sandbox);
+    }
+    put(&mut view, 900, "host=admin tls=off auth=secret:users", |_| ());
+    assert!(routes(&view).ends_with("admin s900:80"));
+    assert!(problem(&view, "s899").contains("too large"));
+}
+
 #[test]
 fn first_claim_owns_a_domain_for_its_stack() {
     let mut view = TestView::new(1, 0);
@@ -101,21 +119,19 @@ fn first_claim_owns_a_domain_for_its_stack() {
     let owners = DomainClaims::of(&view.tables).owners;
     view.cluster(|cluster| cluster.http.owners = owners);
     put(&mut view, 1, "host=a path=/login", |_| ());
-    put(&mut view, 3, "host=a path=/api com.docker.stack.namespace=shop", |service| {
-        service.controlled_by_operators = true
-    });
+    put(&mut view, 3, "host=a path=/api com.docker.stack.namespace=shop", |_| ());
     put(&mut view, 4, "host=a com.docker.stack.namespace=shop", |_| ());
     assert_eq!(routes(&view), "a/api s3:80, a s2:80");
     assert!(problem(&view, "s1").starts_with("the domain belongs to stack shop"));
     assert!(problem(&view, "s4").starts_with("another route has the same domain and path"));
-    put(&mut view, 2, "host=a com.docker.stack.namespace=shop", |service| service.current.privileged = true);
-    assert_eq!(routes(&view), "a s2:80", "an operator cannot take a part of a privileged service's domain");
+    put(&mut view, 3, "host=a path=/api com.docker.stack.namespace=shop", sandbox);
+    assert_eq!(routes(&view), "a s2:80", "an operator cannot take a part of an admin's domain");
     (2..=4).for_each(|id| put(&mut view, id, "", |_| ()));
     assert_eq!(routes(&view), "a/login s1:80");
     put(&mut view, 1, "host=*.ops", |service| service.current.privileged = true);
-    put(&mut view, 2, "host=login.ops", |service| service.controlled_by_operators = true);
+    put(&mut view, 2, "host=login.ops", sandbox);
     assert_eq!(routes(&view), "*.ops s1:80");
-    put(&mut view, 1, "host=panel.ops,*.ops", |service| service.controlled_by_operators = true);
+    put(&mut view, 1, "host=panel.ops,*.ops", sandbox);
     put(&mut view, 2, "host=panel.ops", |service| service.current.privileged = true);
     assert!(routes(&view).contains("panel.ops s2:80"), "the earlier claim of an operator does not count");
 }
@@ -219,7 +235,7 @@ fn traefik_middlewares_become_options_of_the_route() {
         secure.response_headers,
         [("strict-transport-security".to_owned(), "max-age=5; preload".to_owned())]
     );
-    put(&mut view, 2, labels, |service| service.current.privileged = true);
+    put(&mut view, 2, labels, sandbox);
     assert!(problem(&view, "s2").contains("the unknown middleware secure"));
 }
 

@@ -26,6 +26,8 @@ model::message_error! {
 /// The options of a router, a service or a middleware, with their names in lower case.
 type TraefikOptions<'a> = BTreeMap<String, &'a str>;
 pub type TraefikObjects<'a> = BTreeMap<String, TraefikOptions<'a>>;
+/// The middlewares of each sandboxed stack, and under `None` the middlewares of the admins.
+pub type SharedMiddlewares<'a> = BTreeMap<Option<&'a str>, TraefikObjects<'a>>;
 
 pub fn is_enabled(service: &Service) -> bool {
     let switch = labels_of(service).filter(|(label, _)| *label == "traefik.enable").last();
@@ -46,19 +48,22 @@ fn is_true(value: &str) -> bool {
     value.eq_ignore_ascii_case("true")
 }
 
-/// Returns the middlewares that routers of all services can use. The first definition of a name applies.
-pub fn shared_middlewares<'a>(services: &[&'a Arc<Service>]) -> TraefikObjects<'a> {
-    let enabled = services.iter().rev().filter(|service| is_enabled(service));
-    enabled.flat_map(|service| objects(service, "middlewares")).collect()
+/// Returns the middlewares that the routers of other services can use. The first definition of a name applies.
+pub fn shared_middlewares<'a>(services: &[&'a Arc<Service>]) -> SharedMiddlewares<'a> {
+    let mut shared = SharedMiddlewares::new();
+    for service in services.iter().rev().filter(|service| is_enabled(service)) {
+        shared.entry(service.sandboxed_stack()).or_default().extend(objects(service, "middlewares"));
+    }
+    shared
 }
 
-pub fn routes(service: &Service, shared: &TraefikObjects<'_>) -> Vec<RequestedRoute> {
+pub fn routes(service: &Service, shared: &SharedMiddlewares<'_>) -> Vec<RequestedRoute> {
     if !is_enabled(service) {
         return Vec::new();
     }
     let (own, backends) = (objects(service, "middlewares"), objects(service, "services"));
-    // Operators can change the middlewares of other services, and must not open a privileged service in this way.
-    let middleware = |name: &str| own.get(name).or(shared.get(name).filter(|_| !service.current.privileged));
+    // A middleware can contain passwords, or open a service, so it does not cross the boundary of a stack.
+    let middleware = |name: &str| own.get(name).or_else(|| shared.get(&service.sandboxed_stack())?.get(name));
     let (mut routes, mut rule_problem) = (Vec::new(), None);
     for (name, router) in objects(service, "routers") {
         if routes.len() > SERVICE_ROUTES_MAX {

@@ -63,6 +63,7 @@ mod tests {
             issued: ago(age * DAY),
             expires: ago(age * DAY).plus(Duration::from_secs(validity * DAY)),
             was_used,
+            stacks: Default::default(),
             hosts: Vec::new(),
             revoked: None,
         };

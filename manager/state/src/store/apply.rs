@@ -19,7 +19,7 @@ use super::addresses::{AddressHolder, NetworkAddress, of_service, of_task};
 use super::change::{ObjectWrite, Proposal, Rejection};
 use super::indexes::StoreIndexes;
 use super::table::Object;
-use super::{AppliedChange, ApplyResult, Tables, groups, levels, network_sharing, ports};
+use super::{AppliedChange, ApplyResult, Tables, levels, ports, privileged};
 
 /// Applies all changes of `proposal`, or none if one of them is rejected. The written objects get the version
 /// `version`.
@@ -108,7 +108,9 @@ impl StoredObject for Cluster {
         before: Option<&Self>,
         after: Option<&Self>,
     ) -> Result<(), Rejection> {
-        before.zip(after).map_or(Ok(()), |(before, after)| levels::check_level_change(tables, before, after))
+        let Some((before, after)) = before.zip(after) else { return Ok(()) };
+        privileged::check_cluster(tables, before, after)?;
+        levels::check_level_change(tables, before, after)
     }
 }
 
@@ -168,8 +170,9 @@ impl StoredObject for Service {
         if let Some(service) = after {
             check_name(tables, service)?;
             check_references(tables, service, before)?;
-            network_sharing::check_service(tables, before, service)?;
-            groups::check_service(tables, before, service)?;
+            if before.is_none_or(|before| before.current.number != service.current.number) {
+                privileged::check_spec(tables, service, &service.current)?;
+            }
         }
         check_addresses(tables, AddressHolder::Service(id), of_service(after))
     }
@@ -211,12 +214,11 @@ impl StoredObject for Network {
     fn check(
         tables: &Tables,
         id: NetworkId,
-        before: Option<&Self>,
+        _: Option<&Self>,
         after: Option<&Self>,
     ) -> Result<(), Rejection> {
         let Some(network) = after else { return check_unattached(tables, id) };
-        check_network(tables, network)?;
-        before.map_or(Ok(()), |before| network_sharing::check_labels(tables, before, network))
+        check_network(tables, network)
     }
 
     fn index(indexes: &mut StoreIndexes, before: Option<&Self>, after: Option<&Self>) {
@@ -387,7 +389,7 @@ fn check_attachment(tables: &Tables, id: TaskId, attachment: &Attachment) -> Res
         return Err(Rejection::Missing { kind: ObjectKind::Node, id: attachment.node.to_string() });
     }
     check_networks(tables, attachment.networks.iter().map(|there| there.network))?;
-    network_sharing::check_attachment(tables, attachment)?;
+    privileged::check_attachment(tables, attachment)?;
     check_addresses(tables, AddressHolder::Task(id), &attachment.addresses())
 }
 

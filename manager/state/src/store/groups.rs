@@ -1,7 +1,4 @@
-//! Finds the services and tasks of a group, and keeps operators out of groups with privileged settings. Pure.
-//!
-//! The containers of a group reach each other without any check, so a group counts as one service for the rules about
-//! privileges. `apply` checks each write, because the services of a group can be created in any order.
+//! Finds the services and tasks of a group. Pure.
 
 use std::sync::Arc;
 
@@ -9,9 +6,8 @@ use model::object::group::GroupMember;
 use model::object::{Service, ServiceSpec, Task};
 use model::policy::group::main_service_name;
 
-use super::change::Rejection;
+use super::Tables;
 use super::indexes::NameReference;
-use super::{Tables, network_sharing};
 
 impl Tables {
     /// Returns `None` if the spec joins no group, or if its main service does not exist.
@@ -60,33 +56,4 @@ impl Tables {
     pub fn main_task_or_self<'a>(&'a self, task: &'a Task) -> &'a Task {
         task.main_task().and_then(|main| self.tasks.get(main)).map_or(task, |main| main)
     }
-}
-
-/// Checks a write with which a service of a group gets privileged settings, or comes under the control of operators.
-pub(super) fn check_service(
-    tables: &Tables,
-    before: Option<&Service>,
-    service: &Service,
-) -> Result<(), Rejection> {
-    let gains = |has: fn(&Service) -> bool| has(service) && !before.is_some_and(has);
-    let is_permitted = || tables.cluster().is_some_and(|cluster| cluster.spec.privileged_operators);
-    if !(gains(Service::is_privileged) || gains(|service| service.controlled_by_operators)) || is_permitted()
-    {
-        return Ok(());
-    }
-    for other in tables.others_in_group(service) {
-        for (privileged, of_operators) in [(service, &**other), (&**other, service)] {
-            if privileged.is_privileged() && of_operators.controlled_by_operators {
-                return Err(Rejection::Forbidden {
-                    reason: format!(
-                        "service {}, which an operator has created or changed, cannot be in a group with service {}, whose privileged settings can give root access to a node. Only admins can create and change the services of such a group",
-                        of_operators.name(),
-                        privileged.name()
-                    ),
-                });
-            }
-        }
-        network_sharing::check_networks_of_group(tables, service, other)?;
-    }
-    Ok(())
 }

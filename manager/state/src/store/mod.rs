@@ -12,8 +12,8 @@ mod groups;
 pub mod indexes;
 pub mod kinds;
 pub mod levels;
-pub mod network_sharing;
-pub(crate) mod ports;
+pub mod ports;
+pub(crate) mod privileged;
 pub mod table;
 pub mod tables;
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! All tables of the store, and queries on them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::data_stamp::DataStamp;
 use model::object::ports::PortProtocol;
 use model::object::reboot::ClusterReboot;
+use model::object::stack_access::StackAccess;
 use model::object::{
     Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
     NodeState, NotificationTarget, Payload, PayloadKind, Service, ServiceId, StackRevision, Task, TaskSlot,
@@ -44,6 +46,15 @@ impl Tables {
     /// Returns the cluster object. It exists as soon as the first proposal has been applied.
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.clusters.iter().next()
+    }
+
+    pub fn stack_access(&self) -> &StackAccess {
+        static EMPTY: StackAccess = StackAccess {
+            sandboxed: BTreeSet::new(),
+            shares: BTreeSet::new(),
+            adopted_volumes: BTreeSet::new(),
+        };
+        self.cluster().map_or(&EMPTY, |cluster| &cluster.stack_access)
     }
 
     pub fn level(&self) -> FeatureLevel {

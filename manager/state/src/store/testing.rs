@@ -64,6 +64,7 @@ prop_compose! {
         let wanted = SubnetRequest { subnet, range: Some(subnet), gateway: None, reserved: reserved.clone() };
         let given = Subnet { subnet, range: Some(subnet), gateway: gateway.into(), reserved };
         Network {
+            owner: None,
             id: NetworkId(id),
             meta,
             spec: NetworkSpec {
@@ -78,7 +79,6 @@ prop_compose! {
                 subnets: vec![wanted],
             },
             subnets: vec![given],
-            is_from_operator: false,
         }
     }
 }
@@ -106,9 +106,10 @@ prop_compose! {
             deployed: Vec::new(),
             awaited: Vec::new(),
             waits_for_nodes: false,
+is_of_operator: false,
+            was_privileged: false,
             release: Default::default(),
             result: Default::default(),
-            services_of_operators: Vec::new(),
         }
     }
 }
@@ -170,7 +171,7 @@ prop_compose! {
                 let login = RegistryLogin { username, auth: Sensitive::new(auth), updated_at: Timestamp(at) };
                 (host, login)
             }).collect(),
-            volume_owners: Default::default(),
+            stack_access: Default::default(),
             node_replacement: None,
             entry: Default::default(),
             reboot: None,
@@ -190,7 +191,7 @@ prop_compose! {
         let first = versions.next().expect("at least one");
         let mut payload = Payload::new(PayloadId(id), kind, spec, first, Timestamp(1));
         payload.versions.extend((2..).zip(versions).map(|(number, data)| {
-            PayloadVersion { number, created_at: Timestamp(number), data, is_from_operator: false }
+            PayloadVersion { number, created_at: Timestamp(number), data, }
         }));
         payload
     }

@@ -32,13 +32,12 @@ impl ScenarioRun {
         if self.checks.facts.working("vault").next().is_none() || self.checks.facts.was_restored {
             return Ok(());
         }
-        let name = format!("thief-{}", self.count("attacks"));
+        let name = format!("thief_{}", self.count("attacks"));
         let create =
             |options: &str| format!("{CREATE} --name {name} -e ROLE=thief -e SERVICE={name} {options} app");
         let line = match way {
             "update" => "service update -d --env-add ROLE=thief vault".into(),
             "volume" => create("--mount src=vault,dst=/vault,readonly"),
-            // Operators may read all secrets, but must not set those of a privileged service.
             "secret" => "secret rotate -d --generate treasure".into(),
             "bind" => {
                 create(&format!("--mount type=bind,src={},dst=/vault", self.machines.project().display()))

@@ -167,9 +167,13 @@ impl ScenarioRun {
             &format!("join --token {} {} {remote}:2377", token.trim(), self.address_options(node)),
         )?;
         if node == OPERATOR_NODE {
+            self.insist(manager, "stack share * domain=* port=8080")?;
             self.insist(
                 manager,
-                &format!("node update --label-add swarm.access=operator {}", hostname(node)),
+                &format!(
+                    "node update --label-add swarm.access=operator --label-add swarm.access.stacks=* {}",
+                    hostname(node)
+                ),
             )?;
         }
         Ok(())

@@ -19,7 +19,6 @@ use crate::runtime::{ObservedTask, RunError, TaskRuntime};
 use crate::task::local_restart::{TaskEnd, needs_leader};
 use crate::task::next_step::{StatusChange, TaskStep};
 use crate::task::order::intent_changed;
-use crate::task::slots::with_permit;
 
 /// Time in which a leader must respond, even if the restart delay is shorter. An election takes less.
 const ACKNOWLEDGEMENT_WAIT: Duration = Duration::from_secs(3);
@@ -116,8 +115,8 @@ impl TaskRunner {
         self.health = ProbedHealth::of(&self.desired, TaskState::Starting);
         self.running_since = Instant::now();
         let setup = self.with_addresses(&setup).map_or(setup, Into::into);
-        with_permit(&self.slots.start, with_timeout(START_TIME_MAX, "restart", runtime.restart(&setup)))
-            .await?;
+        let restart = with_timeout(START_TIME_MAX, "restart", runtime.restart(&setup));
+        self.slots.with_start_permit(setup.sandbox.as_deref(), restart).await?;
         self.shared.with_entry(self.task, |entry| {
             entry.local_restarts += 1;
             entry.addresses = Default::default();

@@ -34,7 +34,7 @@ const START_TIME: Duration = Duration::from_secs(600);
 /// Number of worse responses in a row that replace the result. A single error must not excuse a broken new version.
 const WORSE_RESPONSES_MIN: u32 = 3;
 
-/// A task with what its checks need.
+/// A task whose routes are checked, and the inputs of these checks.
 struct CheckedTask {
     agent: Arc<AgentState>,
     runtime: Arc<dyn TaskRuntime>,

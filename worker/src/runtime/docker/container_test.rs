@@ -40,8 +40,7 @@ fn setup(spec: TaskSpec) -> TaskSetup {
         variables: Default::default(),
         addresses: Vec::new(),
         data: Vec::new(),
-        is_sandboxed: false,
-        may_reach_metadata: false,
+        sandbox: None,
         group: None,
     }
 }

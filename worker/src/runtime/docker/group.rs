@@ -64,10 +64,10 @@ fn check_sandbox(setup: &TaskSetup, main: &ContainerInspectResponse) -> Result<(
         && labels.is_none_or(names::may_reach_metadata)
     {
         return Err(RunError::Fatal(
-"a service in the sandbox cannot join a container that may reach the metadata service of the cloud. Replace the tasks of the main service with `swarm service update --force`".into(),
-));
+            "a service in the sandbox cannot join a container that may reach the metadata service of the cloud. Replace the tasks of the main service with `swarm service update --force`".into(),
+        ));
     }
-    if !setup.is_sandboxed || mode == "none" || mode == names::network_name(setup.node) {
+    if setup.sandbox.is_none() || mode == "none" || mode == names::network_name(setup.node) {
         return Ok(());
     }
     Err(RunError::Fatal(

@@ -17,7 +17,7 @@ const IPV6_ADDRESSES: &str =
     "fd00:ec2::/64, fd20:ce::254, fd00:a9fe:a9fe::1, fd00:c1::a9fe:a9fe, fd00:42::42";
 
 pub fn is_blocked(setup: &TaskSetup) -> bool {
-    setup.is_sandboxed && !setup.may_reach_metadata
+    setup.sandbox.as_ref().is_some_and(|sandbox| !sandbox.may_reach_metadata)
 }
 
 /// Fails if the task needs the rules, and they cannot be created. A daemon without root cannot isolate containers at all.

@@ -63,6 +63,7 @@ use self::images::{ImagePuller, LocalImage};
 pub use self::leftovers::{LeftoverScope, LeftoverVolume, list_volumes, remove_leftovers, remove_volumes};
 use self::log_rotation::LogRotation;
 pub use self::named_volumes::{EngineVolume, NamedVolumes};
+pub(crate) use self::names::VOLUME_OWNER_LABEL;
 pub use self::progress::{EngineHealth, EngineProgress};
 use self::watch::KnownContainers;
 use super::files::{FileConsumer, FileMount, TaskFiles};
@@ -338,7 +339,8 @@ impl TaskRuntime for DockerRuntime {
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
             container::container(setup, &mounts, None)?;
-            sandbox::check_volumes(&self.named_volumes(), setup).await?;
+            sandbox::check_targets(setup)?;
+            sandbox::claim_volumes(&self.named_volumes(), setup).await?;
             let image = setup.spec.image_reference();
             let auth = setup.spec.registry_auth.as_ref().filter(|auth| !auth.reveal().is_empty());
             let found = self.images.ensure(&image, auth, progress).await?;

@@ -12,10 +12,6 @@ use bollard::query_parameters::{
 };
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX};
 use model::object::NodeId;
-use model::object::container::DriverConfig;
-use model::object::volume::stores_locally;
-use model::policy::Labels;
-use model::policy::access::OperatorAccess;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::{anonymous_volumes, is_anonymous};
@@ -35,18 +31,11 @@ pub struct EngineVolume {
     pub labels: BTreeMap<String, String>,
     /// `false` if the volume has another driver or options, so that its data is not stored in `folder`.
     pub is_plain: bool,
-    /// `true` if services of operators may not mount the volume.
-    pub is_reserved_for_admins: bool,
 }
 
 impl EngineVolume {
     pub fn is_anonymous(&self) -> bool {
         is_anonymous(&self.name)
-    }
-
-    /// Returns the label that each copy of a reserved volume needs, so that it is also reserved under another name.
-    pub fn reservation(&self) -> Option<(String, String)> {
-        self.is_reserved_for_admins.then(|| OperatorAccess::Deny.to_label())
     }
 }
 
@@ -153,19 +142,11 @@ impl NamedVolumes {
 }
 
 pub(super) fn volume(found: Volume) -> EngineVolume {
-    let labels = Labels::from_iter(found.labels);
-    let driver = DriverConfig { name: found.driver, options: found.options.into_iter().collect() };
-    // Options can make a volume any path or disk of the node.
-    let opens_node = stores_locally(&driver) && !driver.options.is_empty();
     EngineVolume {
-        is_plain: driver.name == "local" && driver.options.is_empty(),
-        is_reserved_for_admins: labels
-            .policy()
-            .operators
-            .map_or(opens_node || is_anonymous(&found.name), |access| access == OperatorAccess::Deny),
+        is_plain: found.driver == "local" && found.options.is_empty(),
         name: found.name,
         folder: found.mountpoint.into(),
-        labels: labels.into(),
+        labels: found.labels.into_iter().collect(),
     }
 }
 

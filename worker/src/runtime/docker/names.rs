@@ -21,6 +21,8 @@ const SERVICE_NAME: &str = "com.docker.swarm.service.name";
 const ATTACHMENT: &str = "swarm.attachment";
 /// Label of containers on cluster networks: their addresses on these networks.
 const ADDRESSES: &str = "swarm.addresses";
+/// Label of a volume with the stack whose sandboxed task has created the volume.
+pub const VOLUME_OWNER_LABEL: &str = "swarm.volume.owner";
 /// Label of containers that must not reach the metadata service of a cloud.
 const METADATA_BLOCKED: &str = "swarm.metadata-blocked";
 

@@ -4,19 +4,18 @@
 
 use model::object::container::MountKind;
 use model::object::sandbox::{DROPPED_CAPABILITIES, adds_capability};
-use model::object::volume::REPLACED_INFIX;
-use model::policy::access::OPERATORS_LABEL;
 use model::policy::group::SharedNamespace;
 
 use super::named_volumes::NamedVolumes;
-use super::volumes::is_anonymous;
+use super::names::VOLUME_OWNER_LABEL;
 use crate::runtime::{RunError, TaskSetup};
 
 /// Returns the capabilities that the container loses.
 pub fn dropped_capabilities(setup: &TaskSetup) -> Vec<String> {
     let spec = &setup.spec.container;
-    let sandbox =
-        DROPPED_CAPABILITIES.into_iter().filter(|name| setup.is_sandboxed && !adds_capability(spec, name));
+    let sandbox = DROPPED_CAPABILITIES
+        .into_iter()
+        .filter(|name| setup.sandbox.is_some() && !adds_capability(spec, name));
     spec.capabilities_drop.iter().cloned().chain(sandbox.map(Into::into)).collect()
 }
 
@@ -28,26 +27,68 @@ pub fn joins_node_network(setup: &TaskSetup) -> bool {
     }
     let is_default = |target: &str| matches!(target, "default" | "bridge");
     setup.spec.cluster_networks().next().is_some()
-        || (setup.is_sandboxed && setup.spec.networks.iter().all(|network| is_default(&network.target)))
+        || (setup.sandbox.is_some() && setup.spec.networks.iter().all(|network| is_default(&network.target)))
 }
 
-/// Rejects the volumes whose owner the managers cannot know.
-pub async fn check_volumes(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
-    let mounts = setup.spec.container.mounts.iter().filter(|_| setup.is_sandboxed);
-    for mount in mounts.filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty()) {
-        let name = &mount.source;
-        let reason = if is_anonymous(name) || name.contains(REPLACED_INFIX) {
-            "the name belongs to the data of another container, or to data that a restore has replaced".into()
-        } else if volumes.find(name).await?.is_some_and(|volume| volume.is_reserved_for_admins) {
-            format!(
-                "it is a path or disk of the node, or an admin has protected it. An admin can create it with the label {OPERATORS_LABEL}=allow"
-            )
-        } else {
-            continue;
+/// Creates the missing volumes of the stack with the label of their owner. Rejects all other volumes of the engine, which
+/// belong to the admins, unless they are shared.
+pub async fn claim_volumes(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<(), RunError> {
+    let Some(sandbox) = &setup.sandbox else { return Ok(()) };
+    let named = setup
+        .spec
+        .container
+        .mounts
+        .iter()
+        .filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
+    for mount in named.filter(|mount| !sandbox.is_shared(&mount.source)) {
+        let (stack, name) = (&sandbox.stack, &mount.source);
+        let mut labels = mount.volume.as_ref().map(|volume| volume.labels.to_map()).unwrap_or_default();
+        labels.insert(VOLUME_OWNER_LABEL.into(), stack.clone());
+        let volume = match volumes.find(name).await? {
+            Some(volume) => volume,
+            None => volumes.create(name, labels).await?,
         };
-        return Err(RunError::Fatal(
-            format!("services of operators cannot mount volume {name}: {reason}").into(),
-        ));
+        let is_own =
+            volume.labels.get(VOLUME_OWNER_LABEL) == Some(stack) || sandbox.adopted_volumes.contains(name);
+        if !is_own || !volume.is_plain {
+            return Err(RunError::Fatal(format!(
+                "cannot mount volume {name}: it exists, and stack {stack} has not created it. An admin can permit it \
+                 with `swarm stack share {stack} volume={name}`"
+            ).into()));
+        }
     }
     Ok(())
+}
+
+/// Rejects a mount in the folders that the runtime prepares as root. With its own files there, a task could keep the runtime
+/// from masking the dangerous parts of `/proc`.
+pub fn check_targets(setup: &TaskSetup) -> Result<(), RunError> {
+    let mounts = setup.spec.container.mounts.iter().map(|mount| &mount.target);
+    let mut targets =
+        mounts.chain(setup.files.iter().map(|file| &file.target)).filter(|_| setup.sandbox.is_some());
+    match targets.find(|target| is_system_path(target)) {
+        Some(target) => {
+            Err(RunError::Fatal(format!("a task in the sandbox cannot have a mount at {target}").into()))
+        }
+        None => Ok(()),
+    }
+}
+
+fn is_system_path(target: &str) -> bool {
+    let parts: Vec<&str> = target.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    parts.contains(&"..")
+        || (matches!(parts[..], ["dev" | "proc" | "sys", ..]) && !matches!(parts[..], ["dev", "shm", ..]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn system_paths_are_recognized_in_any_spelling() {
+        assert!(
+            ["/dev", "//./dev/", "/dev/shm/..", "/proc/sys", "../../sys"].into_iter().all(is_system_path)
+        );
+        assert!(!["/dev/shm", "/data/dev", "/develop"].into_iter().any(is_system_path));
+    }
 }

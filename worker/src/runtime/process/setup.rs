@@ -287,8 +287,7 @@ pub mod tests {
             variables: Default::default(),
             addresses: Vec::new(),
             data: Vec::new(),
-            is_sandboxed: false,
-            may_reach_metadata: false,
+            sandbox: None,
             group: None,
         }
     }

@@ -215,6 +215,7 @@ async fn api_certificate_is_rejected_by_nodes() {
         let record = ClientRecord {
             name: "alice".into(),
             role,
+            stacks: Default::default(),
             issued: now,
             expires: now.plus(DAY),
             was_used: false,

@@ -35,14 +35,8 @@ fn tables() -> Tables {
         Payload::new(PayloadId(id), kind, spec, data(), Timestamp(1))
     };
     let mut key = made(1, PayloadKind::Secret, "key");
-    key.versions = (2..=4)
-        .map(|number| PayloadVersion {
-            number,
-            created_at: Timestamp(1),
-            data: data(),
-            is_from_operator: false,
-        })
-        .collect();
+    key.versions =
+        (2..=4).map(|number| PayloadVersion { number, created_at: Timestamp(1), data: data() }).collect();
     let changes = [key, made(2, PayloadKind::Config, "conf")];
     let changes =
         changes.into_iter().map(|payload| ProposedChange::Payload(ObjectWrite::create(payload))).collect();

@@ -356,10 +356,7 @@ fn operators_cannot_deploy_privileged_settings() {
     stack.role = AccessRole::Operator;
     let plain = [service("shop_web", "nginx:1")];
     let error = stack.deploy(request("Yg==", &plain)).expect_err("an operator").message;
-    assert!(
-        error.starts_with("secret shop_key: service shop_web uses secret shop_key together with"),
-        "{error}"
-    );
+    assert!(error.contains("has or had privileged settings"), "{error}");
     stack.deploy(request("YQ==", &plain)).expect_err("the service is privileged");
     stack.role = AccessRole::Admin;
     stack.deploy(request("YQ==", &plain)).expect("an admin");

@@ -74,7 +74,11 @@ impl StackFixture {
             PlanContext { role: self.role, author: "alice", now: self.now, random: &mut self.random };
         let tables = self.store.snapshot();
         let (mut changes, result) = plan(&tables, context)?;
-        admit(&Proposer { role: self.role, author: "alice".into() }, &tables, &mut changes)?;
+        admit(
+            &Proposer { stacks: Default::default(), role: self.role, author: "alice".into() },
+            &tables,
+            &mut changes,
+        )?;
         if !changes.is_empty() {
             self.write(changes);
         }

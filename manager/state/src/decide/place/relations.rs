@@ -46,7 +46,9 @@ impl<'a> NodeLocation<'a> {
 /// Returns the service that a rule of `owner` names. For a member of a group, returns its main service.
 pub fn service_of_rule<'a>(tables: &'a Tables, owner: &Service, rule: &AffinityRule) -> Option<&'a Service> {
     let named = rule.full_names(&owner.spec().labels).find_map(|name| tables.service_by_name(&name))?;
-    Some(tables.main_service(named.spec()).unwrap_or(named))
+    // A service of another stack can have got the name after the rule was admitted.
+    let main = tables.main_service(named.spec()).unwrap_or(named);
+    (named.sandboxed_stack() == owner.sandboxed_stack()).then_some(main)
 }
 
 pub(super) fn relations_of<'a>(tables: &'a Tables, service: &'a Service) -> Vec<ServiceRelation<'a>> {

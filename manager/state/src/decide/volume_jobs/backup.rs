@@ -7,7 +7,7 @@ use model::object::backup_name::BackupName;
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::volume::local_data_of_slot;
 use model::object::volume_job::{JobFailure, VolumeJob, VolumeJobKind, VolumeJobPhase};
-use model::object::{LocalData, NodeId, Service, Task, TaskState, VolumeCopy, VolumeJobId};
+use model::object::{LocalData, Service, Task, TaskState, VolumeCopy, VolumeJobId};
 use model::policy::backup::{BACKUP_COMMAND_LABEL, BackupMode, BackupPolicy, RESTORE_COMMAND_LABEL};
 use model::time::Timestamp;
 use model::wire::backups::TaskCommand;
@@ -36,7 +36,7 @@ const WARM_UP_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the service whose labels apply to a copy, and its policy.
 ///
-/// If several services have a schedule for a shared volume, a privileged service decides, because an admin has labelled it.
+/// If several services have a schedule for a shared volume, a service of the admins decides.
 pub fn policy<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<(&'a Arc<Service>, BackupPolicy)> {
     let policies = copy.users.iter().filter_map(|(name, slots)| {
         let service = tables.service_by_name(name).filter(|service| !service.removed)?;
@@ -44,7 +44,7 @@ pub fn policy<'a>(tables: &'a Tables, copy: &VolumeCopy) -> Option<(&'a Arc<Serv
         slots.iter().any(uses).then(|| (service, BackupPolicy::of(service.spec(), &copy.data)))
     });
     policies.min_by_key(|(service, policy)| {
-        (policy.schedule.is_none(), !service.current.privileged, policy.mode != BackupMode::Command)
+        (policy.schedule.is_none(), service.sandboxed_stack().is_some(), policy.mode != BackupMode::Command)
     })
 }
 
@@ -105,15 +105,24 @@ fn may_start(tables: &Tables, copy: &Arc<VolumeCopy>, now: Timestamp) -> bool {
     let is_finished =
         |job: &Arc<VolumeJob>| !job.is_active() && result_kept_until(job).is_none_or(|until| now >= until);
     tables.is_ready(copy.node)
-        && has_room(tables, copy.node)
+        && has_room(tables, copy)
         && group(tables, copy).iter().all(|other| tables.job_of(other).is_none_or(is_finished))
 }
 
-/// Returns `true` if another backup may start on a node.
-pub fn has_room(tables: &Tables, node: NodeId) -> bool {
-    let jobs = || active_jobs(tables).filter(|job| job.kind.backup_target().is_some());
-    jobs().count() < BACKUP_JOBS_MAX
-        && jobs().filter(|job| job.target == node).count() < BACKUP_JOBS_PER_NODE_MAX
+/// Returns `true` if a backup of `copy` may start. The commands of operators can be endless, so they do not count for admins,
+/// and on a node, each of their stacks has its own limit.
+pub fn has_room(tables: &Tables, copy: &VolumeCopy) -> bool {
+    let stack_of =
+        |copy: &VolumeCopy| tables.stack_access().stack_of_name(copy.data.name()).map(String::from);
+    let stack = stack_of(copy);
+    let jobs = active_jobs(tables).filter(|job| job.kind.backup_target().is_some());
+    let running: Vec<_> = jobs
+        .map(|job| (job.target, job.copies.iter().find_map(|id| stack_of(tables.volume_copies.get(*id)?))))
+        .filter(|(_, other)| other.is_some() == stack.is_some())
+        .collect();
+    running.len() < BACKUP_JOBS_MAX
+        && running.iter().filter(|(node, other)| *node == copy.node && *other == stack).count()
+            < BACKUP_JOBS_PER_NODE_MAX
 }
 
 /// Returns the volumes of one backup: those that belong together and have the same policy. They are copied at the same
@@ -164,7 +173,7 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
         (service.name(), tasks.find(|task| task.should_run() && task.status.state == TaskState::Running));
     let task = task.ok_or_else(|| format!("no task of {name} is running with the {}", copy.data))?;
     // An operator can have set the label, and a change of labels replaces no task.
-    if service.controlled_by_operators && service.is_spec_of_admins(task.spec) {
+    if service.sandboxed_stack().is_some() && !service.is_spec_sandboxed(task.spec) {
         return Err(format!(
             "an operator has changed {name} since the start of its task. Restart it with `swarm service update --force {name}`"
         ).into());

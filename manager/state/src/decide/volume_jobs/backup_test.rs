@@ -29,7 +29,7 @@ fn cluster(labels: &[(&str, &str)]) -> TestView {
     view
 }
 
-fn add_service(view: &mut TestView, id: u128, name: &str, labels: &[(&str, &str)], is_privileged: bool) {
+fn add_service(view: &mut TestView, id: u128, name: &str, labels: &[(&str, &str)], is_of_admins: bool) {
     let labels = labels.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
     let mut spec = ServiceSpec { name: name.into(), labels, ..ServiceSpec::default() };
     for (index, volume) in [(1, "data"), (2, "log")] {
@@ -44,7 +44,8 @@ fn add_service(view: &mut TestView, id: u128, name: &str, labels: &[(&str, &str)
         view.tables.set(copy.id, Some(Arc::new(copy)));
     }
     let mut service = Service::new(ServiceId(id), spec, ago(60));
-    service.current.privileged = is_privileged;
+    service.owner = Some("shop".into());
+    service.first_sandboxed_spec = (!is_of_admins).then_some(0);
     let mut task = Task::new(TaskId(id), service.id, TaskSlot::Number(1), 1, TaskState::Running);
     (task.node, task.status.state) = (Some(NodeId(2)), TaskState::Running);
     view.tables.set(service.id, Some(Arc::new(service)));
@@ -186,7 +187,8 @@ fn labels_of_operators_do_not_reach_tasks_of_admins() {
 
     // The task of `db` is from the time before an operator has changed its labels.
     let mut service = Service::clone(view.tables.services.get(ServiceId(1)).unwrap());
-    (service.controlled_by_operators, service.last_spec_of_admins) = (true, 1);
+    service.owner = Some("shop".into());
+    service.first_sandboxed_spec = Some(2);
     service.replace_spec(service.spec().clone(), NOW);
     view.tables.set(service.id, Some(Arc::new(service)));
     assert!(task(&view).unwrap_err().to_string().starts_with("an operator has changed db"));

@@ -48,7 +48,8 @@ pub fn entry_action(
     config: &ImageDigest,
     dropped: &LayerNames,
 ) -> Result<EntryAction, ArchiveError> {
-    let path = entry.path.strip_suffix('/').unwrap_or(&entry.path);
+    let path =
+        entry.path.strip_suffix('/').filter(|_| entry.kind == TarEntryKind::Folder).unwrap_or(&entry.path);
     if path.starts_with('/') || path.split('/').any(|part| part == "..") {
         return Err(ArchiveError::Invalid(format!("unsafe path {path:?}")));
     }
@@ -225,6 +226,7 @@ mod tests {
             (link("/etc/shadow".into()), "manifest.json".into(), Some(Drop)),
             (link(format!("../{new_hex}/layer.tar")), format!("{config_hex}.json"), Some(Drop)),
             (TarEntryKind::Other, "manifest.json".into(), Some(Drop)),
+            (file.clone(), format!("{new_hex}/layer.tar/"), Some(Drop)),
             (file.clone(), "./manifest.json".into(), Some(Drop)),
             (file.clone(), "/manifest.json".into(), None),
             (file.clone(), format!("{new_hex}/../manifest.json"), None),

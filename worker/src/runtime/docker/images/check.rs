@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use common::tar::{ArchiveError, BLOCK_BYTES, TarEntry, TarEntryKind};
 use model::object::image::{ImageContent, ImageDigest};
+use serde::de::IgnoredAny;
 
 use super::archive::linked_layer;
 use super::unpacked::{SizeBudget, UnpackedFile, spend};
@@ -25,12 +26,30 @@ pub struct ArchiveCheck {
     digests: BTreeMap<String, ImageDigest>,
     /// Layers that are links to other layers, by path.
     links: BTreeMap<String, String>,
+    is_upload: bool,
 }
 
 impl ArchiveCheck {
     pub fn new(content: &ImageContent) -> Self {
         let budget = SizeBudget { files: content.unpacked_bytes, overhead: IMAGE_OVERHEAD_BYTES_MAX };
-        Self { budget, file: None, digests: BTreeMap::new(), links: BTreeMap::new() }
+        Self { budget, file: None, digests: BTreeMap::new(), links: BTreeMap::new(), is_upload: false }
+    }
+
+    pub fn of_upload(content: &ImageContent) -> Self {
+        Self { is_upload: true, ..Self::new(content) }
+    }
+
+    /// Rejects an upload that the classic builder could take from its cache, as a step of an admin's build.
+    pub fn check_config(&self, config: &[u8]) -> Result<(), ArchiveError> {
+        // Engines ignore the case of keys, also outside of ASCII.
+        let is_harmless = |key: &String| key.is_ascii() && !key.eq_ignore_ascii_case("container_config");
+        let fields = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(config);
+        if self.is_upload && !fields.is_ok_and(|fields| fields.keys().all(is_harmless)) {
+            return Err(ArchiveError::invalid(
+                "the configuration of an upload cannot contain container_config",
+            ));
+        }
+        Ok(())
     }
 
     /// Adds a part of the current file.
@@ -115,6 +134,15 @@ mod tests {
             let paths: Vec<String> = paths.into_iter().cloned().collect();
             assert_eq!(check.check_layers(&paths, &expected).is_ok(), is_accepted, "{paths:?}");
         }
+    }
+
+    #[test]
+    fn an_upload_cannot_enter_the_cache_of_the_builder() {
+        let content = ImageContent { config: [0; 32], manifest: None, unpacked_bytes: 0 };
+        let cached = br#"{"Container_Config":{}}"#;
+        assert!(ArchiveCheck::new(&content).check_config(cached).is_ok());
+        assert!(ArchiveCheck::of_upload(&content).check_config(cached).is_err());
+        assert!(ArchiveCheck::of_upload(&content).check_config(br#"{"config":{}}"#).is_ok());
     }
 
     #[test]

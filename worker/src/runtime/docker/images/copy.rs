@@ -51,6 +51,7 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> ArchiveCopy<'_, R, W> {
                             "the archive contains another image than requested",
                         ));
                     }
+                    self.check.iter().try_for_each(|check| check.check_config(&config))?;
                     digests = Some(layer_digests(&config)?);
                     self.write_file(&entry.path, &config).await?;
                 }

@@ -19,7 +19,7 @@ use model::metrics::{Counter, MetricsPage};
 use model::object::NodeId;
 use model::object::image::{ImageContent, parse_digest};
 use model::wire::images::ImageTransferStart;
-use tokio::io::{AsyncReadExt, DuplexStream};
+use tokio::io::{AsyncRead, AsyncReadExt, DuplexStream};
 use tokio::time::timeout;
 use tracing::warn;
 use transport::TransportStream;
@@ -57,7 +57,28 @@ pub async fn load(
     report: &(dyn Fn(ImageProgress) + Send + Sync),
 ) -> Result<String, FetchError> {
     check_platform(engine, &transfer.start).await?;
-    let image_bytes = transfer.start.image_bytes;
+    load_archive(
+        engine,
+        &mut transfer.stream.recv,
+        transfer.start.image_bytes,
+        content,
+        ArchiveCheck::new(content),
+        hostname,
+        report,
+    )
+    .await
+}
+
+/// Like `load`, for an archive from any sender. The image gets no name, whatever the archive contains.
+pub async fn load_archive(
+    engine: &EngineClient,
+    archive: &mut (dyn AsyncRead + Send + Unpin),
+    image_bytes: u64,
+    content: &ImageContent,
+    check: ArchiveCheck,
+    hostname: &str,
+    report: &(dyn Fn(ImageProgress) + Send + Sync),
+) -> Result<String, FetchError> {
     let receiving = |received_bytes| {
         report(ImageProgress::Receiving { hostname: hostname.into(), received_bytes, image_bytes });
     };
@@ -66,11 +87,11 @@ pub async fn load(
     let body = archive_body(far, is_complete.clone());
     let copied = async {
         let copy = ArchiveCopy {
-            input: &mut transfer.stream.recv,
+            input: archive,
             output: &mut near,
             content,
             dropped: &LayerNames::default(),
-            check: Some(ArchiveCheck::new(content)),
+            check: Some(check),
             progress: &receiving,
             written: 0,
         };

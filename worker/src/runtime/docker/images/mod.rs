@@ -10,7 +10,7 @@
 //! - `pull`: selects the source of an image. Tasks that need the same image share one transfer.
 //! - `registry`: pulls an image from its registry.
 //! - `request`: requests an image from other nodes. `load`: loads what they send into the engine.
-//! - `send`: sends an image of this node to another node.
+//! - `send`: sends an image of this node to another node. `upload`: loads the image of an operator.
 //! - `reference`: image references, and the names under which the engine knows an image. `known`: the layers that the
 //!   engine already has.
 //! - `archive`: decides which parts of an image archive are sent and accepted. `layers`: names of layers in archives.
@@ -71,6 +71,7 @@ mod send;
 #[cfg(test)]
 mod test_archive;
 mod unpacked;
+mod upload;
 
 /// Exchanges images with other nodes, without a registry.
 pub struct ImageExchange {
