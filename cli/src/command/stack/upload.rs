@@ -29,7 +29,8 @@ struct SavedImage<'a> {
     entries: BTreeMap<String, (TarEntry, u64)>,
 }
 
-/// Uploads the first of `names` that the engine has, and returns the image with its ID on the manager. `file` is temporary.
+/// Uploads the first of `names` that the engine has, and returns the image with its ID on the manager.
+/// The image is first saved to the temporary path `file`.
 pub async fn run(client: &ApiClient, names: &[String], file: &Path) -> anyhow::Result<EngineImage> {
     save(names, file).await?;
     let saved = SavedImage::open(file).await?;

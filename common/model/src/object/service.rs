@@ -212,6 +212,12 @@ impl Service {
         target.map(|version| version.number)
     }
 
+    /// Makes the current spec differ from all earlier specs, so that every task is replaced.
+    pub fn force_new_tasks(&mut self) {
+        let forced = self.versions().map(|version| version.spec.task.force_update).max().unwrap_or_default();
+        Arc::make_mut(&mut self.current.spec).task.force_update = forced.wrapping_add(1);
+    }
+
     pub fn newest_number(&self) -> u64 {
         self.earlier.keys().next_back().copied().unwrap_or_default().max(self.current.number)
     }

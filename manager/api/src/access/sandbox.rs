@@ -152,9 +152,9 @@ pub(super) fn mark_services(
         }
         if !next.is_spec_sandboxed(next.current.number) {
             repeat_spec(next, tables.newest);
-            force_new_tasks(next);
+            next.force_new_tasks();
         } else if is_first {
-            force_new_tasks(next);
+            next.force_new_tasks();
         }
     }
     Ok(())
@@ -167,11 +167,6 @@ fn repeat_spec(service: &mut Service, now: Timestamp) {
     service.previous = previous.or(service.previous);
     service.is_halted = is_halted;
     service.update.take_if(|update| !is_halted && update.state != UpdateState::RollbackStarted);
-}
-
-fn force_new_tasks(service: &mut Service) {
-    let forced = service.versions().map(|version| version.spec.task.force_update).max().unwrap_or_default();
-    Arc::make_mut(&mut service.current.spec).task.force_update = forced.wrapping_add(1);
 }
 
 /// Checks whether the caller may run commands in a task of its stacks, copy its files, or connect to its ports.

@@ -25,7 +25,7 @@ pub struct CallerLogs {
     folder: PathBuf,
     /// Users of the local socket share a log, because they have root access to its files anyway.
     local: AuditFiles,
-    /// The other logs are only open until the next sync.
+    /// The logs of remote callers. Each sync closes them, which limits the number of open files.
     remote: BTreeMap<String, AuditFiles>,
 }
 

@@ -183,3 +183,19 @@ fn invalid_rotations_are_rejected_with_reason() {
     let refused = world.rotate(b"x").expect_err("a driver provides the value").message;
     assert_eq!(refused, "cannot rotate config key: driver vault provides its value. Change the value there");
 }
+
+#[test]
+fn halted_service_only_prevents_a_rotation_if_it_belongs_to_the_admins() {
+    for is_sandboxed in [false, true] {
+        let world = RotationFixture::new(1);
+        world.service(1, "shop_web", |_, _| ());
+        let halted = Service {
+            is_halted: true,
+            owner: Some("shop".into()),
+            first_sandboxed_spec: is_sandboxed.then_some(0),
+            ..Service::clone(&world.get(1))
+        };
+        let next = service_with_new_version(&world.store.snapshot(), &halted, &world.key(), 2, NOW);
+        assert_eq!(next.ok(), is_sandboxed.then_some(None));
+    }
+}

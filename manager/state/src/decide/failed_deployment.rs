@@ -2,8 +2,6 @@
 //!
 //! Pure. Not here: when a deployment has failed (`crate::deployments`).
 
-use std::sync::Arc;
-
 use model::object::lifecycle::FailureAction;
 use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
 use model::object::{Service, StackRevision, Task, TaskSlot, TaskState};
@@ -111,8 +109,7 @@ impl FailedDeployment<'_> {
 fn replace_all_tasks(service: &mut Service) {
     let restored = service.current.clone();
     service.current.number = service.newest_number() + 1;
-    let forced = service.versions().map(|version| version.spec.task.force_update).max().unwrap_or_default();
-    Arc::make_mut(&mut service.current.spec).task.force_update = forced.wrapping_add(1);
+    service.force_new_tasks();
     service.earlier.insert(restored.number, restored);
 }
 

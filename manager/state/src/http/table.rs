@@ -27,7 +27,7 @@ use crate::store::Tables;
 /// table then fits into one message. Further routes are closed, and further certificates are not used.
 const OPTIONS_BYTES_MAX: usize = 3 << 20;
 const SECRET_CERTIFICATES_BYTES_MAX: usize = 3 << 20;
-/// The part of both that one stack of operators can have. The routes of admins come first.
+/// How much of each of the two limits above one sandboxed stack can use. The routes of admins come first.
 const STACK_BYTES_MAX: usize = 256 << 10;
 /// Maximum size of the secrets in one label.
 const SECRET_BYTES_MAX: usize = 32 << 10;
