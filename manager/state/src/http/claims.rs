@@ -14,6 +14,9 @@ use model::wire::http::RouteSchemes;
 use super::{RequestedRoute, SERVICE_ROUTES_MAX, has_labels, labels, settings, traefik};
 use crate::store::Tables;
 
+/// Precedes the name of a stack in `HttpState::owners`. Other owners are IDs of services.
+pub(super) const STACK_OWNER: &str = "stack ";
+
 /// Maximum number of routes in a cluster. Further routes are rejected, those of the newest services first.
 const ROUTES_MAX: usize = 2_000;
 
@@ -135,7 +138,7 @@ fn owner_of(service: &Service) -> String {
     service
         .sandboxed_stack()
         .or(stack_in_labels(&service.spec().labels))
-        .map_or_else(|| service.id.to_string(), |stack| format!("stack {stack:.128}"))
+        .map_or_else(|| service.id.to_string(), |stack| format!("{STACK_OWNER}{stack:.128}"))
 }
 
 fn owner_name(tables: &Tables, owner: &str) -> String {

@@ -12,10 +12,13 @@ use model::object::http::{AcmeAccount, ChallengeKind, IssuedCertificate, Managed
 use model::random::Random;
 use model::time::Timestamp;
 
+use super::claims::STACK_OWNER;
 use crate::store::Tables;
 
 /// Maximum number of ordered certificates, which nodes receive in one message. Further domains get no certificate.
 const CERTIFICATES_MAX: usize = 250;
+/// With this number of certificates, sandboxed stacks get no further one. The rest is reserved for the admins.
+const UNRESERVED_CERTIFICATES_MAX: usize = 200;
 /// Maximum size of an ordered chain with its key. A larger one counts as a failure.
 pub const CERTIFICATE_BYTES_MAX: usize = 10 << 10;
 /// Seconds between attempts. The last pause is repeated. Let's Encrypt permits five failures per domain and hour.
@@ -54,11 +57,19 @@ impl<T: Into<String>> From<T> for OrderFailure {
 pub fn due(tables: &Tables, domain: &str, now: Timestamp) -> Option<ChallengeKind> {
     let account = account(tables)?;
     let Some(managed) = tables.certificate(domain) else {
-        return challenge_kind(account, domain, 0).filter(|_| tables.certificates.len() < CERTIFICATES_MAX);
+        return challenge_kind(account, domain, 0).filter(|_| has_room(tables, domain));
     };
     let is_due =
         now >= managed.retry_at && current(tables, domain).is_none_or(|issued| now >= issued.renew_at);
     challenge_kind(account, domain, managed.attempts).filter(|_| is_due)
+}
+
+fn has_room(tables: &Tables, domain: &str) -> bool {
+    let owner = tables.cluster().and_then(|cluster| cluster.http.owners.get(domain));
+    // The owner of a new domain is not stored yet, and could be a sandboxed stack.
+    let is_of_admins =
+        owner.is_some_and(|owner| !tables.stack_access().is_sandboxed(owner.strip_prefix(STACK_OWNER)));
+    tables.certificates.len() < if is_of_admins { CERTIFICATES_MAX } else { UNRESERVED_CERTIFICATES_MAX }
 }
 
 /// Returns the certificate of the domain, if the server of the current account has issued it.
@@ -157,13 +168,13 @@ fn pause(attempts: u32) -> Duration {
     Duration::from_secs(PAUSES_SECONDS[(attempts.saturating_sub(1) as usize).min(PAUSES_SECONDS.len() - 1)])
 }
 
-/// Returns the records that can be deleted. If the table is full, these are all records that no route needs.
+/// Returns the records that can be deleted. If the table is nearly full, these are all records that no route needs.
 pub fn unused<'a>(
     tables: &'a Tables,
     wanted: &BTreeSet<String>,
     now: Timestamp,
 ) -> Vec<&'a ManagedCertificate> {
-    let is_full = tables.certificates.len() >= CERTIFICATES_MAX;
+    let is_full = tables.certificates.len() >= UNRESERVED_CERTIFICATES_MAX;
     let has_ended = |managed: &ManagedCertificate| {
         now >= managed.retry_at && managed.issued.as_ref().is_none_or(|issued| now >= issued.expires_at)
     };
@@ -187,9 +198,10 @@ pub(super) fn problem(tables: &Tables, domain: &str) -> Option<String> {
             "the order of a certificate has failed: {problem}. Next attempt at {}, or after `swarm http acme`",
             retry_at.to_rfc3339()
         )),
-        None if tables.certificates.len() >= CERTIFICATES_MAX => {
-            Some(format!("the cluster has {CERTIFICATES_MAX} certificates: use wildcards or secrets"))
-        }
+        None if !has_room(tables, domain) => Some(format!(
+            "the cluster has {} certificates: use wildcards or secrets",
+            tables.certificates.len()
+        )),
         _ => (!has_certificate).then(|| "the certificate is being ordered".into()),
     }
 }

@@ -296,3 +296,25 @@ fn orders_back_off_obey_rate_limits_and_renew_in_time() {
         (Some(ChallengeKind::Http), Some(ChallengeKind::Dns))
     );
 }
+
+#[test]
+fn last_certificates_are_reserved_for_admins() {
+    let mut view = TestView::new(1, 0);
+    let (directory, email, roots_pem, dns_program) = Default::default();
+    let key_pem = Sensitive::new(String::new());
+    view.cluster(|cluster| {
+        cluster.http.settings.acme =
+            Some(AcmeAccount { directory, email, roots_pem, challenge: None, dns_program, key_pem });
+        cluster.stack_access.sandboxed.insert("shop".into());
+        cluster.http.owners = ["shop", "admin"].map(|name| (name.into(), format!("stack {name}"))).into();
+    });
+    for number in 0..200 {
+        assert!(due(&view.tables, "shop", NOW).is_some());
+        let id = model::object::CertificateId(number);
+        view.tables.set(
+            id,
+            Some(Arc::new(ManagedCertificate { id, domain: number.to_string(), ..Default::default() })),
+        );
+    }
+    assert_eq!(["shop", "admin"].map(|domain| due(&view.tables, domain, NOW).is_some()), [false, true]);
+}
