@@ -26,7 +26,7 @@ input_seconds=10 memory_mb=2048
 packages=("${programs[@]}")
 options=()
 if [ "${FUZZ_QUICK:-}" != 1 ]; then
-  packages+=(common gossip cluster-state cluster-api manager worker)
+  packages+=(system gossip control api server agent)
   export CARGO_INCREMENTAL=0
   # Cargo does not notice the instrumentation. The other optimization level keeps this build apart from that of the tests.
   for package in "${packages[@]}"; do options+=(--config "profile.dev.package.$package.opt-level=1"); done

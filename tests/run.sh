@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests that `cargo test --workspace` leaves out. Needs root and the programs of deploy/ci-dependencies.sh.
+# Runs the tests that `cargo test --workspace` leaves out. Needs root and the programs of .ci/dependencies.sh.
 #
 #   tests/run.sh [OPTION…]       the tests of CI, with a share of the long tests
 #   tests/run.sh all [OPTION…]   with all long tests

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use common::shutdown::BackgroundTasks;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper::{Method, Request};
@@ -13,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use model::engine_api::ErrorBody;
 use model::engine_api::node::Node;
 use serde_json::Value;
+use system::shutdown::BackgroundTasks;
 use tokio::net::UnixStream;
 
 /// Time limit for a response. It is longer than the API ever needs.

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use model::time::Monotonic;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 
 use crate::api::ApiConnection;

@@ -8,13 +8,13 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements};
 use model::object::ports::EndpointMode;
 use model::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 use model::random::SystemRandom;
 use model::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use tokio::net::UdpSocket;
 use traffic::dns::{Dns, DnsClients, DnsSettings, QueryRate, RESOLV_CONF, RESOLVER_PORT};
 use traffic::names::{DnsClient, Zone};

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use common::shutdown::BackgroundTasks;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use serde_json::json;
+use system::shutdown::BackgroundTasks;
 
 use crate::machine::{self, milliseconds};
 use crate::options::BenchmarkOptions;

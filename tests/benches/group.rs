@@ -7,19 +7,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use harness::run;
 use harness::wait::wait_until;
-use manager::forward::Forward;
-use manager::raft::{AddressResolver, MembershipError, RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
 use model::object::{
     ClusterId, LivenessPreset, Node, NodeDescription, NodeId, NodeRole, NodeSpec, ObjectMeta, Version,
 };
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
+use server::forward::Forward;
+use server::raft::{AddressResolver, MembershipError, RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use transport::quic::{QuicSettings, QuicTransport};
 
 const CLUSTER: ClusterId = ClusterId(5);

@@ -9,7 +9,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster};
 use harness::commands::run_swarm;
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
@@ -17,6 +16,7 @@ use harness::run;
 use harness::services::{TestRuntime, TestSpec};
 use model::time::Clock;
 use serde_json::json;
+use system::clock::SystemClock;
 
 use crate::machine::{self, ProcessUsage};
 use crate::options::BenchmarkOptions;

@@ -8,11 +8,11 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::clock::SystemClock;
 use harness::cluster::{TestCluster, options};
 use harness::node::NodeOptions;
 use harness::{binary, run};
 use model::time::{Clock, Monotonic};
+use system::clock::SystemClock;
 
 /// Time over which the load of the machine is measured.
 const LOOK: Duration = Duration::from_secs(1);

@@ -10,20 +10,20 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::Context;
-use common::shutdown::BackgroundTasks;
 use futures_util::future::try_join_all;
 use harness::cluster::{SOON, TestCluster};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements};
 use harness::run;
 use harness::services::{IMAGE, TEST_LABEL, TestRuntime};
 use serde_json::json;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::machine::{self, ProcessUsage, milliseconds, now};
 use crate::options::BenchmarkOptions;
 
-const PEER: &str = env!("CARGO_BIN_EXE_mesh-peer");
+const PEER: &str = env!("CARGO_BIN_EXE_bench-peer");
 const TARGET: u16 = 28_800;
 const PUBLISHED: u16 = 28_801;
 /// Number of concurrent clients that request small pages.

@@ -9,10 +9,9 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use common::clock::SystemClock;
+use control::decide::place::{PlacementState, TaskPlacement, place};
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
-use manager::decide::place::{PlacementState, TaskPlacement, place};
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use model::object::node::NodeDescription;
 use model::object::service::RuntimeKind;
 use model::object::{
@@ -22,6 +21,7 @@ use model::object::{
 use model::policy::placement::{ANTI_AFFINITY_LABEL, PRIORITY_LABEL};
 use model::random::{Random, SeededRandom};
 use model::time::Clock;
+use system::clock::SystemClock;
 
 use crate::machine::{ProcessUsage, now};
 use crate::options::BenchmarkOptions;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use futures_util::future::try_join_all;
 use harness::cluster::SOON;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use harness::run;
-use manager::raft::RaftHandle;
+use server::raft::RaftHandle;
+use system::shutdown::BackgroundTasks;
 
 use crate::api::{ApiConnection, CONFLICT};
 use crate::disk::{self, BareLog};

@@ -16,8 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use futures_util::future::join_all;
 use harness::client::{ApiResponse, exchange};
 use harness::cluster::{SOON, TestCluster, options};
@@ -33,6 +31,8 @@ use model::identity::{NodeIdentity, NodeKey, RootAuthority};
 use model::object::{AccessRole, ClientRecord, ClientSerial, ClusterId};
 use model::time::Clock;
 use serde_json::{Value, json};
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use transport::quic::{QuicSettings, QuicTransport};

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use harness::binary;
 use harness::client::NodeClient;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::node::{NodeOptions, TestDaemon};
 use serde_json::{Value, json};
+use system::shutdown::BackgroundTasks;
 
 /// Runs a `swarm` command on a node. Returns whether it succeeded, its standard output and its standard error.
 fn swarm(node: &TestDaemon, arguments: &[&str], input: &[u8]) -> (bool, Vec<u8>, String) {

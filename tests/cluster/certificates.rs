@@ -7,8 +7,6 @@ mod renewal;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::docker::{DockerCommand, ProgramOutput};
 use harness::faketime::wall_clock;
@@ -20,6 +18,8 @@ use model::identity::custom_root::public_key;
 use model::identity::token::JoinToken;
 use model::time::Clock;
 use serde_json::json;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use transport::quic::{QuicSettings, QuicTransport};
 use transport::{Peer, StreamKind, Transport, TransportError};
 
@@ -64,7 +64,9 @@ async fn task_ids(cluster: &TestCluster, leader: usize) -> BTreeSet<String> {
 /// Returns options for nodes that log the end of every session and connection.
 fn options_with_debug_log(managers: usize, workers: usize) -> Vec<NodeOptions> {
     let options = options(managers, workers).into_iter();
-    options.map(|node| node.with_environment("SWARM_LOG", "info,manager=debug,common=debug")).collect()
+    options
+        .map(|node| node.with_environment("SWARM_LOG", "info,server=debug,effects=debug,system=debug"))
+        .collect()
 }
 
 /// Counts three kinds of interruptions in the logs: nodes that were no longer ready, failed sessions, and connections

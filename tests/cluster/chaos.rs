@@ -11,8 +11,6 @@ mod plan;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use harness::client::NodeClient;
 use harness::cluster::TestCluster;
 use harness::engine::{TestEngine, start_engines};
@@ -25,6 +23,8 @@ use harness::services::{TestRuntime, TestSpec};
 use model::random::SeededRandom;
 use model::time::Clock;
 use serde_json::json;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 
 use plan::{ChaosEvent, ChaosFault, below, plan};
 

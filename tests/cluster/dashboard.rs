@@ -11,7 +11,6 @@ mod shell;
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use harness::browser::Browser;
 use harness::browser::dashboard::DashboardProcess;
 use harness::cluster::{SOON, TestCluster};
@@ -19,6 +18,7 @@ use harness::node::NodeOptions;
 use harness::services::TestRuntime;
 use model::time::Clock;
 use serde_json::json;
+use system::clock::SystemClock;
 
 /// The dashboard should report a killed node within this time. A busy machine needs longer, so the test only prints it.
 const REPORT_TARGET: Duration = Duration::from_secs(3);

@@ -6,11 +6,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::sample;
 use model::time::Clock;
+use system::clock::SystemClock;
 
 /// Size of the disk of a node, which is sufficient for the Raft log of one test.
 const DISK_BYTES: u64 = 24 << 20;

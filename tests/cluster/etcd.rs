@@ -15,7 +15,7 @@ use harness::require;
 use harness::services::{TestSpec, TestTask, summary};
 use serde_json::{Value, json};
 
-const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/etcd/compose.yaml");
+const COMPOSE_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/etcd/compose.yaml");
 const SERVICE: &str = "store_etcd";
 /// Deadline for operations of a Docker Engine on a busy machine.
 const LATER: Duration = Duration::from_secs(180);

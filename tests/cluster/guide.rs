@@ -4,7 +4,7 @@
 //! A block of commands can have a marker, for example `needs=machine`. It names what the block needs in addition to the
 //! cluster. `on_machines` runs the blocks that this cluster cannot.
 //!
-//! Not here: the syntax of the commands. `cli/src/command/help_test.rs` checks all blocks.
+//! Not here: the syntax of the commands. `cli/swarm/src/command/help_test.rs` checks all blocks.
 
 mod on_machines;
 
@@ -18,7 +18,7 @@ use harness::cluster::TestCluster;
 use harness::node::NodeOptions;
 use harness::{binary, require, run};
 
-const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/guide");
+const GUIDE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../cli/guide");
 /// Socket in the examples of the guide. The tests replace it by the socket of their own node.
 const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 /// Time limit for all commands of a page, on a busy machine.

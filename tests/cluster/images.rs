@@ -1,7 +1,7 @@
 //! Images without a registry: three nodes with separate Docker Engines, one of which builds the images.
 //!
-//! Not here: which node sends an image (`manager/src/images`), and what a node accepts
-//! (`worker/src/runtime/docker/images`).
+//! Not here: which node sends an image (`manager/server/src/images`), and what a node accepts
+//! (`worker/agent/src/runtime/docker/images`).
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,9 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::frame::{expect_message, write_message};
-use common::shutdown::BackgroundTasks;
 use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
@@ -21,6 +18,9 @@ use harness::services::IMAGE;
 use model::engine_api::access::AuditAnswer;
 use model::limits::FRAME_BYTES_MAX;
 use model::wire::images::{ImageRequest, ImageResponse};
+use system::clock::SystemClock;
+use system::frame::{expect_message, write_message};
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 use transport::quic::{QuicSettings, QuicTransport};

@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use harness::{binary, require, run};
 use tokio::process::Command;
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/servers/lifecycle.sh");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../servers/lifecycle.sh");
 const PROGRAMS: &[&str] =
     &["systemctl", "sshd", "sudo", "ufw", "minisign", "dockerd", "pebble", "busybox", "jq", "curl"];
-/// The steps that fit into CI. `deploy/check-release.sh` runs all steps, on virtual machines.
+/// The steps that fit into CI. `tests/check-release.sh` runs all steps, on virtual machines.
 const STEPS: &str = "installation_needs_consent interrupted_installation_is_removed \
     first_server https commands_can_be_repeated \
     commands_work_without_the_first_server invalid_releases_are_refused crashing_program upgrade_under_load \

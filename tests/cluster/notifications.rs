@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use common::shutdown::BackgroundTasks;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use serde_json::Value;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 

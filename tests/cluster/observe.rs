@@ -8,13 +8,13 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use common::shutdown::BackgroundTasks;
 use harness::client::exchange;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::TestRuntime;
 use hyper::Method;
 use serde_json::{Value, json};
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -173,7 +173,7 @@ async fn metrics_match_the_cluster_and_are_documented() {
     assert!(unexplained.is_empty(), "deploy/README.md does not explain these metrics: {unexplained:?}");
     serde_json::from_str::<Value>(DASHBOARD).unwrap();
     promtool(&["check", "metrics"], &page);
-    let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/alerts.yml");
+    let alerts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../deploy/alerts.yml");
     promtool(&["check", "rules", alerts.to_str().unwrap()], "");
 }
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster};
 use harness::loads::{LoadOptions, WriteLoad};
 use harness::netns;
 use model::time::Clock;
+use system::clock::SystemClock;
 
 #[tokio::test]
 async fn minority_rejects_requests_and_catches_up_after_the_partition() {

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use harness::cluster::{SOON, TestCluster};
 use harness::run;
 use model::identity::NodeIdentity;
 use model::time::Clock;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use transport::quic::{QuicSettings, QuicTransport};
 use transport::{Peer, StreamKind, Transport, TransportError};
 

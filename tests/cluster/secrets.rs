@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::clock::SystemClock;
 use harness::client::{ApiResponse, NodeClient};
 use harness::cluster::{SOON, TestCluster, options};
 use harness::require;
@@ -24,6 +23,7 @@ use harness::wait::wait_until;
 use model::time::Clock;
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
+use system::clock::SystemClock;
 
 use search::{find_in_files, is_in_memory};
 

@@ -5,7 +5,7 @@
 //! `import`: projects of Docker Compose. `project`: bind mounts. `large_files`: project files outside of the Raft log.
 //! `addresses`: fixed addresses.
 //!
-//! Not here: which Compose files load (`cli/src/stack`), and what a deployment changes (`manager/api/src/stack`).
+//! Not here: which Compose files load (`cli/swarm/src/stack`), and what a deployment changes (`manager/api/src/stack`).
 
 mod addresses;
 mod atomic;
@@ -34,7 +34,7 @@ use harness::{binary, run};
 
 use super::mesh::{PEER, get, published_address, published_addresses};
 
-const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/stacks");
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/stacks");
 /// Time limit for a command that waits until the services have converged, on a busy machine.
 const COMMAND_DEADLINE: Duration = Duration::from_secs(240);
 

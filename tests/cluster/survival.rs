@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use futures_util::future::join_all;
 use harness::cluster::{SOON, TestCluster};
 use harness::loads::{LoadOptions, WriteLoad, WriteLoadReport};
 use harness::sample;
 use model::engine_api::swarm::InitRequest;
 use model::time::{Clock, Monotonic};
+use system::clock::SystemClock;
 
 const NO_LEADER: &str = "The swarm does not have a leader";
 

@@ -20,7 +20,7 @@ pub fn swarm() -> &'static Path {
 /// missing or outdated. If nothing has changed, cargo returns quickly.
 fn build() -> PathBuf {
     let profile_folder = profile_folder(&std::env::current_exe().expect("the test program has a path"));
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../Cargo.toml");
+    let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.toml");
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // All cargo commands select the same features, so this build reuses everything that `cargo test` has compiled.
     cargo.args(["build", "--quiet", "--package", "swarm", "--bin", "swarm"]);

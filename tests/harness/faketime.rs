@@ -16,7 +16,7 @@ pub struct WallClock {
 
 /// Creates a wall clock that shows the correct time.
 pub fn wall_clock() -> WallClock {
-    let library = library().expect("this test needs libfaketime: run deploy/ci-dependencies.sh");
+    let library = library().expect("this test needs libfaketime: run .ci/dependencies.sh");
     let clock = WallClock { file: run::folder().join("offset"), library };
     clock.set(0).expect("write the offset file");
     clock

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use model::random::{Random, SeededRandom};
 use model::time::{Clock, Monotonic};
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 
 use crate::client::{ApiResponse, NodeClient, RequestError};
 use crate::history::{

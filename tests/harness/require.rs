@@ -6,7 +6,7 @@ use std::path::PathBuf;
 pub fn program(name: &str) -> PathBuf {
     let folders = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&folders).find_map(|folder| folder.join(name).canonicalize().ok());
-    found.unwrap_or_else(|| panic!("this test needs {name}: run deploy/ci-dependencies.sh"))
+    found.unwrap_or_else(|| panic!("this test needs {name}: run .ci/dependencies.sh"))
 }
 
 pub fn programs(names: &[&str]) {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use model::time::Clock;
+use system::clock::SystemClock;
 
 /// Shortest and longest pause between two checks. The pause grows, so that fast changes are noticed quickly, and slow
 /// ones do not cost much processor time.

@@ -61,7 +61,7 @@ fn updates_keep_enough_tasks_serving() {
 }
 
 fn files() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = std::fs::read_dir(folder).expect("read the folder of the scenarios");
     let mut files: Vec<PathBuf> =
         entries.map(|entry| entry.expect("read the folder of the scenarios").path()).collect();

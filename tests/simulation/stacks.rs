@@ -4,11 +4,11 @@
 //! The plan of the deployment, the planner and the stores are real. The Raft log is simulated: followers receive entries
 //! one after the other, and a new leader removes entries that only the killed one had.
 
+use api::stack_rules::{self, DeployOptions, PlanContext, StackContent};
+use api::{Proposer, admit};
+use control::decide::{Ctx, Planner};
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use harness::sample;
-use manager::api::stack_rules::{self, DeployOptions, PlanContext, StackContent};
-use manager::api::{Proposer, admit};
-use manager::decide::{Ctx, Planner};
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use model::limits::DECISION_TASKS_MAX;
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;

@@ -7,7 +7,7 @@ use tidy::{identifiers, without_comments_and_strings, without_tests};
 use super::{SourceFile, Violations, rust};
 
 /// Folders whose modules are checked: their subfolders and files. Each of them can only import modules of lower levels.
-const FOLDERS: [&str; 2] = ["manager/api/src/", "worker/src/"];
+const FOLDERS: [&str; 2] = ["manager/api/src/", "worker/agent/src/"];
 /// Prefix of the imports of these modules.
 const IMPORT: &str = "crate::";
 

@@ -6,22 +6,22 @@ use super::{SourceFile, Violations};
 #[rustfmt::skip]
 const CRATES: [(&str, &str, &[&str]); 14] = [
     ("common/model",     "model",         &[]),
-    ("common",           "common",        &["model"]),
-    ("common/transport", "transport",     &["model", "common"]),
-    ("common/gossip",    "gossip",        &["model", "common", "transport"]),
-    ("manager/state",    "cluster-state", &["model", "common"]), // `common` only in tests
-    ("manager/volumes",  "cluster-volumes", &["model", "common", "transport"]),
-    ("manager/api",      "cluster-api",   &["model", "common", "transport", "cluster-state", "cluster-volumes"]),
-    ("manager",          "manager",       &["model", "common", "transport", "gossip", "cluster-state", "cluster-volumes", "cluster-api"]),
-    ("worker/traffic",   "traffic",       &["model", "common", "transport"]),
-    ("worker",           "worker",        &["model", "common", "transport", "traffic"]),
-    ("cli/daemon",       "daemon",        &["model", "common", "transport", "gossip", "manager", "traffic", "worker", "install"]),
-    ("cli/install",      "install",       &["model", "common"]),
+    ("common/system", "system",        &["model"]),
+    ("common/transport", "transport",     &["model", "system"]),
+    ("common/gossip",    "gossip",        &["model", "system", "transport"]),
+    ("manager/control",    "control", &["model", "system"]), // `common` only in tests
+    ("manager/volumes",  "volumes", &["model", "system", "transport"]),
+    ("manager/api",      "api",   &["model", "system", "transport", "control", "volumes"]),
+    ("manager/server", "server",       &["model", "system", "transport", "gossip", "control", "volumes", "api"]),
+    ("worker/traffic",   "traffic",       &["model", "system", "transport"]),
+    ("worker/agent", "agent",        &["model", "system", "transport", "traffic"]),
+    ("cli/daemon",       "daemon",        &["model", "system", "transport", "gossip", "control", "api", "server", "traffic", "agent", "install"]),
+    ("cli/install",      "install",       &["model", "system"]),
     ("cli/dashboard",    "dashboard",     &["model"]),
-    ("cli",              "swarm",         &["model", "common", "transport", "daemon", "dashboard", "install"]),
+    ("cli/swarm",              "swarm",         &["model", "system", "transport", "daemon", "dashboard", "install"]),
 ];
 
-const PURE_CRATES: [&str; 2] = ["common/model", "manager/state"];
+const PURE_CRATES: [&str; 2] = ["common/model", "manager/control"];
 /// All that pure crates may depend on outside of their tests. Only add libraries that neither wait nor use files or sockets.
 #[rustfmt::skip]
 const LIBRARIES_WITHOUT_IO: [&str; 27] = [
@@ -90,16 +90,16 @@ fn manifests(changed: &str, text: &str) -> [SourceFile; CRATES.len()] {
 fn forbidden_dependencies_are_found() {
     #[rustfmt::skip]
     let cases = [ // crate, manifest, number of violations
-        ("worker",         "[dependencies]\ncommon.workspace = true\n",                          0),
-        ("cli",            "[dependencies]\ndaemon.workspace = true\n",                          0),
-        ("worker",         "[dependencies]\nmanager = { path = \"../manager\" }\n",              1),
-        ("worker",         "[dev-dependencies]\nmanager.workspace = true\n",                     1),
-        ("worker",         "[target.'cfg(unix)'.dependencies.manager]\npath = \"../manager\"\n", 1),
-        ("worker",         "[dependencies]\nswarm = { path = \"../cli\" }\n",                    1),
-        ("worker/traffic", "[dependencies]\nworker.workspace = true\n",                          1),
+        ("worker/agent",         "[dependencies]\nsystem.workspace = true\n",                          0),
+        ("cli/swarm",            "[dependencies]\ndaemon.workspace = true\n",                          0),
+        ("worker/agent",         "[dependencies]\nserver = { path = \"../manager\" }\n",              1),
+        ("worker/agent",         "[dev-dependencies]\nserver.workspace = true\n",                     1),
+        ("worker/agent",         "[target.'cfg(unix)'.dependencies.server]\npath = \"../manager\"\n", 1),
+        ("worker/agent",         "[dependencies]\nswarm = { path = \"../cli\" }\n",                    1),
+        ("worker/traffic", "[dependencies]\nagent.workspace = true\n",                          1),
         // Commands use the API like any other client.
-        ("cli",            "[dependencies]\nmanager.workspace = true\n",                         1),
-        ("cli",            "[dependencies]\nworker = { workspace = true }\n",                    1),
+        ("cli/swarm",            "[dependencies]\nserver.workspace = true\n",                         1),
+        ("cli/swarm",            "[dependencies]\nagent = { workspace = true }\n",                    1),
     ];
     for (folder, text, count) in cases {
         assert_eq!(crates_only_have_allowed_dependencies(&manifests(folder, text)).len(), count, "{text}");
@@ -110,7 +110,7 @@ fn forbidden_dependencies_are_found() {
 #[test]
 fn io_libraries_in_pure_crates_are_found() {
     let count = |folder, text| pure_crates_have_no_io_library(&manifests(folder, text)).len();
-    assert_eq!(count("manager/state", "[dependencies]\ntokio.workspace = true\n"), 1);
-    assert_eq!(count("common/model", "[dependencies]\ncommon.workspace = true\n"), 1);
-    assert_eq!(count("manager/state", "[dev-dependencies]\ntokio.workspace = true\n"), 0);
+    assert_eq!(count("manager/control", "[dependencies]\ntokio.workspace = true\n"), 1);
+    assert_eq!(count("common/model", "[dependencies]\nsystem.workspace = true\n"), 1);
+    assert_eq!(count("manager/control", "[dev-dependencies]\ntokio.workspace = true\n"), 0);
 }

@@ -4,7 +4,7 @@ use tidy::{without_comments_and_strings, without_tests};
 
 use crate::{SourceFile, Violations, is_test, is_within, rust};
 
-const PERMITTED: [&str; 1] = ["cli/src/parse/"];
+const PERMITTED: [&str; 1] = ["cli/swarm/src/parse/"];
 
 pub fn errors_have_types(files: &[SourceFile]) -> Violations {
     let others = rust(files).filter(|file| !is_test(&file.path) && !is_within(&file.path, &PERMITTED));
@@ -41,11 +41,11 @@ fn type_arguments(code: &str) -> &str {
 fn string_errors_are_found() {
     #[rustfmt::skip]
     let cases = [ // path, code, number of violations
-        ("worker/src/a.rs",    "fn a() -> Result<Vec<u8>, String> {}",               1),
-        ("worker/src/a.rs",    "fn a() -> Result<\n fn() -> u8,\n String,\n> {}",    1),
-        ("worker/src/a.rs",    "type Err = String;",                                 1),
-        ("worker/src/a.rs",    "fn a() -> io::Result<BTreeMap<String, String>> {}",  0),
-        ("cli/src/parse/a.rs", "fn a() -> Result<u8, String> {}",                    0),
+        ("worker/agent/src/a.rs",    "fn a() -> Result<Vec<u8>, String> {}",               1),
+        ("worker/agent/src/a.rs",    "fn a() -> Result<\n fn() -> u8,\n String,\n> {}",    1),
+        ("worker/agent/src/a.rs",    "type Err = String;",                                 1),
+        ("worker/agent/src/a.rs",    "fn a() -> io::Result<BTreeMap<String, String>> {}",  0),
+        ("cli/swarm/src/parse/a.rs", "fn a() -> Result<u8, String> {}",                    0),
     ];
     for (path, code, count) in cases {
         assert_eq!(

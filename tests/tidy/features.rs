@@ -10,7 +10,7 @@ fn tests_use_the_same_features_as_the_program() {
     let rebuilt = Vec::from_iter(of_program.difference(&of_tests));
     assert!(
         rebuilt.is_empty(),
-        "tests enable further features of these crates. Add them to common/features: {rebuilt:#?}"
+        "tests enable further features of these crates. Add them to common/dependency-features: {rebuilt:#?}"
     );
 }
 

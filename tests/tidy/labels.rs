@@ -11,8 +11,8 @@ const PERMITTED: [&str; 6] = [
     "cli/",
     // These files write records into objects of the Docker Engine, which are no settings of users.
     "manager/api/src/cluster_view/",
-    "worker/src/runtime/docker/names.rs",
-    "worker/src/runtime/docker/volumes.rs",
+    "worker/agent/src/runtime/docker/names.rs",
+    "worker/agent/src/runtime/docker/volumes.rs",
     // Contains the domain `swarm.invalid`.
     "common/transport/src/domain_tls.rs",
 ];
@@ -60,11 +60,11 @@ fn has_label_string(line: &str) -> bool {
 fn code_that_reads_a_label_is_reported() {
     #[rustfmt::skip]
     let cases = [ // path, code, is reported
-        ("worker/src/a.rs", r#"labels.get("swarm.copy")"#,       true),
-        ("worker/src/a.rs", "labels.get(COPY_LABEL)",            true),
-        ("worker/src/a.rs", "use a::{\n    COPY_LABEL,\n};",     false),
-        ("worker/src/a.rs", r#"format!("remove {COPY_LABEL}")"#, false),
-        ("cli/src/a.rs",    "labels.get(COPY_LABEL)",            false),
+        ("worker/agent/src/a.rs", r#"labels.get("swarm.copy")"#,       true),
+        ("worker/agent/src/a.rs", "labels.get(COPY_LABEL)",            true),
+        ("worker/agent/src/a.rs", "use a::{\n    COPY_LABEL,\n};",     false),
+        ("worker/agent/src/a.rs", r#"format!("remove {COPY_LABEL}")"#, false),
+        ("cli/swarm/src/a.rs",    "labels.get(COPY_LABEL)",            false),
     ];
     for (path, text, is_reported) in cases {
         let policy = r#"pub const COPY_LABEL: &str = "swarm.copy";"#;

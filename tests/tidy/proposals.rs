@@ -8,18 +8,18 @@ use crate::{SourceFile, Violations, is_test, is_within, rust};
 
 const PERMITTED: [&str; 11] = [
     "manager/api/src/context/change.rs",
-    "manager/src/control/writer.rs",
+    "manager/server/src/leader/writer.rs",
     // These files define the methods.
     "manager/api/src/host.rs",
     "manager/api/src/context/limited.rs",
-    "manager/src/forward.rs",
-    "manager/src/manager/control.rs",
-    "manager/src/raft/",
+    "manager/server/src/forward.rs",
+    "manager/server/src/manager/cluster_control.rs",
+    "manager/server/src/raft/",
     // The control loop only starts when the first objects of a cluster exist.
-    "manager/src/manager.rs",
+    "manager/server/src/manager.rs",
     // These requests of nodes each write one object: joining, renewing a certificate, attaching a container, and leaving.
-    "manager/src/ca/serve.rs",
-    "manager/src/dispatch/attach.rs",
+    "manager/server/src/ca/serve.rs",
+    "manager/server/src/dispatch/attach.rs",
     "cli/daemon/src/host/leave.rs",
 ];
 
@@ -40,7 +40,7 @@ fn a_handler_or_an_effect_that_proposes_is_reported() {
     let file = |path: &str| SourceFile { path: path.into(), text: "control.propose(changes).await?;".into() };
     let paths = [
         "manager/api/src/payload/handlers.rs",
-        "manager/src/effects/mod.rs",
+        "manager/server/src/effects/mod.rs",
         "manager/api/src/context/change.rs",
     ];
     assert_eq!(changes_are_proposed_in_few_places(&paths.map(file)).len(), 2);

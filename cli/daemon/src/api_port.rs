@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
-use manager::api::ApiServer;
+use api::ApiServer;
 use model::error_chain::Report;
 use model::identity::ApiServerNames;
+use system::shutdown::BackgroundTasks;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};

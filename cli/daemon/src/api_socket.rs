@@ -58,7 +58,7 @@ impl ApiSocket {
             // The directory can have the default mode, because the mode of the socket controls who can connect to the API.
             std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
         }
-        common::paths::check_fallback_socket(path)?;
+        system::paths::check_fallback_socket(path)?;
         let failed = || format!("cannot listen on {}", path.display());
         let listener = match inode(path).and_then(|inode| stored.0.remove(&inode.to_string())) {
             Some(listener) => listener,

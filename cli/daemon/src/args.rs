@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use common::paths::{self, DaemonSocket};
 use model::object::resources::GenericStock;
 use model::object::service::RuntimeKind;
+use system::paths::{self, DaemonSocket};
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
@@ -83,7 +83,7 @@ pub struct Args {
     #[arg(long, value_enum, default_value_t = LogFormat::Text, env = "SWARM_LOG_FORMAT", hide_env_values = true)]
     pub log_format: LogFormat,
 
-    /// Logging level: error, warn, info, debug, trace, or rules such as `info,manager=debug`
+    /// Logging level: error, warn, info, debug, trace, or rules such as `info,raft=debug`
     #[arg(long, value_name = "RULES", default_value = "info", env = "SWARM_LOG", hide_env_values = true)]
     pub log_level: String,
 

@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
-use common::frame::{expect_message, write_message};
+use agent::runtime::docker::AttachmentSettings;
+use api::{ApiError, ContainerAttachment};
 use hyper::StatusCode;
-use manager::api::{ApiError, ContainerAttachment};
 use model::error_chain::Report;
 use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX};
 use model::object::TaskId;
 use model::wire::attach::{AttachRequest, AttachResponse};
+use system::frame::{expect_message, write_message};
 use tokio::time::timeout;
 use transport::{Peer, StreamKind, StreamOpener};
-use worker::runtime::docker::AttachmentSettings;
 
 use super::running::RunningNode;
 

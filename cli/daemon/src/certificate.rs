@@ -4,14 +4,14 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use common::frame::{MessageError, expect_message, write_message};
-use manager::api::ApiError;
+use api::ApiError;
 use model::error_chain::Report;
 use model::identity::{IdentityError, InvalidUnlockKey, JoinToken, KeyError, NodeIdentity, NodeKey};
 use model::limits::FRAME_BYTES_MAX;
 use model::object::NodeAvailability;
 use model::object::sensitive::Sensitive;
 use model::wire::join::{CertificateRequest, IssuedCertificate, NodeJoinResponse, RenewRequest};
+use system::frame::{MessageError, expect_message, write_message};
 use tracing::debug;
 use transport::identity_file::IdentityLock;
 use transport::quic::join::{self, JoinError};

@@ -8,10 +8,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 
-use common::clock::SystemClock;
 use model::engine_api::system::CrashFile;
 use model::metrics::Counter;
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
 
 use super::{build, log};
 

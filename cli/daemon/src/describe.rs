@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use agent::describe::{ProvidedDescription, describe};
 use model::identity::NodeIdentity;
 use model::object::node::EngineDescription;
 use model::object::resources::GenericStock;
 use model::object::service::RuntimeKind;
 use model::object::{FeatureLevel, NodeDescription};
 use tokio::sync::watch;
-use worker::describe::{ProvidedDescription, describe};
 
 use super::engine::{EngineState, EngineWatch};
 
@@ -72,6 +72,6 @@ impl Describer {
     }
 
     pub fn hostname(&self) -> String {
-        self.name.clone().unwrap_or_else(worker::describe::hostname)
+        self.name.clone().unwrap_or_else(agent::describe::hostname)
     }
 }

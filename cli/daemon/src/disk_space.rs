@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use agent::runtime::docker::DiskLevel;
 use model::object::node::{NodeProblem, NodeProblemKind};
 use nix::sys::statvfs::statvfs;
-use worker::runtime::docker::DiskLevel;
 
 /// Percentage of free space below which a disk is nearly full, unless at least `DISK_FREE_BYTES_ENOUGH` are free.
 const DISK_FREE_PERCENT_MIN: u64 = 10;

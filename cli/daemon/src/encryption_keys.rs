@@ -9,13 +9,13 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use manager::manager::ManagerHandle;
 use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::identity::{DataKey, DataKeys};
 use model::limits::{RENEW_RETRY_MAX, RENEW_RETRY_MIN};
 use model::object::cluster::EncryptionAtRest;
 use model::random::SystemRandom;
+use server::manager::ManagerHandle;
 use tracing::{info, warn};
 use transport::identity_file::IdentityLock;
 

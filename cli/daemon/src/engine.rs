@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use manager::api::{EngineInfo, EngineQueryError, describe_engine, ping_engine};
+use agent::runtime::docker::{EngineHealth, EngineProgress};
+use api::{EngineInfo, EngineQueryError, describe_engine, ping_engine};
 use model::limits::{DESCRIBE_PERIOD, ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
-use worker::runtime::docker::{EngineHealth, EngineProgress};
 
 /// Pause before a node queries a Docker Engine again that did not respond.
 const ENGINE_DESCRIBE_RETRY: Duration = Duration::from_secs(1);
@@ -180,7 +180,7 @@ impl EngineWatch {
 
 #[cfg(test)]
 mod tests {
-    use common::shutdown::BackgroundTasks;
+    use system::shutdown::BackgroundTasks;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::{UnixListener, UnixStream};
     use tokio::sync::mpsc;

@@ -14,12 +14,11 @@ use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::blob::BlobFolder;
-use futures_util::future::BoxFuture;
-use manager::api::{
+use api::{
     ApiError, ApiHost, ClusterControl, ContainerAttachment, HostStatus, InitOptions, JoinOptions, LabFault,
     LocalState, NodeFailure, ProcessTaskServer, RestoreOptions,
 };
+use futures_util::future::BoxFuture;
 use model::engine_api::mesh::MeshView;
 use model::engine_api::system::{DebugInfo, GossipMember};
 use model::identity::UnlockKey;
@@ -27,21 +26,20 @@ use model::limits::{JOIN_WAIT, RECOVERY_GRACE};
 use model::object::{AccessRole, NodeId, NodeRole, TaskId, TaskState};
 use model::wire::attach::AttachRequest;
 use model::wire::session::GoodbyeReason;
+use system::blob::BlobFolder;
 use tokio::sync::mpsc;
 use tracing::{error, info, warn};
-use transport::identity_file::{IdentityFile, LockedIdentity, StoredIdentity};
-use transport::{OpenStreamError, TransportStream, identity_file};
+use transport::identity_file::{self, IdentityFile, LockedIdentity, StoredIdentity};
+use transport::{OpenStreamError, TransportStream};
 
 use super::address::{self, NodeAddresses};
-use super::api_port;
-use super::certificate;
 use super::encryption_keys::manage_encryption_keys;
 use super::new_cluster::{self, NewCluster};
 use super::recovery::{self, MissingFile};
 use super::running::{NodeSetup, RunningNode};
 use super::state::NodeFile;
 use super::supervise::{NodeStopOrder, supervise};
-use super::{attach, build, crash, log, metrics, port, view, worker_access};
+use super::{api_port, attach, build, certificate, crash, log, metrics, port, view, worker_access};
 
 /// Maximum number of queued orders to the daemon to stop its node. The node must stop, for example, after the cluster
 /// has removed it.
@@ -512,7 +510,7 @@ impl ApiHost for NodeHost {
         Box::pin(async { Some(self.running()?.mesh.view().await) })
     }
 
-    fn storage(&self) -> Option<Arc<dyn manager::api::NodeStorage>> {
+    fn storage(&self) -> Option<Arc<dyn api::NodeStorage>> {
         Some(self.running()?.storage())
     }
 

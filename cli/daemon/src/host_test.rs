@@ -7,16 +7,16 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
-use manager::api::cluster_rules;
-use manager::audit::Audit;
-use manager::store::{ObjectWrite, ProposedChange};
+use agent::runtime::files::TaskFiles;
+use api::audit::Audit;
+use api::cluster_rules;
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::service::RuntimeKind;
 use model::object::{Cluster, ClusterSpec, LivenessPreset, NodeAvailability, NodeState};
 use model::time::Clock;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use tempfile::TempDir;
-use worker::runtime::files::TaskFiles;
 
 use super::*;
 use crate::describe::Describer;
@@ -61,7 +61,7 @@ impl TestNode {
             describer,
             runtimes,
             start_traffic: Arc::new(|_, _| Err(std::io::ErrorKind::Unsupported.into())),
-            entry_network: Arc::new(worker::entry::KernelNetwork::new(self.folder.path())),
+            entry_network: Arc::new(agent::entry::KernelNetwork::new(self.folder.path())),
             boot: None,
             api_port: crate::api_port::ApiPortSource::Fixed(0),
             files: TaskFiles::new(self.folder.path().join("secrets")),

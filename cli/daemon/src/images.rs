@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use manager::api::{ImageFetch, ImageFetcher};
+use agent::runtime::docker::{ImageExchange, ImageNodes, ImageProgress};
+use api::{ImageFetch, ImageFetcher};
 use model::engine_api::image::{ImagePushEvent, ImagePushState};
 use model::error_chain::Report;
-use worker::runtime::docker::{ImageExchange, ImageNodes, ImageProgress};
 
 use super::running::RunningNode;
 

@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use agent::project::ProjectFolders;
+use agent::runtime::RunError;
+use agent::runtime::docker::{self, LeftoverScope, LeftoverVolume, remove_leftovers};
+use agent::runtime::files::TaskFiles;
 use anyhow::Context;
 use model::object::NodeId;
 use nix::unistd::{AccessFlags, access};
-use worker::project::ProjectFolders;
-use worker::runtime::RunError;
-use worker::runtime::docker::{self, LeftoverScope, LeftoverVolume, remove_leftovers};
-use worker::runtime::files::TaskFiles;
 
 use super::ENGINE_SOCKET;
 use super::state::StateFolder;
@@ -34,10 +34,10 @@ pub fn keep_node_id(state_dir: &Path) -> Option<NodeId> {
     let file = state_dir.join(FORMER_NODE);
     if let Some(node) = node(state_dir) {
         // A full disk must not prevent the uninstall.
-        let _ = common::disk::save(&file, FORMER_NODE, 1, node.to_string().as_bytes());
+        let _ = system::disk::save(&file, FORMER_NODE, 1, node.to_string().as_bytes());
         return Some(node);
     }
-    let (_, id) = common::disk::load(&file, FORMER_NODE).ok()??;
+    let (_, id) = system::disk::load(&file, FORMER_NODE).ok()??;
     str::from_utf8(&id).ok()?.parse().ok()
 }
 
@@ -65,7 +65,7 @@ pub async fn current_data(state_dir: &Path, engine: Option<&Path>) -> anyhow::Re
 }
 
 fn projects(state_dir: &Path) -> std::sync::Arc<ProjectFolders> {
-    worker::folder::helper::use_processes(); // tasks control the content of these folders
+    agent::folder::helper::use_processes(); // tasks control the content of these folders
     ProjectFolders::new(StateFolder::new(state_dir.into()).projects_folder())
 }
 
@@ -92,8 +92,8 @@ pub async fn remove_state(
     if let Some(node) = node {
         remove(node, engine, LeftoverScope::Tasks).await.context("cannot remove the containers")?;
     }
-    worker::runtime::process::remove_unused_parent_cgroup();
-    TaskFiles::new(common::paths::secrets_dir(state_dir)).close();
+    agent::runtime::process::remove_unused_parent_cgroup();
+    TaskFiles::new(system::paths::secrets_dir(state_dir)).close();
     let _ = remove_unchanged_projects(state_dir); // the result contains what remains
     let mut kept = Vec::new();
     for entry in fs::read_dir(state_dir).into_iter().flatten() {
@@ -114,7 +114,7 @@ pub async fn remove_state(
 /// The caller must have ended its daemon and its process tasks.
 pub async fn remove_all(state_dir: &Path) -> Result<(), RunError> {
     traffic::process::end(state_dir);
-    TaskFiles::new(common::paths::secrets_dir(state_dir)).close();
+    TaskFiles::new(system::paths::secrets_dir(state_dir)).close();
     match node(state_dir) {
         Some(node) => remove(node, Some(Path::new(ENGINE_SOCKET)), LeftoverScope::AllContainers).await,
         None => Ok(()), // the node was never in a cluster
@@ -133,7 +133,7 @@ pub async fn remove_volumes(state_dir: &Path) -> Result<(), RunError> {
 /// Removes the containers of a node that `whose` selects, and the node's packet filter rules. If other containers use the
 /// node's network in the engine at `socket`, the network and the rules for its containers remain.
 pub async fn remove(node: NodeId, socket: Option<&Path>, whose: LeftoverScope) -> Result<(), RunError> {
-    worker::mesh::remove_process_rules(node).await;
+    agent::mesh::remove_process_rules(node).await;
     // Without access to the socket, the node's daemon could not create any containers, so there are none to remove.
     match socket.filter(|socket| access(*socket, AccessFlags::W_OK).is_ok()) {
         Some(socket) => remove_leftovers(socket, node, whose).await,

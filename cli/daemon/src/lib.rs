@@ -54,24 +54,24 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::entry::{EntryNetwork, KernelNetwork};
+use agent::runtime::files::TaskFiles;
+use agent::runtime::process;
 use anyhow::Context;
-use common::clock::SystemClock;
-use common::open_files;
-use common::shutdown::BackgroundTasks;
-pub use manager::api::check_stack;
-use manager::api::{ApiHost, ApiServer, EngineSettings};
-use manager::audit::Audit;
+use api::audit::Audit;
+pub use api::check_stack;
+use api::{ApiHost, ApiServer, EngineSettings};
 use model::identity::ApiServerNames;
 use model::limits::OPEN_FILES_RESERVED;
 use model::time::Clock;
+use system::clock::SystemClock;
+use system::open_files;
+use system::shutdown::BackgroundTasks;
 use tokio::net::UnixListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 pub use traffic::process as traffic_process;
-use worker::entry::{EntryNetwork, KernelNetwork};
-use worker::runtime::files::TaskFiles;
-use worker::runtime::process;
 
 use self::api_port::ApiPortSource;
 use self::api_socket::{ApiSocket, StoredListeners};
@@ -102,8 +102,8 @@ pub fn run_child_process() -> Option<ExitCode> {
     match arguments.next()? {
         entry if entry == process::ENTRY => Some(process::supervisor_main(arguments)),
         entry if entry == traffic::process::ENTRY => Some(mesh::traffic_main(arguments)),
-        entry if entry == worker::lease::guard::ENTRY => Some(worker::lease::guard::main()),
-        entry if entry == worker::folder::helper::ENTRY => Some(worker::folder::helper::main()),
+        entry if entry == agent::lease::guard::ENTRY => Some(agent::lease::guard::main()),
+        entry if entry == agent::folder::helper::ENTRY => Some(agent::folder::helper::main()),
         _ => None,
     }
 }
@@ -111,7 +111,7 @@ pub fn run_child_process() -> Option<ExitCode> {
 /// Runs the daemon until it receives SIGTERM or SIGINT.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     process::close_inherited_files();
-    worker::folder::helper::use_processes();
+    agent::folder::helper::use_processes();
     if args.simulate_next_version {
         model::program::simulate_next_version();
     }

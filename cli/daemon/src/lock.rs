@@ -5,8 +5,8 @@ use std::io::{Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use common::disk;
 use nix::fcntl::{Flock, FlockArg};
+use system::disk;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::sync::Mutex;
 
 use anyhow::Context;
-use common::traces::TRACED;
 use model::metrics::Counter;
+use system::traces::TRACED;
 use tracing::{Level, Metadata};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;

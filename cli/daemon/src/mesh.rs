@@ -6,16 +6,16 @@ use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use common::shutdown::BackgroundTasks;
+use agent::agent::AgentHandle;
+use agent::mesh::{LocalTasks, Mesh, MeshSettings};
 use gossip::GossipHandle;
 use model::identity::TrafficIdentity;
 use model::object::NodeId;
+use system::shutdown::BackgroundTasks;
 use tokio::process::Child;
 use traffic::process;
 use transport::Transport;
 use transport::quic::QuicTransport;
-use worker::agent::AgentHandle;
-use worker::mesh::{LocalTasks, Mesh, MeshSettings};
 
 use super::args::{Args, LogFormat};
 use super::log;

@@ -10,11 +10,11 @@ pub mod serve;
 
 use std::time::Duration;
 
-use manager::api::LocalState;
+use agent::runtime::docker::write_image_metrics;
+use api::LocalState;
 use model::member_state::MemberState;
 use model::metrics::{MetricsPage, escape_label_value};
 use transport::Transport;
-use worker::runtime::docker::write_image_metrics;
 
 use super::running::RunningNode;
 use super::{build, crash, log};
@@ -24,7 +24,7 @@ pub async fn page(state: &LocalState, running: Option<&RunningNode>) -> String {
     let mut page = MetricsPage::default();
     write_daemon(&mut page, state);
     process::write(&mut page);
-    manager::api::metrics::write(&mut page);
+    api::metrics::write(&mut page);
     if let Some(running) = running {
         write_node(&mut page, running);
         write_gossip(&mut page, running);

@@ -4,11 +4,11 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use manager::api::ApiError;
+use agent::machine::holder::port_holder;
+use api::ApiError;
 use model::error_chain::Report;
 use model::object::ports::PortProtocol;
 use tokio::net::TcpListener;
-use worker::machine::holder::port_holder;
 
 /// How long `init` and `join` wait for a UDP port that the node still uses for the cluster that it has just left.
 const PORT_RELEASE_WAIT: Duration = Duration::from_secs(2);

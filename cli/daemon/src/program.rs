@@ -1,7 +1,7 @@
 //! Connects the requests of `swarm upgrade` with the installation on this machine.
 
+use api::{ApiError, NodeProgram};
 use install::upgrade::Installation;
-use manager::api::{ApiError, NodeProgram};
 use model::engine_api::program::{ProgramStatus, ReleaseProof};
 use model::object::FeatureLevel;
 use tracing::info;

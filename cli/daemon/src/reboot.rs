@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use agent::session::SessionState;
 use model::object::reboot::BootReport;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tracing::{info, warn};
-use worker::session::SessionState;
 
 use super::args::Args;
 use super::running::RunningNode;

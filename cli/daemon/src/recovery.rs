@@ -3,8 +3,8 @@
 
 use std::path::PathBuf;
 
-use common::disk::DiskError;
-use manager::raft::RaftStartError;
+use server::raft::RaftStartError;
+use system::disk::DiskError;
 use transport::identity_file::IdentityFileError;
 
 use super::port::PortUnavailable;

@@ -8,10 +8,9 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use manager::api::{ClusterControl, RestoreOptions};
-use manager::decide::unconfirm_copies;
-use manager::raft::{self, FirstManager};
-use manager::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use api::{ClusterControl, RestoreOptions};
+use control::decide::unconfirm_copies;
+use control::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::node::ManagerRecord;
@@ -19,8 +18,8 @@ use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec,
 use model::random::{Random, SystemRandom};
 use model::time::Timestamp;
 use model::wire::session::GoodbyeReason;
-use transport::identity_file;
-use transport::identity_file::{IdentityLock, StoredIdentity};
+use server::raft::{self, FirstManager};
+use transport::identity_file::{self, IdentityLock, StoredIdentity};
 
 use super::address::NodeAddresses;
 use super::running::{NodeSetup, RunningNode};

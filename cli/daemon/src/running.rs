@@ -15,13 +15,17 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use agent::agent::{Agent, AgentHandle, AgentSettings};
+use agent::entry::EntryNetwork;
+use agent::mesh::Mesh;
+use agent::runtime::docker::{Attachments, ImageExchange};
+use agent::runtime::files::TaskFiles;
+use agent::session::{LeaderSession, NodeAnnouncement, SessionState};
+use agent::volume::VolumeExchange;
 use anyhow::Context;
-use common::shutdown::BackgroundTasks;
+use api::audit::Audit;
+use api::{EngineSettings, ProcessTaskServer, TaskContainerServer};
 use gossip::{GossipHandle, GossipIdentity, GossipOptions};
-use manager::api::{EngineSettings, ProcessTaskServer, TaskContainerServer};
-use manager::audit::Audit;
-use manager::manager::{ManagerHandle, ManagerSettings};
-use manager::raft::{self, StopReason};
 use model::identity::{DataKey, DataKeys, NodeIdentity, TrafficIdentity};
 use model::object::data_stamp::DataInventory;
 use model::object::entry::EntryReport;
@@ -32,18 +36,14 @@ use model::random::{Random, SystemRandom};
 use model::time::Clock;
 use model::wire::join::KnownManager;
 use model::wire::session::GoodbyeReason;
+use server::manager::{ManagerHandle, ManagerSettings};
+use server::raft::{self, StopReason};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, mpsc, watch};
 use tracing::{info, warn};
-use transport::identity_file::{IdentityLock, StoredIdentity};
+use transport::identity_file::{self, IdentityLock, StoredIdentity};
 use transport::quic::{QuicSettings, QuicTransport};
-use transport::{IncomingQueues, IncomingStream, Peer, Transport, identity_file};
-use worker::agent::{Agent, AgentHandle, AgentSettings};
-use worker::entry::EntryNetwork;
-use worker::mesh::Mesh;
-use worker::runtime::docker::{Attachments, ImageExchange};
-use worker::runtime::files::TaskFiles;
-use worker::session::{LeaderSession, NodeAnnouncement, SessionState};
-use worker::volume::VolumeExchange;
+use transport::{IncomingQueues, IncomingStream, Peer, Transport};
 
 use self::storage::LocalStorage;
 use super::describe::Describer;
@@ -282,7 +282,7 @@ impl RunningNode {
         };
         tasks.spawn_until_stopped(session.run());
         let (agent, mesh, clock) = (running.agent.clone(), running.mesh.clone(), running.setup.clock.clone());
-        tasks.spawn_until_stopped(worker::load::measure(agent, mesh, clock, load));
+        tasks.spawn_until_stopped(agent::load::measure(agent, mesh, clock, load));
         Ok(running)
     }
 
@@ -385,7 +385,7 @@ impl RunningNode {
             .map(|text| NodeProblem { kind: NodeProblemKind::ApiPort, text });
         let disks = disk_space::problems(self.storage.folders(), &self.about.borrow().description.problems);
         // Without root privileges, the programs would not help.
-        let programs = worker::mesh::missing_network_programs(&std::env::var_os("PATH").unwrap_or_default())
+        let programs = agent::mesh::missing_network_programs(&std::env::var_os("PATH").unwrap_or_default())
             .filter(|_| nix::unistd::geteuid().is_root());
         engine
             .into_iter()
@@ -494,7 +494,7 @@ impl RunningNode {
     pub async fn stop(&self, parting: GoodbyeReason) {
         self.supervisor.stop().await;
         if parting == GoodbyeReason::Leaves && !self.entry.borrow().is_empty() {
-            worker::entry::release_all(&*self.setup.entry_network).await;
+            agent::entry::release_all(&*self.setup.entry_network).await;
         }
         if let Some(manager) = self.manager() {
             manager.transfer_leadership().await;
@@ -582,5 +582,5 @@ fn leader_peers(gossip: &GossipHandle, tasks: &BackgroundTasks) -> watch::Receiv
 
 /// Deletes a directory and its contents. Does nothing if the directory does not exist.
 pub fn remove_folder(path: PathBuf) -> anyhow::Result<()> {
-    worker::folder::helper::remove(&path).with_context(|| format!("cannot remove {}", path.display()))
+    agent::folder::helper::remove(&path).with_context(|| format!("cannot remove {}", path.display()))
 }

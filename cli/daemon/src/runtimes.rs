@@ -3,17 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use agent::mesh::LocalTasks;
+use agent::runtime::TaskRuntime;
+use agent::runtime::docker::{Attachments, DockerRuntime, DockerSettings, ImageExchange, prefers_offline};
+use agent::runtime::process::ProcessRuntime;
+use agent::volume::VolumeExchange;
 use anyhow::Context;
-use common::shutdown::BackgroundTasks;
 use model::object::NodeId;
 use model::object::service::RuntimeKind;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::watch;
 use traffic::dns::TaskDirectory;
-use worker::mesh::LocalTasks;
-use worker::runtime::TaskRuntime;
-use worker::runtime::docker::{Attachments, DockerRuntime, DockerSettings, ImageExchange, prefers_offline};
-use worker::runtime::process::ProcessRuntime;
-use worker::volume::VolumeExchange;
 
 use super::running::NodeSetup;
 
@@ -87,7 +87,7 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
                 runtime
             }
             RuntimeKind::Fake if cfg!(any(test, debug_assertions, feature = "fake-runtime")) => {
-                Arc::new(worker::runtime::fake::FakeRuntime::new(setup.clock.clone()))
+                Arc::new(agent::runtime::fake::FakeRuntime::new(setup.clock.clone()))
             }
             RuntimeKind::Fake => anyhow::bail!("only builds for tests contain the runtime fake"),
             RuntimeKind::Attachment => {

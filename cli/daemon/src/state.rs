@@ -4,13 +4,12 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use common::blob::BlobFolder;
-use common::disk::{self, DiskError};
 use model::object::{FeatureLevel, LivenessPreset, NodeId};
 use model::wire::join::KnownManager;
 use serde::{Deserialize, Serialize};
-use transport::identity_file;
-use transport::identity_file::IdentityFile;
+use system::blob::BlobFolder;
+use system::disk::{self, DiskError};
+use transport::identity_file::{self, IdentityFile};
 
 use super::address::NodeAddresses;
 

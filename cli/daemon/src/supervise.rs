@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use gossip::{GossipEvent, GossipUpdate};
-use manager::raft::StopReason;
 use model::backoff::Backoff;
 use model::identity::NodeIdentity;
 use model::limits::{DESCRIBE_PERIOD, RENEW_RETRY_MAX, RENEW_RETRY_MIN};
@@ -13,6 +12,7 @@ use model::object::{NodeId, NodeRole};
 use model::random::SystemRandom;
 use model::time::{Monotonic, Timestamp};
 use model::wire::session::ClusterMembership;
+use server::raft::StopReason;
 use tokio::sync::mpsc;
 use tracing::{debug, error, info, warn};
 use transport::{Peer, Transport};
@@ -176,7 +176,7 @@ impl SessionOutage {
 }
 
 fn failure_of(
-    manager: &Option<manager::manager::ManagerHandle>,
+    manager: &Option<server::manager::ManagerHandle>,
 ) -> Option<tokio::sync::watch::Receiver<Option<StopReason>>> {
     manager.as_ref().map(|manager| manager.failure())
 }

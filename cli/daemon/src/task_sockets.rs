@@ -7,15 +7,15 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use agent::runtime::RunError;
+use agent::runtime::docker::TaskApiSockets;
 use anyhow::{Context, ensure};
-use manager::api::TaskListener;
+use api::TaskListener;
 use model::object::TaskId;
 use model::object::task_socket::TaskGrant;
 use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::warn;
-use worker::runtime::RunError;
-use worker::runtime::docker::TaskApiSockets;
 
 use crate::api_socket::{ApiSocket, StoredListeners};
 

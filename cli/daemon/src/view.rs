@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use api::{HostStatus, LocalState, NodeFailure};
 use gossip::GossipNode;
-use manager::api::{HostStatus, LocalState, NodeFailure};
-use manager::raft::StopReason;
 use model::engine_api::system::GossipMember;
 use model::member_state::MemberState;
 use model::wire::join::KnownManager;
+use server::raft::StopReason;
 use transport::Transport;
 
 use super::running::RunningNode;

@@ -1,6 +1,6 @@
 //! Commands that the buttons of the dashboard run. Any other command is refused, because the browser sends the text.
 //!
-//! Not here: how a command runs (`cli/src/dashboard/actions.rs`), and the button itself (`component::Action`).
+//! Not here: how a command runs (`cli/swarm/src/dashboard/actions.rs`), and the button itself (`component::Action`).
 
 use askama::Template;
 use model::object::node::{is_safe_hostname, is_safe_in_shell};

@@ -11,7 +11,7 @@
 //! - One folder per page, such as `overview`, with a function that returns the page. `unavailable` replaces a page
 //!   without data.
 //!
-//! `templates/` contains the HTML, `assets/` the styles and the script. `cli/src/dashboard` requests the data and
+//! `templates/` contains the HTML, `assets/` the styles and the script. `cli/swarm/src/dashboard` requests the data and
 //! serves the pages. This is a separate crate because a change of a page then compiles in seconds.
 
 pub mod action;

@@ -5,19 +5,19 @@
 
 #[path = "../../daemon/src/address.rs"]
 mod daemon_address;
-#[path = "../../src/parse/duration.rs"]
+#[path = "../../swarm/src/parse/duration.rs"]
 mod duration;
-#[path = "../../src/output/human.rs"]
+#[path = "../../swarm/src/output/human.rs"]
 mod human;
-#[path = "../../src/parse/address.rs"]
+#[path = "../../swarm/src/parse/address.rs"]
 mod listen_address;
-#[path = "../../src/output/natural.rs"]
+#[path = "../../swarm/src/output/natural.rs"]
 mod natural;
-#[path = "../../src/parse/pair.rs"]
+#[path = "../../swarm/src/parse/pair.rs"]
 mod pair;
-#[path = "../../src/parse/size.rs"]
+#[path = "../../swarm/src/parse/size.rs"]
 mod size;
-#[path = "../../src/output/template/mod.rs"]
+#[path = "../../swarm/src/output/template/mod.rs"]
 mod template;
 
 mod templates;

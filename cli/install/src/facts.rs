@@ -9,7 +9,7 @@ use std::time::Duration;
 use nix::sys::statvfs::statvfs;
 
 use crate::checks::{AddressKind, MachineFacts};
-use crate::{firewall, layout, packages, ports, system};
+use crate::{firewall, layout, machine, packages, ports};
 
 /// Includes the start of an engine that systemd starts at the first connection.
 const ENGINE_WAIT: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ pub fn examine(is_member: bool, advertised: Option<String>) -> anyhow::Result<Ma
             .filter(|name| !has_controller(name))
             .collect(),
         free_bytes,
-        engine_is_stopped: system::has_program("dockerd") && !engine_responds(),
+        engine_is_stopped: machine::has_program("dockerd") && !engine_responds(),
         port_is_taken: !is_member && ports::is_taken(),
         missing_packages: packages::missing(),
         can_install_packages: packages::can_install(),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-use crate::system;
+use crate::machine;
 
 pub struct InstalledFile {
     pub path: PathBuf,
@@ -25,25 +25,25 @@ impl InstalledFile {
 pub fn replace_all(list: &Path, files: &[InstalledFile]) -> anyhow::Result<()> {
     let folders = files.iter().flat_map(|file| file.path.ancestors().skip(1));
     let new_folders: BTreeSet<&Path> = folders.filter(|folder| !folder.exists()).collect();
-    let mut recorded = BTreeSet::from_iter(system::read_lines(list)?);
+    let mut recorded = BTreeSet::from_iter(machine::read_lines(list)?);
     let paths = files.iter().map(|file| file.path.as_path()).chain(new_folders.iter().copied());
     recorded.extend(paths.map(|path| path.display().to_string()));
     // The list comes first, so that an interruption leaves no unknown file.
     let text: String = recorded.iter().map(|path| format!("{path}\n")).collect();
-    system::replace_file(list, text.as_bytes(), 0o600)?;
+    machine::replace_file(list, text.as_bytes(), 0o600)?;
     for folder in new_folders {
         fs::create_dir(folder)
             .and_then(|()| fs::set_permissions(folder, Permissions::from_mode(0o755)))
             .with_context(|| format!("cannot create {}", folder.display()))?;
     }
     for file in files {
-        system::replace_file(&file.path, &file.content, file.mode)?;
+        machine::replace_file(&file.path, &file.content, file.mode)?;
     }
     for path in recorded.iter().rev().map(Path::new) {
         if path.is_dir() {
             let _ = fs::remove_dir(path); // a folder stays if it contains any file
         } else if files.iter().all(|file| file.path != path) {
-            system::remove(path)?;
+            machine::remove(path)?;
         }
     }
     Ok(())

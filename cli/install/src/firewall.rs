@@ -3,10 +3,10 @@
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use common::disk;
+use system::disk;
 
 use crate::layout::RECORDS;
-use crate::system::{self, has_program, run};
+use crate::machine::{self, has_program, run};
 
 const PORTS: [&str; 4] = ["2377/tcp", "2377/udp", "80/tcp", "443/tcp"];
 const UFW: &str = "ufw";
@@ -39,7 +39,7 @@ fn without_rule(mut ports: Vec<&str>) -> Option<(&'static str, Vec<&str>)> {
             |name: &str| output(&[FIREWALLD, "--permanent", "--info-service", name]).unwrap_or_default();
         let ranges: Vec<_> = zones.iter().flat_map(|zone| ranges_of_zone(zone, service)).collect();
         // An interrupted installation can have opened a port only until the next reload.
-        let opened = system::read_lines(&record()).unwrap_or_default();
+        let opened = machine::read_lines(&record()).unwrap_or_default();
         let is_half_open = |port: &str| {
             opened.contains(&format!("{FIREWALLD} {port}")) && run(&[FIREWALLD, "--query-port", port]).is_ok()
         };
@@ -61,7 +61,7 @@ pub fn set_api_port(port: Option<u16>) -> anyhow::Result<()> {
         return Ok(());
     }
     let port = port.map(|port| format!("{port}/tcp"));
-    if system::read_lines(&api_record())?.iter().any(|line| line.split(' ').nth(1) != port.as_deref()) {
+    if machine::read_lines(&api_record())?.iter().any(|line| line.split(' ').nth(1) != port.as_deref()) {
         remove_rules(&api_record())?;
     }
     match port.as_deref().and_then(|port| without_rule(vec![port])) {
@@ -71,10 +71,10 @@ pub fn set_api_port(port: Option<u16>) -> anyhow::Result<()> {
 }
 
 fn add_rules(firewall: &str, ports: Vec<&str>, record: &Path) -> anyhow::Result<()> {
-    let mut opened = system::read_lines(record)?;
+    let mut opened = machine::read_lines(record)?;
     opened.extend(ports.iter().map(|port| format!("{firewall} {port}")));
     disk::create_private_dir(Path::new(RECORDS))?;
-    system::replace_file(record, opened.join("\n").as_bytes(), 0o600)?;
+    machine::replace_file(record, opened.join("\n").as_bytes(), 0o600)?;
     for port in ports {
         if firewall == UFW {
             run(&[UFW, "allow", port])?;
@@ -92,7 +92,7 @@ pub fn close() -> anyhow::Result<()> {
 }
 
 fn remove_rules(record: &Path) -> anyhow::Result<()> {
-    let opened = system::read_lines(record)?;
+    let opened = machine::read_lines(record)?;
     let rules = opened.iter().filter_map(|line| line.split_once(' '));
     for (firewall, port) in rules.filter(|(firewall, _)| has_program(firewall)) {
         if firewall == UFW {
@@ -104,7 +104,7 @@ fn remove_rules(record: &Path) -> anyhow::Result<()> {
             run(&["firewall-offline-cmd", "--remove-port", port])?;
         }
     }
-    system::remove(record)
+    machine::remove(record)
 }
 
 /// `status` is the output of `ufw status verbose`, which also shows the ports of profiles.

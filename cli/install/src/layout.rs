@@ -7,12 +7,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use common::disk;
 use model::object::node::image_architecture;
 use nix::unistd::{Group, User};
+use system::disk;
 
 use crate::files::{self, InstalledFile};
-use crate::system::{self, run};
+use crate::machine::{self, run};
 
 /// Records of the installation, and the programs of an upgrade. Some servers forbid running programs from `/var`.
 pub const RECORDS: &str = "/usr/local/lib/swarm";
@@ -84,7 +84,7 @@ pub fn install(documents: Vec<InstalledFile>) -> anyhow::Result<()> {
     files::replace_all(&file_list(), &all)?;
     if !Path::new(SETTINGS).exists() {
         fs::create_dir_all("/etc/swarm").context("cannot create /etc/swarm")?;
-        system::replace_file(Path::new(SETTINGS), include_bytes!("../../../deploy/swarm.env"), 0o640)?;
+        machine::replace_file(Path::new(SETTINGS), include_bytes!("../../../deploy/swarm.env"), 0o640)?;
     }
     run(&["sh", "-ec", include_str!("../../../deploy/release/add-users.sh")]).map(drop)
 }
@@ -118,7 +118,7 @@ pub fn remove(method: InstallMethod) -> anyhow::Result<()> {
         }
     }
     for path in [SETTINGS, "/run/swarm"] {
-        system::remove(Path::new(path))?;
+        machine::remove(Path::new(path))?;
     }
     let _ = fs::remove_dir("/etc/swarm"); // stays if it contains files of the user
     match method {
@@ -126,19 +126,19 @@ pub fn remove(method: InstallMethod) -> anyhow::Result<()> {
         InstallMethod::Deb => run(&["dpkg", "--purge", PACKAGE]).map(drop),
         InstallMethod::Rpm => run(&["rpm", "--erase", PACKAGE]).map(drop),
     }?;
-    system::remove(Path::new(RECORDS))?;
+    machine::remove(Path::new(RECORDS))?;
     run(&["systemctl", "daemon-reload"]).map(drop)
 }
 
 /// Removes what exists before `install` has run: the rules of the firewall, and the temporary copy of the program.
 pub fn remove_preparation() -> anyhow::Result<()> {
     crate::firewall::close()?;
-    system::remove(Path::new(SETUP_PROGRAM))
+    machine::remove(Path::new(SETUP_PROGRAM))
 }
 
 /// Returns a setting of the installed daemon, such as `SWARM_STATE_DIR`.
 pub fn setting(name: &str) -> anyhow::Result<Option<String>> {
-    let lines = system::read_lines(Path::new(SETTINGS))?;
+    let lines = machine::read_lines(Path::new(SETTINGS))?;
     let mut settings = lines.iter().rev().filter_map(|line| line.split_once('='));
     let found = settings.find(|(key, _)| key.trim() == name);
     Ok(found.map(|(_, value)| value.trim().trim_matches(['"', '\'']).into()))

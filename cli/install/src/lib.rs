@@ -5,9 +5,9 @@
 //! - `layout`: the program, its users and its systemd units. `files`: records which files were installed.
 //! - `firewall`, `packages`: change other parts of the machine, if the user agrees.
 //! - `upgrade`: replaces the program, and returns to the old one after a failure.
-//! - `system`: runs programs, and replaces files. `lock`: prevents that two commands overlap.
+//! - `machine`: runs programs, and replaces files. `lock`: prevents that two commands overlap.
 //!
-//! Not here: SSH and the order of the nodes (`cli/src/setup`, `cli/src/command/upgrade`).
+//! Not here: SSH and the order of the nodes (`cli/swarm/src/setup`, `cli/swarm/src/command/upgrade`).
 
 pub mod checks;
 pub mod facts;
@@ -15,10 +15,10 @@ mod files;
 pub mod firewall;
 pub mod layout;
 pub mod lock;
+mod machine;
 pub mod packages;
 pub mod ports;
 pub mod release;
-mod system;
 pub mod upgrade;
 
 pub use files::InstalledFile;

@@ -18,7 +18,7 @@ impl InstallationLock {
     /// also work on a full disk.
     pub fn acquire() -> Option<Self> {
         loop {
-            common::disk::create_private_dir(Path::new(RECORDS)).ok()?;
+            system::disk::create_private_dir(Path::new(RECORDS)).ok()?;
             let folder = File::open(RECORDS).ok()?;
             folder.lock().ok()?;
             // The previous command may have removed the folder.

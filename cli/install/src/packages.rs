@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 
-use crate::system::{has_program, run};
+use crate::machine::{has_program, run};
 
 /// Each program that a node needs, with its package for `apt-get` and for `dnf`.
 #[rustfmt::skip]

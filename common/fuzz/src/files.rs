@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use common::disk;
 use common_fuzz::take_byte;
+use system::disk;
 use transport::identity_file;
 
 const KIND: &str = "identity";

@@ -5,7 +5,6 @@ use std::io::Cursor;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use common::frame::read_message;
 use common_fuzz::take_byte;
 use model::identity::ValueDecryptionKey;
 use model::limits::JOIN_FRAME_BYTES_MAX;
@@ -34,6 +33,7 @@ use model::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
 use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use system::frame::read_message;
 
 const READERS: [fn(&[u8]); 25] = [
     read::<NodeJoinRequest>,

@@ -8,9 +8,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use model::object::{LivenessPreset, NodeId};
 use model::time::{Clock, Monotonic};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tracing::{debug, info, warn};
 use transport::{Datagram, Peer, Transport};

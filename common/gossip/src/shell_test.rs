@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use model::member_state::MemberState;
 use model::object::cluster::LivenessPreset;
 use model::object::{ClusterId, NodeRole};
+use system::clock::SystemClock;
 use tokio::time::timeout;
 use transport::PeerIdentity;
 use transport::memory::MemoryNetwork;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use common::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
 use model::error_chain::Report;
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, sha256};
 use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
+use system::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
 
 use crate::TransportStream;
 

@@ -7,7 +7,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use common::http_client::{self, HttpError, ResponseBody};
 use http_body_util::Full;
 use hyper::{Request, Response, header};
 use model::foreign_text;
@@ -18,6 +17,7 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::pki_types::ServerName;
 use serde::Deserialize;
+use system::http_client::{self, HttpError, ResponseBody};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use x509_parser::certification_request::X509CertificationRequest;
@@ -226,10 +226,10 @@ fn printable(text: &str) -> String {
 mod tests {
     use super::*;
     use crate::test_identities::issue;
-    use common::clock::SystemClock;
     use model::identity::RootAuthority;
     use model::time::Clock;
     use proptest::prelude::*;
+    use system::clock::SystemClock;
     use tokio::io::AsyncWriteExt;
     use tokio::net::TcpListener;
 

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::disk::{self, DiskError};
 use model::identity::certificate::{NodeCertificate, certificates_from_pem};
 use model::identity::data_key::{DataKey, DataKeyError, DataKeys, WrappedDataKey};
 use model::identity::key::NodeKey;
@@ -20,6 +19,7 @@ use model::object::cluster::EncryptionAtRest;
 use model::object::sensitive::Sensitive;
 use model::object::{NodeId, NodeRole};
 use model::random::SystemRandom;
+use system::disk::{self, DiskError};
 use zeroize::Zeroizing;
 
 const KIND: &str = "identity";
@@ -355,9 +355,9 @@ fn section<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
     use crate::test_identities::issue;
-    use common::clock::SystemClock;
     use model::identity::RootAuthority;
     use model::time::Clock;
+    use system::clock::SystemClock;
 
     fn opened(path: &Path) -> StoredIdentity {
         match load(path).unwrap().unwrap() {

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::http_client::{self, HttpError};
 use http_body_util::Full;
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, Uri};
+use system::http_client::{self, HttpError};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

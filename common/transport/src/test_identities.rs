@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use model::identity::{NodeIdentity, NodeKey, RootAuthority};
 use model::object::{ClusterId, NodeId, NodeRole};
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
 
 pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 

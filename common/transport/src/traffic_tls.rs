@@ -211,10 +211,10 @@ mod tests {
 
     use super::*;
     use crate::test_identities::{HOUR, issue, issue_at};
-    use common::clock::SystemClock;
     use model::identity::RootAuthority;
     use model::object::{NodeId, NodeRole};
     use model::time::{Clock, Timestamp};
+    use system::clock::SystemClock;
 
     /// Returns the node that the server sees, if both sides accept the connection to the node `called`.
     async fn meet(client: &TrafficIdentity, server: &TrafficIdentity, called: u128) -> Option<u128> {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use http_body_util::BodyExt;
 use hyper::Request;
+use system::shutdown::BackgroundTasks;
 
 use crate::access::caller::{ApiCaller, CallerIdentity};
 use crate::audit::Audit;
@@ -39,7 +39,7 @@ pub fn backup(bytes: &[u8]) {
 }
 
 /// Returns valid inputs for `backup`, from which the fuzzer derives others.
-pub fn backup_seeds(tables: &cluster_state::store::Tables) -> Vec<Vec<u8>> {
+pub fn backup_seeds(tables: &control::store::Tables) -> Vec<Vec<u8>> {
     super::cluster::backup::fuzzing::seeds(tables)
 }
 

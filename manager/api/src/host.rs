@@ -8,12 +8,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster_state::load::LoadQuery;
-use cluster_state::problems::{self, ProblemView};
-use cluster_state::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
-use cluster_volumes::VolumeNodes;
-use common::backup::BackupMeta;
-use common::blob::BlobFolder;
+use control::load::LoadQuery;
+use control::problems::{self, ProblemView};
+use control::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
 use model::engine_api::access::AuditAnswer;
@@ -34,9 +31,12 @@ use model::time::Timestamp;
 use model::wire::attach::AttachRequest;
 use model::wire::join::KnownManager;
 use model::wire::logs::LogRequest;
+use system::backup::BackupMeta;
+use system::blob::BlobFolder;
 use transport::blob_client::BlobAccessError;
 use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, TransportStream};
+use volumes::VolumeNodes;
 
 use crate::audit::select::AuditFilter;
 use crate::engine::storage::NodeStorage;

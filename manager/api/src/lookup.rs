@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use cluster_state::store::{Object, ObjectTable, Tables};
+use control::store::{Object, ObjectTable, Tables};
 use model::object::id::{ID_LENGTH, from_base36};
 use model::object::{
     Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service, ServiceId, Task, TaskId,

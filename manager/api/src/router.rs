@@ -2,8 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use cluster_state::store::Tables;
-use common::clock::SystemClock;
+use control::store::Tables;
 use hyper::header::{HeaderValue, SERVER};
 use hyper::{Request, Response, StatusCode};
 use model::engine_api::access::AuditWho;
@@ -13,11 +12,12 @@ use model::object::{AccessRole, ClientSerial, NodeId};
 use model::random::{Random, SystemRandom};
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
+use system::clock::SystemClock;
 use tracing::{Instrument, debug, warn};
 
 use super::access::caller::{ApiCaller, CallerIdentity, require_role};
 use super::audit::record::PendingAuditRecord;
-use super::cluster::system;
+use super::cluster::system::SERVER_NAME;
 use super::cluster_view::handlers::respond;
 use super::container::forward::{forward, node_facts};
 use super::container::operators;
@@ -302,7 +302,7 @@ impl Router {
         let headers = response.headers_mut();
         headers.insert("Api-Version", HeaderValue::from_str(&version).expect("digits and a dot"));
         headers.insert("Ostype", HeaderValue::from_static(std::env::consts::OS));
-        headers.insert(SERVER, HeaderValue::from_static(system::SERVER_NAME));
+        headers.insert(SERVER, HeaderValue::from_static(SERVER_NAME));
         headers.insert("Swarm-Request-Id", HeaderValue::from_str(id).expect("hexadecimal digits"));
         if !headers.contains_key("Docker-Experimental") {
             headers.insert("Docker-Experimental", HeaderValue::from_static("false"));

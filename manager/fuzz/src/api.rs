@@ -19,9 +19,9 @@ use model::object::{
 
 use fake::{FakeCluster, FakeHost, NOW, id_of};
 
-use manager::api; // `fake.rs` refers to it
-use manager::api::ApiHost;
-use manager::store::{ObjectWrite, ProposedChange};
+use api; // `fake.rs` refers to it
+use api::ApiHost;
+use control::store::{ObjectWrite, ProposedChange};
 use tokio::runtime::{Builder, Runtime};
 
 /// Value of the only secret in the cluster. No response may contain it, as plain text or in Base64.
@@ -50,7 +50,7 @@ pub fn run(data: &[u8]) {
     let host: Arc<dyn ApiHost> =
         if outside { FakeHost::outside_cluster() } else { FakeHost::manager(&cluster()) };
     let runtime = RUNTIME.lock().expect("libFuzzer runs one input at a time");
-    let (status, answer) = runtime.block_on(manager::api::fuzz::handle_request(host, request));
+    let (status, answer) = runtime.block_on(api::fuzz::handle_request(host, request));
     let empty = answer.is_empty();
     assert!(!contains_secret(&answer), "{method} {target} exposes the secret");
     match status {

@@ -8,22 +8,22 @@ mod store;
 use common_fuzz::{FuzzTarget, take_byte};
 
 const TARGETS: [FuzzTarget; 9] = [
-    FuzzTarget { name: "raft-message", run: raft_message, seeds: manager::raft::fuzz::message_seeds },
+    FuzzTarget { name: "raft-message", run: raft_message, seeds: server::raft::fuzz::message_seeds },
     FuzzTarget {
         name: "snapshot-file",
-        run: manager::raft::fuzz::snapshot_file,
-        seeds: manager::raft::fuzz::snapshot_file_seeds,
+        run: server::raft::fuzz::snapshot_file,
+        seeds: server::raft::fuzz::snapshot_file_seeds,
     },
     FuzzTarget { name: "tables", run: store::tables, seeds: store::table_seeds },
     FuzzTarget { name: "proposals", run: store::proposals, seeds: store::proposal_seeds },
-    FuzzTarget { name: "backup", run: manager::api::fuzz::backup, seeds: store::backup_seeds },
+    FuzzTarget { name: "backup", run: api::fuzz::backup, seeds: store::backup_seeds },
     FuzzTarget { name: "api", run: api::run, seeds: api::seeds },
-    FuzzTarget { name: "service-spec", run: manager::api::fuzz::service_spec, seeds: api::spec_seeds },
-    FuzzTarget { name: "http-labels", run: manager::http::fuzz, seeds: manager::http::fuzz_seeds },
+    FuzzTarget { name: "service-spec", run: api::fuzz::service_spec, seeds: api::spec_seeds },
+    FuzzTarget { name: "http-labels", run: control::http::fuzz, seeds: control::http::fuzz_seeds },
     FuzzTarget {
         name: "acme-response",
-        run: manager::effects::acme::fuzz,
-        seeds: manager::effects::acme::fuzz_seeds,
+        run: server::effects::acme::fuzz,
+        seeds: server::effects::acme::fuzz_seeds,
     },
 ];
 
@@ -32,7 +32,7 @@ libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| co
 /// Decodes a message from another manager. The first byte selects the message type.
 fn raft_message(mut data: &[u8]) {
     match take_byte(&mut data) {
-        0xff => manager::forward::fuzz(data),
-        kind => manager::raft::fuzz::message(kind, data),
+        0xff => server::forward::fuzz(data),
+        kind => server::raft::fuzz::message(kind, data),
     }
 }

@@ -1,8 +1,8 @@
 //! Fuzz targets for tables in a snapshot and for proposals in the Raft log.
 
 use common_fuzz::take_byte;
-use manager::store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use control::store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::object::{Cluster, Node, NodeId, NodeRole};
 use model::time::Timestamp;
 use model::wire::codec;
@@ -31,7 +31,7 @@ pub fn table_seeds() -> Vec<Vec<u8>> {
 }
 
 pub fn backup_seeds() -> Vec<Vec<u8>> {
-    manager::api::fuzz::backup_seeds(&FakeCluster::new().store.snapshot())
+    api::fuzz::backup_seeds(&FakeCluster::new().store.snapshot())
 }
 
 /// Applies entries of a Raft log to a cluster with one node. Each entry consists of a length (u16) and a proposal.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use common::frame::{expect_message, write_message};
 use futures_util::future::BoxFuture;
 use model::object::data_stamp::FoundData;
 use model::object::{LocalData, NodeId};
 use model::wire::backups::BACKUP_CHUNK_BYTES;
 use model::wire::volumes::{VOLUME_MESSAGE_BYTES_MAX, VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use system::frame::{expect_message, write_message};
 use tokio::time::timeout;
 use transport::{OpenStreamError, StreamKind, TransportStream};
 

@@ -6,20 +6,20 @@
 
 use std::sync::Arc;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
+use control::decide::liveness::LivenessTimeouts;
+use control::store::{ClusterStore, ProposedChange};
 use futures_util::future::try_join_all;
-use manager::control::term::LeaderTerm;
-use manager::control::{ControlSettings, ControlTopic};
-use manager::decide::liveness::LivenessTimeouts;
-use manager::dispatch::Sessions;
-use manager::dispatch::follow::wake_sessions;
-use manager::dispatch::session::SessionLeadership;
-use manager::forward::Forward;
-use manager::secret_driver::SecretDrivers;
-use manager::store::{ClusterStore, ProposedChange};
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::{LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
+use server::dispatch::Sessions;
+use server::dispatch::follow::wake_sessions;
+use server::dispatch::session::SessionLeadership;
+use server::forward::Forward;
+use server::leader::term::LeaderTerm;
+use server::leader::{ControlSettings, ControlTopic};
+use server::secret_driver::SecretDrivers;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use transport::{Peer, TransportStream};
 
 use crate::group::RaftGroup;

@@ -7,19 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::frame::{expect_message, write_message};
-use common::shutdown::BackgroundTasks;
+use control::store::{ObjectWrite, ProposedChange};
 use harness::cluster::SOON;
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::wait::wait_until;
-use manager::store::{ObjectWrite, ProposedChange};
 use model::limits::FRAME_BYTES_MAX;
 use model::object::service::{RuntimeKind, ServiceMode};
 use model::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, TaskStatus};
 use model::time::Clock;
 use model::wire::assignment::TaskReport;
 use model::wire::session::{ManagerMessage, NodeMessage};
+use system::clock::SystemClock;
+use system::frame::{expect_message, write_message};
+use system::shutdown::BackgroundTasks;
 use transport::TransportStream;
 
 use super::played::{SimulatedLeader, duplex, node, node_id, write};

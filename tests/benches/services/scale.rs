@@ -10,13 +10,9 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::clock::SystemClock;
-use common::frame::{expect_message, write_message};
-use common::shutdown::BackgroundTasks;
+use control::store::{ObjectWrite, ProposedChange};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::wait::wait_until;
-use manager::dispatch::Sessions;
-use manager::store::{ObjectWrite, ProposedChange};
 use model::identity::ValueDecryptionKey;
 use model::limits::FRAME_BYTES_MAX;
 use model::object::lifecycle::UpdateConfig;
@@ -28,6 +24,10 @@ use model::random::SystemRandom;
 use model::time::Clock;
 use model::wire::assignment::{AssignedTask, TaskReport};
 use model::wire::session::{ManagerMessage, NodeMessage};
+use server::dispatch::Sessions;
+use system::clock::SystemClock;
+use system::frame::{expect_message, write_message};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{mpsc, watch};
 use transport::TransportStream;
 

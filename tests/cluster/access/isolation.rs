@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use common::frame::{expect_message, read_message, write_message};
 use model::identity::certificate::certificates_from_pem;
 use model::identity::{NodeCertificate, ValueDecryptionKey};
 use model::limits::FRAME_BYTES_MAX;
@@ -14,6 +13,7 @@ use model::wire::assignment::{AssignmentUpdate, TaskReport};
 use model::wire::join::{NodeJoinResponse, RenewRequest};
 use model::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
 use rcgen::{CertificateParams, DnType, KeyPair};
+use system::frame::{expect_message, read_message, write_message};
 use tokio::io::AsyncWrite;
 use tokio::sync::{Mutex, mpsc};
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use common::clock::SystemClock;
 use model::identity::RootAuthority;
 use model::identity::certificate::certificates_from_pem;
 use model::object::NodeRole;
@@ -20,6 +19,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
+use system::clock::SystemClock;
 
 const PATIENCE: Duration = Duration::from_secs(5);
 

@@ -3,13 +3,13 @@
 
 use std::path::PathBuf;
 
-use common::clock::SystemClock;
 use harness::binary;
 use harness::browser::dashboard::DashboardProcess;
 use harness::browser::prepared_api::{PreparedApi, Responses};
 use harness::browser::{Browser, Window};
 use model::time::{Clock, Timestamp};
 use serde_json::{Value, json};
+use system::clock::SystemClock;
 use tokio::process::Command;
 
 /// Day of the times in `overview.json`.
@@ -22,7 +22,7 @@ fn path(path: &str) -> PathBuf {
 }
 
 fn read(name: &str) -> String {
-    std::fs::read_to_string(path("cluster/dashboard/example").join(name)).unwrap()
+    std::fs::read_to_string(path("dashboard/example").join(name)).unwrap()
 }
 
 /// Returns the example: a cluster with 8 nodes and 2 stacks, a node that is down, and an update in progress.
@@ -65,5 +65,5 @@ async fn picture_of_the_readme() {
     browser.wait_for_text("worker4 is down").await.unwrap();
     let picture = browser.screenshot("webp").await.unwrap();
     assert!(picture.len() < PICTURE_BYTES_MAX, "{} bytes", picture.len());
-    std::fs::write(path("../deploy/dashboard.webp"), picture).unwrap();
+    std::fs::write(path("../../.github/pictures/dashboard.webp"), picture).unwrap();
 }

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::faketime::wall_clock;
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
 
 use super::doctor;
 

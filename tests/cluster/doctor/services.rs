@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::services::{TestRuntime, TestSpec};
 use model::time::{Clock, Timestamp};
 use serde_json::json;
+use system::clock::SystemClock;
 use tokio::net::TcpListener;
 
 use super::doctor;

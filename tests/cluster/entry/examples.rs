@@ -14,7 +14,7 @@ const TOKEN: &str = "token-of-the-provider";
 fn call(name: &str, arguments: &[&str], responses: &'static [(u16, &str)]) -> (bool, Vec<String>) {
     let (folder, listener) = (run::folder(), TcpListener::bind("127.0.0.1:0").unwrap());
     let program = folder.join(name);
-    fs::copy(format!("{}/../deploy/{name}", env!("CARGO_MANIFEST_DIR")), &program).unwrap();
+    fs::copy(format!("{}/../../deploy/{name}", env!("CARGO_MANIFEST_DIR")), &program).unwrap();
     let api = listener.local_addr().unwrap();
     let settings =
         format!("API=http://{api}\nTOKEN={TOKEN}\nFLOATING_IP_ID=7\nZONE_ID=z\nRECORD_NAME=shop.test\n");

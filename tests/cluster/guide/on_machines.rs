@@ -15,7 +15,7 @@ use serde_json::json;
 use super::{PAGES, blocks, needs_machines};
 use crate::stacks::machines::Machines;
 
-const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/cluster/guide");
+const SCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/guide");
 const PAGE_DEADLINE: Duration = Duration::from_secs(900);
 
 async fn run_page(page: &str) {

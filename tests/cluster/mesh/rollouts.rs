@@ -4,11 +4,11 @@
 
 use std::process::Command;
 
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::mesh_load::{MeshLoad, MeshLoadResults};
 use model::time::Clock;
 use serde_json::json;
+use system::clock::SystemClock;
 
 use super::scaling::swarm;
 use super::{LATER, PEER, TARGET, get, published_addresses, web_service};

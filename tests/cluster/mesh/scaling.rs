@@ -1,17 +1,17 @@
 //! Automatic scaling with real load: to zero and back, by requests, and by a query to Prometheus. Also the gate of
 //! rollouts that uses such a query.
 //!
-//! Not here: the rules (`manager/state/src/scaling`), and a database (`volumes::postgres`).
+//! Not here: the rules (`manager/control/src/scaling`), and a database (`volumes::postgres`).
 
 use std::process::{Command, Stdio};
 
-use common::clock::SystemClock;
 use harness::cluster::{SOON, TestCluster, options};
 use harness::commands::run_swarm;
 use harness::mesh_load::MeshLoad;
 use harness::run;
 use harness::services::TestTask;
 use model::time::Clock;
+use system::clock::SystemClock;
 
 use super::{LATER, PEER, get, published_address, published_addresses, web_service};
 

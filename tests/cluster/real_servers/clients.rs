@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use common::clock::SystemClock;
 use harness::wait::wait_until;
 use model::time::Clock;
+use system::clock::SystemClock;
 use tokio::net::TcpStream;
 
 /// Number of lines of the long page of nginx, and of a long result of PostgreSQL.

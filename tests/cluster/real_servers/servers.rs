@@ -29,7 +29,7 @@ pub fn require_programs() {
     for program in PROGRAMS {
         let script = format!("{POSTGRES_PATH}; command -v {program}");
         let found = Command::new("sh").args(["-c", &script]).stdout(Stdio::null()).status().unwrap();
-        assert!(found.success(), "this test needs {program}: run deploy/ci-dependencies.sh");
+        assert!(found.success(), "this test needs {program}: run .ci/dependencies.sh");
     }
 }
 

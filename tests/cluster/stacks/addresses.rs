@@ -1,6 +1,6 @@
 //! Settings of a Compose file that only a real container shows: fixed addresses on three machines, `pid` and `runtime`.
 //!
-//! Not here: which addresses are rejected (`cli/src/stack/convert`, `manager/api/src/stack`).
+//! Not here: which addresses are rejected (`cli/swarm/src/stack/convert`, `manager/api/src/stack`).
 
 use std::path::Path;
 use std::time::Duration;

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use harness::client::NodeClient;
 use harness::cluster::{SOON, TestCluster};
 use harness::sample;
@@ -12,6 +11,7 @@ use harness::services::TestRuntime;
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
 use serde_json::{Value, json};
+use system::clock::SystemClock;
 
 const PATH: &str = "/swarm/x/stacks/shop";
 

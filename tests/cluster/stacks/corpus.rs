@@ -1,4 +1,4 @@
-//! Deploys the Compose files of well-known projects in `cli/compose-corpus` on three machines, with replacement images.
+//! Deploys the Compose files of well-known projects in `tests/compose-corpus` on three machines, with replacement images.
 //!
 //! `SWARM_CORPUS` selects other projects: `all`, or names such as `gitea,n8n`. Not here: the replacement (`stand_in`).
 
@@ -19,7 +19,7 @@ use super::stand_in::{
 };
 use super::unsupported;
 
-const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/compose-corpus");
+const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../compose-corpus");
 const DEFAULT_PROJECTS: &str = "nginx-golang-postgres,elk-example,linkding";
 const FULL_PROJECTS: &str = "airflow,atsea,dockge,ghost,gitea,guacamole,immich,jitsi,kong,mastodon,n8n,\
     nextcloud-proxy,prometheus-stack,react-express-mongodb,supabase,temporal,voting-app";

@@ -1,6 +1,6 @@
 //! Imports a running project of Docker Compose into a cluster whose other node has a separate Docker Engine.
 //!
-//! Not here: which differences between containers and files prevent an import (`cli/src/command/stack/import`).
+//! Not here: which differences between containers and files prevent an import (`cli/swarm/src/command/stack/import`).
 
 use std::path::Path;
 
@@ -66,7 +66,7 @@ async fn compose_up(engine: &TestEngine, folder: &Path) {
             return;
         }
     }
-    panic!("this test needs Docker Compose: run deploy/ci-dependencies.sh");
+    panic!("this test needs Docker Compose: run .ci/dependencies.sh");
 }
 
 #[tokio::test]

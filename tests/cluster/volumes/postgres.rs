@@ -9,13 +9,13 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use harness::cluster::{TestCluster, options};
 use harness::services::{TestRuntime, TestSpec, TestTask};
 use harness::wait::wait_until;
 use harness::{require, run};
 use model::time::{Clock, Monotonic};
 use serde_json::json;
+use system::clock::SystemClock;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 

@@ -39,7 +39,7 @@ pub struct Browser {
 impl Browser {
     /// Starts the browser.
     pub async fn start() -> Browser {
-        protocol::version().expect("this test needs Chromium: run deploy/ci-dependencies.sh");
+        protocol::version().expect("this test needs Chromium: run .ci/dependencies.sh");
         let mut browser = Browser { devtools: DevTools::start().await.expect("Chromium starts") };
         // A page only shows the focus and can only use the clipboard if its window is active.
         let focus = json!({ "enabled": true });

@@ -6,9 +6,9 @@ use std::io::Write;
 use std::process::{Command, ExitCode, Stdio};
 
 use anyhow::{Context, anyhow, ensure};
-use common::clock::SystemClock;
 use model::time::Clock;
 use nix::sys::resource::UsageWho;
+use system::clock::SystemClock;
 
 use crate::check::Violation;
 use crate::run::RunOutcome;

@@ -65,7 +65,7 @@ enum SearchMode {
 
 fn main() -> anyhow::Result<ExitCode> {
     // Simulated daemons start this program as the guard of a lease. It only has to keep the file locked.
-    if std::env::args().nth(1).as_deref() == Some(worker::lease::guard::ENTRY) {
+    if std::env::args().nth(1).as_deref() == Some(agent::lease::guard::ENTRY) {
         simulated::kernel::sleep_forever();
     }
     let options = SearchOptions::parse();

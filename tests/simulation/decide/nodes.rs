@@ -11,15 +11,15 @@ mod writes;
 
 use std::time::Duration;
 
+use control::decide::liveness::{self, LivenessTimeouts};
+use control::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use gossip::{GossipEvent, GossipUpdate};
-use manager::control::ControlEvent;
-use manager::decide::liveness::{self, LivenessTimeouts};
-use manager::dispatch::SessionEvent;
-use manager::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use model::object::{LivenessPreset, Node, NodeRole, NodeState};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::session::GoodbyeReason;
+use server::dispatch::SessionEvent;
+use server::leader::ControlEvent;
 
 use self::writes::LeadingManager;
 use super::schedule::EventSchedule;

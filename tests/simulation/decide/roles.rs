@@ -9,13 +9,9 @@ mod people;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use control::decide::roles::RoleStep;
+use control::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use gossip::GossipNode;
-use manager::control::{
-    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
-};
-use manager::decide::roles::RoleStep;
-use manager::raft::MemberStatus;
-use manager::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
@@ -23,6 +19,10 @@ use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeId, NodeRole};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
+use server::leader::{
+    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
+};
+use server::raft::MemberStatus;
 use transport::Peer;
 
 use super::group::{GroupSeat, SimulatedGroup, SimulatedMembershipChange};

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use control::http;
+use control::http::orders::RenewalAdvice;
 use harness::sample;
-use manager::control::{ControlEffect, EffectEvent};
-use manager::http;
-use manager::http::orders::RenewalAdvice;
 use model::object::http::{AcmeAccount, DomainChallenge, IssuedCertificate};
 use model::object::sensitive::Sensitive;
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
+use server::leader::{ControlEffect, EffectEvent};
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use control::decide::leases::LeaseTable;
+use control::store::Tables;
 use harness::sample;
-use manager::decide::leases::LeaseTable;
-use manager::store::Tables;
 use model::object::container::{DriverConfig, Mount, VolumeOptions};
 use model::object::{NodeId, ServiceMode, Task, TaskId, TaskState};
 use model::random::{Random, SeededRandom};

@@ -7,7 +7,7 @@ mod leases;
 mod scaling;
 mod volume_jobs;
 
-use manager::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, ServiceSpec};

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use harness::sample;
-use manager::control::{ControlEffect, ControlEvent, EffectEvent};
-use manager::dispatch::SessionEvent;
 use model::limits::LOAD_PERIOD;
 use model::object::scaling::replicas;
 use model::random::SeededRandom;
 use model::wire::load::{LoadReport, LoadSample};
+use server::dispatch::SessionEvent;
+use server::leader::{ControlEffect, ControlEvent, EffectEvent};
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;

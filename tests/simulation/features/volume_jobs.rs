@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use harness::sample;
-use manager::control::{ControlEffect, EffectEvent};
-use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::container::Mount;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, NodeId, NodeState, ServiceMode, TaskState, VolumeJobId};
 use model::random::{Random, SeededRandom};
+use server::leader::{ControlEffect, EffectEvent};
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;

@@ -10,14 +10,9 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use common::backup::BackupMeta;
-use manager::forward::{ManagerRequest, ManagerResponse};
-use manager::raft::message::{
-    AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
-};
-use manager::raft::{LogEntry, LogMetadata};
-use manager::store::Proposal;
-use manager::store::format::TablesHeader;
+use agent::task::disk::TaskRecord;
+use control::store::Proposal;
+use control::store::format::TablesHeader;
 use model::object::container::Mount;
 use model::object::lifecycle::{RestartPolicy, UpdateConfig};
 use model::object::project_archive::ProjectArchive;
@@ -44,7 +39,12 @@ use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use worker::task::disk::TaskRecord;
+use server::forward::{ManagerRequest, ManagerResponse};
+use server::raft::message::{
+    AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
+};
+use server::raft::{LogEntry, LogMetadata};
+use system::backup::BackupMeta;
 
 use self::generate::ValueGenerator;
 
@@ -52,12 +52,12 @@ use self::generate::ValueGenerator;
 const SOURCES: [&str; 8] = [
     "common/model/src/object",
     "common/model/src/wire",
-    "common/src/backup",
-    "manager/src/forward.rs",
-    "manager/src/raft/message.rs",
-    "manager/src/raft/log_file.rs",
-    "manager/state/src/store",
-    "worker/src/task/disk.rs",
+    "common/system/src/backup",
+    "manager/server/src/forward.rs",
+    "manager/server/src/raft/message.rs",
+    "manager/server/src/raft/log_file.rs",
+    "manager/control/src/store",
+    "worker/agent/src/task/disk.rs",
 ];
 
 /// Number of values that are created of each type. It is sufficient to reach every variant of nested enums.
@@ -211,7 +211,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("formats")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../formats")
 }
 
 /// Returns the names of the types in a source file or folder that derive `Serialize`, except for those of tests.

@@ -1,7 +1,7 @@
 //! Invariant: the leader acknowledges a report only after the store contains it. A node does not send an acknowledged
 //! report again, so the store would otherwise keep an outdated state.
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::NodeId;
 use model::wire::assignment::TaskReport;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::NetworkId;
 
 pub fn check(tables: &Tables) -> Result<(), String> {

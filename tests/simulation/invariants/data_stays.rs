@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::volume::local_data_of_slot;
 use model::object::{LocalData, NodeId, Task, TaskSlot, TaskState};
 use model::policy::data::{LostDataPolicy, lost_data_policy};

@@ -2,7 +2,7 @@
 //! remaining voters have no quorum. Otherwise, the cluster state would still exist, but nobody could change it any
 //! more.
 
-use manager::decide::roles::RoleStep;
+use control::decide::roles::RoleStep;
 
 use crate::decide::group::{GroupSeats, SimulatedGroup};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::{NodeId, NodeState, ServiceMode, Task, TaskId, TaskState};
 
 /// Tasks that actually exist on a node, regardless of the state in the store.

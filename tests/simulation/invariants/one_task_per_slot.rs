@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use manager::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::lifecycle::UpdateOrder;
 use model::object::{Service, ServiceId, ServiceMode, Task, TaskState};
 

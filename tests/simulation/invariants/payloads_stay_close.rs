@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::{NodeId, PayloadId, Task, TaskId, TaskState};
 use model::wire::assignment::PayloadKey;
 

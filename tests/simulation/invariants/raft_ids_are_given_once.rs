@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::NodeId;
 
 use crate::decide::group::SimulatedGroup;

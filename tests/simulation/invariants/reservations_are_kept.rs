@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::{Task, TaskId, TaskState};
 
 /// Checks all nodes. `ended` contains the tasks whose end was reported to a leader.

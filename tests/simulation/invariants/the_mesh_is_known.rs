@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::ports::PublishMode;
 use model::object::{NetworkId, NodeId, ServiceId, TaskId};
 use traffic::table::MeshTable;
@@ -49,7 +49,7 @@ pub fn check(tables: &Tables, node: NodeId, known: &MeshTable) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+    use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
     use model::object::ports::PortConfig;
     use model::object::{Service, ServiceSpec};
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use manager::store::Tables;
+use control::store::Tables;
 use model::object::{NodeId, Version};
 use model::time::Timestamp;
 

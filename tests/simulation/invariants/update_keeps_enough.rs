@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use manager::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::limits::MOVES_SHARE_PERCENT;
 use model::object::lifecycle::UpdateConfig;
 use model::object::service::UpdateState;

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use harness::sample;
-use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
-use manager::dispatch::SessionEvent;
-use manager::dispatch::session::SessionId;
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::object::job_run::JobTrigger;
 use model::object::{NodeId, Service, Task, TaskId};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::assignment::TaskReport;
+use server::dispatch::SessionEvent;
+use server::dispatch::session::SessionId;
+use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
 
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::cluster::Authority;
 use model::object::lifecycle::RestartPolicy;
 use model::object::sensitive::Sensitive;

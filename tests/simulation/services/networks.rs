@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use manager::decide::allocate::subnets;
-use manager::store::{ObjectWrite, ProposedChange};
+use control::decide::allocate::subnets;
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::network::{INGRESS_NETWORK, SubnetRequest};
 use model::object::ports::EndpointMode;
 use model::object::service::NetworkAttachment;

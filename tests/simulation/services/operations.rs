@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::service::JobStatus;
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task,

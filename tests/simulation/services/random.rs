@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use manager::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::container::Mount;
 use model::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
@@ -17,9 +17,8 @@ use model::policy::slot_order::ORDER_LABEL;
 use model::random::{Random, SeededRandom};
 
 use super::cluster::{ServiceWorld, serves};
-use super::networks;
-use super::show;
 use super::worker::TaskBehaviour;
+use super::{networks, show};
 
 const NODES: usize = 4;
 const NOTHING: Option<Vec<Vec<ProposedChange>>> = Some(Vec::new());
@@ -334,7 +333,7 @@ impl RandomOperations {
             assert!(is_rebalanced || !is_moved, "the rebalance of {} does not end", service.name());
             for task in tasks.iter().filter(|task| task.should_run() && !service.spec().mode.is_job()) {
                 let node = task.node.and_then(|node| tables.nodes.get(node)).map(|node| &**node);
-                assert!(manager::decide::is_up_to_date(service, task, node), "{task:?}");
+                assert!(control::decide::is_up_to_date(service, task, node), "{task:?}");
             }
         }
     }

@@ -1,7 +1,7 @@
 //! `swarm node reboot` in scenarios. The script takes the place of the machines.
 
-use manager::maintenance::reboot;
-use manager::store::{ObjectWrite, ProposedChange};
+use control::maintenance::reboot;
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::reboot::{BootReport, ClusterReboot};
 use model::object::{Cluster, NodeState};
 

@@ -1,8 +1,8 @@
 //! Secrets in scenarios: creates and rotates them like the API, and shows which services use which version.
 
 use anyhow::{Context, Result};
-use manager::api::rotation_rules::{self, PayloadRotation};
-use manager::store::{ObjectWrite, ProposedChange, Tables};
+use api::rotation_rules::{self, PayloadRotation};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::container::FileReference;
 use model::object::payload::PayloadSpec;
 use model::object::sensitive::SensitiveBytes;

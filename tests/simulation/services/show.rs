@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use manager::decide::place;
-use manager::problems::{self, ProblemView};
-use manager::store::Tables;
+use control::decide::place;
+use control::problems::{self, ProblemView};
+use control::store::Tables;
 use model::object::volume_job::VolumeJobPhase;
 use model::object::{NodeId, Task, TaskSlot, VolumeCopy};
 

@@ -1,8 +1,8 @@
 //! Moves and copies of volumes in scenarios. The script takes the steps that the leader takes when its nodes respond.
 
 use anyhow::{Context, Result, bail};
-use manager::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
-use manager::store::{ObjectWrite, ProposedChange};
+use control::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::data_stamp::DataStamp;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, VolumeCopy, VolumeJobId};

@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use control::store::Tables;
 use gossip::{GossipEvent, GossipIdentity, GossipNode, GossipUpdate};
-use manager::control::{ControlDecision, ControlEvent, ControlMachine, ControlTopic, ControlView};
-use manager::store::Tables;
 use model::member_state::MemberState;
 use model::object::NodeId;
 use model::random::Random;
 use model::time::Monotonic;
+use server::leader::{ControlDecision, ControlEvent, ControlMachine, ControlTopic, ControlView};
 use transport::Peer;
 
 /// Maximum number of decisions at the same point in time. More decisions mean that they cause each other endlessly.

@@ -9,8 +9,8 @@ mod world;
 
 use std::time::Duration;
 
+use control::decide::upgrade::{FINISH_DELAY, raise};
 use harness::sample;
-use manager::decide::upgrade::{FINISH_DELAY, raise};
 use model::object::{FeatureLevel, NodeId};
 
 use self::world::{MANAGERS, NODES, VersionedCluster};

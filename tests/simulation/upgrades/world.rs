@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
-use manager::decide::liveness::SessionActivity;
-use manager::dispatch::SessionEvent;
-use manager::store::format::{FormatError, encode_proposal, read_tables, write_tables};
-use manager::store::levels::check_features;
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use control::decide::liveness::SessionActivity;
+use control::store::format::{FormatError, encode_proposal, read_tables, write_tables};
+use control::store::levels::check_features;
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::limits::FULL_PASS_PERIOD;
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
@@ -20,6 +18,8 @@ use model::object::{
 };
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
+use server::dispatch::SessionEvent;
+use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
 
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_event, gossip_node, next_decision, peer};
 

@@ -5,10 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager::control::ControlEvent;
-use manager::dispatch::session::SessionId;
-use manager::dispatch::{SessionEvent, affected, mesh};
-use manager::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::limits::{DECISION_TASKS_MAX, RESYNC_PAUSE};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
@@ -18,6 +15,9 @@ use model::object::{
 };
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
+use server::dispatch::session::SessionId;
+use server::dispatch::{SessionEvent, affected, mesh};
+use server::leader::ControlEvent;
 use traffic::table::MeshTable;
 
 use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession, SimulatedLink};
@@ -392,7 +392,7 @@ fn description(id: NodeId) -> NodeDescription {
 
 /// Describes a change in one line.
 fn brief(change: &ProposedChange) -> String {
-    fn write<T: manager::store::Object>(write: &ObjectWrite<T>, value: impl Fn(&T) -> String) -> String {
+    fn write<T: control::store::Object>(write: &ObjectWrite<T>, value: impl Fn(&T) -> String) -> String {
         match write {
             ObjectWrite::Create(object) => format!("create {}", value(object)),
             ObjectWrite::Update { value: object, .. } => value(object),

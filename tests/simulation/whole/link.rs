@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use manager::dispatch::assignments::{DirtyAssignments, SentAssignments};
 use model::random::{Random, SeededRandom};
 use model::wire::assignment::{AssignmentUpdate, TaskReport};
+use server::dispatch::assignments::{DirtyAssignments, SentAssignments};
 
 /// Message from a node to the leader, as far as it concerns services.
 #[derive(Clone, Debug)]

@@ -8,18 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
+use agent::agent::{Agent, AgentHandle, AgentSettings};
+use agent::runtime::fake::FakeRuntime;
+use agent::runtime::{ObservedTask, TaskRuntime as _};
 use model::identity::DataKey;
 use model::object::service::RuntimeKind;
 use model::object::{NodeId, TaskId};
 use model::random::SeededRandom;
 use model::time::{Clock, Monotonic, Timestamp};
+use system::shutdown::BackgroundTasks;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
-use worker::agent::{Agent, AgentHandle, AgentSettings};
-use worker::runtime::fake::FakeRuntime;
-use worker::runtime::{ObservedTask, TaskRuntime as _};
 
 use crate::invariants::payloads_stay_close::NodePayloads;
 
@@ -96,7 +96,7 @@ impl SimulatedMachine {
         let anchor = Instant::now();
         self.clock.set(now, Some(anchor));
         self.starts += 1;
-        let engine: Arc<dyn worker::runtime::TaskRuntime> = Arc::new(self.engine.clone());
+        let engine: Arc<dyn agent::runtime::TaskRuntime> = Arc::new(self.engine.clone());
         let name = format!("{} {}", self.id.0, self.starts);
         let agent = Agent::start(AgentSettings {
             node: self.id,
@@ -123,7 +123,7 @@ impl SimulatedMachine {
     pub fn crash(&mut self, now: Duration, torn_bytes: u64) {
         self.present().into_iter().for_each(|task| self.end(task, 137));
         self.kill_daemon(now);
-        let path = self.folder.path().join("agent").join(worker::task::disk::TASK_JOURNAL_FILE);
+        let path = self.folder.path().join("agent").join(agent::task::disk::TASK_JOURNAL_FILE);
         if let Ok(file) = std::fs::OpenOptions::new().write(true).open(path) {
             let length = file.metadata().map_or(0, |metadata| metadata.len());
             let _ = file.set_len(length.saturating_sub(torn_bytes)); // fails if the journal does not exist yet

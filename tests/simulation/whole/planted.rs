@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use manager::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::{Task, TaskId, TaskState};
 
 /// Modifies the changes that a leader has proposed.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use manager::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::TaskId;
 
 use crate::invariants::one_task_per_slot::OneTaskPerSlot;

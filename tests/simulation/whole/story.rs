@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use manager::decide::allocate::subnets;
-use manager::store::{ObjectWrite, ProposedChange};
+use control::decide::allocate::subnets;
+use control::store::{ObjectWrite, ProposedChange};
 use model::limits::DECISION_TASKS_MAX;
 use model::object::container::FileReference;
 use model::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use manager::control::{ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlView};
-use manager::decide::liveness::SessionActivity;
-use manager::dispatch::SessionEvent;
-use manager::dispatch::session::SessionId;
-use manager::store::{ProposedChange, Tables};
+use control::decide::liveness::SessionActivity;
+use control::store::{ProposedChange, Tables};
 use model::object::NodeId;
 use model::time::Monotonic;
 use model::wire::assignment::TaskReport;
+use server::dispatch::SessionEvent;
+use server::dispatch::session::SessionId;
+use server::leader::{ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlView};
 
 use super::cluster::SimulatedCluster;
 use super::link::MessageToNode;

@@ -2,10 +2,10 @@
 //! password files, and the messages of volume transfers.
 #![no_main]
 
+use agent::volume;
 use common_fuzz::FuzzTarget;
 use traffic::dns::fuzz;
 use traffic::http::{head, password};
-use worker::volume;
 
 const TARGETS: [FuzzTarget; 6] = [
     FuzzTarget { name: "dns-question", run: fuzz::question, seeds: fuzz::question_seeds },

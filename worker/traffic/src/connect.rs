@@ -12,7 +12,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::frame::{MessageError, expect_message, write_message};
 use model::backoff::Backoff;
 use model::error_chain::Report;
 use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT, MESH_ENDPOINT_WAIT};
@@ -20,6 +19,7 @@ use model::object::ports::PortProtocol;
 use model::object::{NodeId, TaskId};
 use model::wire::load::ExclusionCause;
 use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse, RoutedEndpoint};
+use system::frame::{MessageError, expect_message, write_message};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::debug;
 use transport::TransportStream;

@@ -6,10 +6,10 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use common::frame::expect_message;
 use futures_util::future::BoxFuture;
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::object::TaskId;
+use system::frame::expect_message;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};

@@ -71,9 +71,9 @@ use std::fs::File;
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, OnceLock, RwLock};
 
-use common::shutdown::BackgroundTasks;
 use model::object::{NodeId, TaskId};
 use model::random::Random;
+use system::shutdown::BackgroundTasks;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -4,11 +4,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::permits::PermitPool;
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::rate_limit::client_network;
 use model::time::Clock;
+use system::clock::SystemClock;
+use system::permits::PermitPool;
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 use tracing::debug;

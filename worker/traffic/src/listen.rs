@@ -8,13 +8,13 @@ use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use model::limits::MESH_ACCEPT_PAUSE;
 use model::object::TaskId;
 use model::object::ports::PortProtocol;
 use model::random::SystemRandom;
 use model::wire::mesh::MeshAccess;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, UnixListener};
 use tokio::time::Instant;

@@ -9,7 +9,6 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::frame::{expect_message, write_message};
 use model::identity::TrafficIdentity;
 use model::object::ports::PortProtocol;
 use model::object::{NodeId, ServiceId, TaskId};
@@ -19,6 +18,7 @@ use model::wire::http::HttpTable;
 use model::wire::mesh::{MeshRequest, MeshUpdate};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use system::frame::{expect_message, write_message};
 use transport::TransportStream;
 use transport::mux::Mux;
 

@@ -16,15 +16,15 @@ use std::process::Stdio;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use common::confine::{Confinement, confine};
-use common::open_files::FileShares;
-use common::shutdown::BackgroundTasks;
 use model::object::NodeId;
 use model::random::SystemRandom;
 use nix::sys::prctl;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Gid, Pid, Uid, User, geteuid, setgid, setgroups, setsid, setuid};
 use rustix::fs::{Mode, OFlags};
+use system::confine::{Confinement, confine};
+use system::open_files::FileShares;
+use system::shutdown::BackgroundTasks;
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;

@@ -7,10 +7,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::sync::Arc;
 
-use common::frame::{read_frame, write_frame};
 use model::limits::DNS_ANSWER_BYTES_MAX;
 use model::object::TaskId;
 use model::object::ports::PortProtocol;
+use system::frame::{read_frame, write_frame};
 use tokio::time::Instant;
 use transport::TransportStream;
 

@@ -8,12 +8,12 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use common::frame::{expect_message, write_message};
 use model::error_chain::Report;
 use model::object::ServiceId;
 use model::object::ports::PortProtocol;
 use model::policy::connections::ProxyProtocol;
 use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
+use system::frame::{expect_message, write_message};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{Instant, timeout};

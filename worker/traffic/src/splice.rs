@@ -8,10 +8,10 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::LazyLock;
 
-use common::open_files::FileShares;
 use model::limits::MESH_STALL_MAX;
 use nix::fcntl::{FcntlArg, OFlag, SpliceFFlags, fcntl, splice};
 use nix::unistd::pipe2;
+use system::open_files::FileShares;
 use tokio::io::{Chain, Interest};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};

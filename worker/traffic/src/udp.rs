@@ -8,8 +8,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use common::frame::{MessageError, read_frame, write_frame};
 use model::limits::{MESH_ACCEPT_PAUSE, MESH_UDP_IDLE_MAX};
+use system::frame::{MessageError, read_frame, write_frame};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::time::Instant;

@@ -1,11 +1,11 @@
 //! `swarm init --force-new-cluster`: builds a cluster with one manager from the state of this manager.
 
-use common::disk::DiskError;
-use manager::api::{ApiError, InitOptions};
-use manager::raft;
+use api::{ApiError, InitOptions};
 use model::error_chain::Report;
 use model::object::NodeId;
 use model::wire::session::GoodbyeReason;
+use server::raft;
+use system::disk::DiskError;
 
 use super::{NodeHost, NodePhase, choose, new_cluster, phase_after_error};
 use crate::state::NodeFile;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager::api::{ClusterControl, NodeFailure};
-use manager::store::{ObjectWrite, ProposedChange};
+use agent::runtime::docker::LeftoverScope;
+use api::{ClusterControl, NodeFailure};
+use control::store::{ObjectWrite, ProposedChange};
 use model::limits::LEAVE_TASKS_WAIT;
 use model::object::{NodeRole, NodeSpec};
 use model::wire::session::GoodbyeReason;
 use tracing::warn;
-use worker::runtime::docker::LeftoverScope;
 
 use super::super::leftovers;
 use super::super::running::{RunningNode, remove_folder};
@@ -52,7 +52,7 @@ impl NodeHost {
                 self.set_phase(NodePhase::Pending(None));
                 running.agent.leave().await;
                 running.stop(GoodbyeReason::Leaves).await;
-                worker::mesh::remove_process_rules(running.node).await;
+                agent::mesh::remove_process_rules(running.node).await;
             }
             // Tasks from before the start of this daemon may still be running. Removes their containers directly,
             // because a locked or broken node has no agent that could do this.
@@ -105,8 +105,8 @@ impl NodeHost {
         remove_folder(folder.tasks_folder())?;
         remove_folder(folder.processes_folder())?;
         self.shared.setup.files.close();
-        common::disk::remove(&folder.identity_file())?;
-        common::disk::remove(&folder.node_file())?;
-        Ok(common::disk::sync_dir(folder.path())?)
+        system::disk::remove(&folder.identity_file())?;
+        system::disk::remove(&folder.node_file())?;
+        Ok(system::disk::sync_dir(folder.path())?)
     }
 }

@@ -1,6 +1,6 @@
 //! `swarm init` ends when clients of the API see the new node as ready.
 
-use manager::api::ApiError;
+use api::ApiError;
 use model::limits::JOIN_WAIT;
 use model::object::{Node, NodeState, Version};
 

@@ -1,12 +1,11 @@
 //! Operations on encrypted data: unlocks this manager, and restores a backup of a cluster.
 
-use manager::api::{ApiError, RestoreOptions};
+use api::{ApiError, RestoreOptions};
 use model::error_chain::Report;
 use model::identity::UnlockKey;
 use model::object::NodeId;
 use tracing::info;
-use transport::identity_file;
-use transport::identity_file::{IdentityFile, IdentityFileError, StoredIdentity};
+use transport::identity_file::{self, IdentityFile, IdentityFileError, StoredIdentity};
 
 use super::{LockedState, NodeHost, NodePhase, choose, port};
 use crate::restore::restore;

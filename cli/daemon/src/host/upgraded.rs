@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api::ClusterControl;
 use install::upgrade::{Installation, StartReport};
-use manager::api::ClusterControl;
 use model::object::NodeRole;
 use tracing::warn;
 

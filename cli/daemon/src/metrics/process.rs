@@ -3,11 +3,11 @@
 use std::fs;
 use std::sync::OnceLock;
 
-use common::clock::SystemClock;
 use model::metrics::MetricsPage;
 use model::time::{Clock, Timestamp};
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeVal;
+use system::clock::SystemClock;
 
 static STARTED: OnceLock<Timestamp> = OnceLock::new();
 

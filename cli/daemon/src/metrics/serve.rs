@@ -8,7 +8,6 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Bytes;
@@ -19,6 +18,7 @@ use hyper::{Method, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use model::error_chain::Report;
 use model::metrics::CONTENT_TYPE as PAGE_TYPE;
+use system::shutdown::BackgroundTasks;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tracing::{debug, warn};

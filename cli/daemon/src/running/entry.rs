@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use agent::entry::NodeContact;
 use model::member_state::MemberState;
 use model::object::NodeId;
 use model::object::entry::EntryReport;
-use worker::entry::NodeContact;
 
 use super::RunningNode;
 
@@ -33,7 +33,7 @@ impl RunningNode {
             }
         };
         let network = self.setup.entry_network.clone();
-        self.supervisor.spawn_until_stopped(worker::entry::follow(
+        self.supervisor.spawn_until_stopped(agent::entry::follow(
             network,
             self.node,
             self.session.clone(),

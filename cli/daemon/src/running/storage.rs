@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use common::clock::SystemClock;
+use agent::runtime::docker::{DiskLevel, ImageCleaner, ImageExchange};
+use api::{ImageFetchFailure, NodeStorage};
 use futures_util::future::BoxFuture;
-use manager::api::{ImageFetchFailure, NodeStorage};
 use model::engine_api::disk::NodeDiskUsage;
 use model::error_chain::Report;
 use model::object::image::{ImageContent, ImageDigest};
 use model::object::node::NodeProblem;
 use model::time::Clock;
+use system::clock::SystemClock;
 use tokio::io::AsyncRead;
 use tokio::sync::Notify;
 use tracing::debug;
-use worker::runtime::docker::{DiskLevel, ImageCleaner, ImageExchange};
 
 use super::{NodeSetup, RunningNode};
 use crate::disk_space;

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager::api::TaskContainerServer;
-use manager::manager::OpenLocalStream;
+use agent::agent::AgentHandle;
+use agent::lease::Leases;
+use agent::mesh::Mesh;
+use agent::runtime::docker::ImageExchange;
+use agent::volume::VolumeExchange;
+use api::TaskContainerServer;
 use model::object::NodeRole;
+use server::manager::OpenLocalStream;
 use traffic::orders::MeshSender;
 use transport::{
     IncomingStream, PeerIdentity, StreamKind, StreamOpener, Transport, TransportError, TransportStream,
 };
-use worker::agent::AgentHandle;
-use worker::lease::Leases;
-use worker::mesh::Mesh;
-use worker::runtime::docker::ImageExchange;
-use worker::volume::VolumeExchange;
 
 use super::RunningNode;
 

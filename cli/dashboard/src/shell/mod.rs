@@ -2,7 +2,7 @@
 //!
 //! - `screen`: the state of the terminal as HTML. `keys`: keys of the browser as input for the shell.
 //!
-//! `cli/src/dashboard/shell.rs` connects the terminal to the task. `assets/shell.js` sends the keys.
+//! `cli/swarm/src/dashboard/shell.rs` connects the terminal to the task. `assets/shell.js` sends the keys.
 
 pub mod keys;
 pub mod screen;

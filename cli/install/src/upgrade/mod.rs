@@ -12,14 +12,14 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use common::disk;
 use model::engine_api::program::{ProgramStatus, ReleaseProof};
 use model::object::FeatureLevel;
 use semver::Version;
+use system::disk;
 
 use crate::layout::{self, InstallMethod, RECORDS};
+use crate::machine::{self, run};
 use crate::release::{ReleaseList, file_name};
-use crate::system::{self, run};
 use record::{KeptProgram, SwitchRefusal, UpgradeRecord};
 
 const REPORT_FILE: &str = "/run/swarm/upgrade-report";
@@ -78,13 +78,13 @@ impl Installation {
         let _lock = try_lock()?;
         let path = stored_file(self.0, &version.to_string());
         if self.0 != InstallMethod::Archive {
-            return system::replace_file(&path, content, 0o600);
+            return machine::replace_file(&path, content, 0o600);
         }
         let archive = path.with_file_name(name);
-        system::replace_file(&archive, content, 0o600)?;
+        machine::replace_file(&archive, content, 0o600)?;
         let program = run(&["tar", "-xzOf", &archive.to_string_lossy(), "swarm"]);
-        system::remove(&archive)?;
-        system::replace_file(&path, &program?, 0o700)
+        machine::remove(&archive)?;
+        machine::replace_file(&path, &program?, 0o700)
     }
 
     /// Starts the change to a stored version. The supervisor then stops this daemon.
@@ -96,23 +96,27 @@ impl Installation {
         let record = before.clone().begin(&current, &to, level)?;
         let program = layout::own_program()?;
         if self.0 == InstallMethod::Archive {
-            system::replace_file(&stored_file(self.0, &current.to_string()), &program, 0o700)?;
+            machine::replace_file(&stored_file(self.0, &current.to_string()), &program, 0o700)?;
         }
         for version in [&to, &current] {
             ensure!(stored_file(self.0, &version.to_string()).exists(), "version {version} was not uploaded");
         }
-        system::replace_file(&supervisor_file(), &program, 0o700)?;
+        machine::replace_file(&supervisor_file(), &program, 0o700)?;
         save(&UpgradeRecord { method: Some(self.0), ..record })?;
         if let Err(error) = run(&["systemctl", "restart", "swarm-upgrade.service"]) {
             save(&before)?;
-            system::remove(&supervisor_file())?;
+            machine::remove(&supervisor_file())?;
             return Err(error);
         }
         Ok(())
     }
 
     pub fn report(self, report: StartReport) -> anyhow::Result<()> {
-        system::replace_file(Path::new(REPORT_FILE), report.text(model::program::version()).as_bytes(), 0o600)
+        machine::replace_file(
+            Path::new(REPORT_FILE),
+            report.text(model::program::version()).as_bytes(),
+            0o600,
+        )
     }
 
     fn file_suffix(self) -> String {
@@ -151,7 +155,7 @@ fn remove_unneeded(record: &UpgradeRecord) -> anyhow::Result<()> {
     for entry in fs::read_dir(programs_folder())? {
         let path = entry?.path();
         if !needed.iter().flatten().any(|needed| *needed == path) {
-            system::remove(&path)?;
+            machine::remove(&path)?;
         }
     }
     Ok(())

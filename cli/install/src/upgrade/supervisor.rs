@@ -11,7 +11,7 @@ use model::engine_api::program::SwitchPhase;
 
 use super::{REPORT_FILE, StartReport, load, programs_folder, remove_unneeded, save, stored_file};
 use crate::layout::{self, InstallMethod};
-use crate::system::{self, run};
+use crate::machine::{self, run};
 
 /// Time in which the new daemon must become ready, without the time for which it is locked.
 const READY_WAIT: Duration = Duration::from_secs(120);
@@ -59,7 +59,7 @@ fn start(method: InstallMethod, version: &str) -> anyhow::Result<()> {
     // Package managers can be configured not to sync.
     run(&["sync", "--file-system", method.program()])?;
     layout::restart()?;
-    system::remove(Path::new(REPORT_FILE))
+    machine::remove(Path::new(REPORT_FILE))
 }
 
 fn wait_until_ready(version: &str) -> anyhow::Result<()> {
@@ -71,7 +71,7 @@ fn wait_until_ready(version: &str) -> anyhow::Result<()> {
         }
         if report == StartReport::Locked.text(version) {
             // The daemon writes the report again, unless it has crashed.
-            system::remove(Path::new(REPORT_FILE))?;
+            machine::remove(Path::new(REPORT_FILE))?;
             waited = Duration::ZERO;
         }
         std::thread::sleep(REPORT_PERIOD);

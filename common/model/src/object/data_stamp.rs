@@ -3,7 +3,7 @@
 //! A node stores a `DataStamp` with each volume and folder, and the cluster stores `ExpectedData` in the record of the
 //! copy. Managers issue all generations. They are times, so they also grow after an old backup of the cluster was restored.
 //!
-//! Not here: how a node stores the stamp (`worker/src/folder/stamp.rs`).
+//! Not here: how a node stores the stamp (`worker/agent/src/folder/stamp.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 

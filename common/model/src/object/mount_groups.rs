@@ -1,7 +1,7 @@
 //! Finds the mounts of a stack that would show the same files on one machine. Pure.
 //!
 //! Not here: how a cluster shares these files. The client decides this for paths of the project
-//! (`cli/src/stack/sharing.rs`), and the manager for paths of the nodes (`manager/api/src/stack/shared_folders.rs`).
+//! (`cli/swarm/src/stack/sharing.rs`), and the manager for paths of the nodes (`manager/api/src/stack/shared_folders.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

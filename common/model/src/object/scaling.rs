@@ -3,7 +3,7 @@
 //! The managers own the number of replicas of such a service. They change it in the current spec, without a new version,
 //! so that scaling neither appears in the history nor changes the target of a rollback.
 //!
-//! Not here: the labels (`policy::scaling`), and the decisions (`scaling` in `manager/state`).
+//! Not here: the labels (`policy::scaling`), and the decisions (`scaling` in `manager/control`).
 
 use serde::{Deserialize, Serialize};
 

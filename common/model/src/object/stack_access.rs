@@ -1,6 +1,6 @@
 //! Access per stack: the stacks of a client, the stacks that run in the sandbox, and what admins have shared. Pure.
 //!
-//! Not here: the rule that uses these records (`cluster_state::boundary`).
+//! Not here: the rule that uses these records (`control::boundary`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Jobs that copy volumes to another place: moves, clones, standby copies, backups and restores.
 //!
-//! Not here: the rules of these jobs (`manager/state/src/decide/volume_jobs`).
+//! Not here: the rules of these jobs (`manager/control/src/decide/volume_jobs`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! The labels `swarm.rollout.*`, which turn the updates of a service into canary or blue-green rollouts.
 //!
 //! Not here: the progress of a rollout (`object::rollout`), and the decisions (`rollout` and `decide::rollout` in
-//! `manager/state`).
+//! `manager/control`).
 
 use std::fmt;
 use std::time::Duration;

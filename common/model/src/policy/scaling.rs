@@ -1,6 +1,6 @@
 //! The labels `swarm.scale*`, which scale a service automatically.
 //!
-//! Not here: the stored replicas (`object::scaling`), and the decisions (`scaling` in `manager/state`).
+//! Not here: the stored replicas (`object::scaling`), and the decisions (`scaling` in `manager/control`).
 
 use std::fmt;
 use std::str::FromStr;

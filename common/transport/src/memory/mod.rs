@@ -17,11 +17,11 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use model::limits::{DATAGRAM_ARRIVALS_MAX, GOSSIP_DATAGRAM_BYTES_MAX, STREAM_ARRIVALS_MAX};
 use model::object::{NodeId, NodeRole};
 use model::random::{Random, SeededRandom};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use proptest::prelude::*;
+use system::shutdown::BackgroundTasks;
 use tokio::io::duplex;
 use tokio::time::timeout;
 

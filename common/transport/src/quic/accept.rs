@@ -7,11 +7,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::permits::PermitPool;
 use model::limits::{
     HANDSHAKES_MAX, HANDSHAKES_PER_ADDRESS_MAX, JOIN_CONNECTIONS_MAX, JOIN_CONNECTIONS_PER_ADDRESS_MAX,
     STREAM_ARRIVALS_MAX,
 };
+use system::permits::PermitPool;
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

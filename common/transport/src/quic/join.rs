@@ -4,11 +4,11 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use common::frame::{self, MessageError};
 use model::identity::certificate::certificates_from_pem;
 use model::identity::token::{root_digest, to_hex};
 use model::limits::JOIN_FRAME_BYTES_MAX;
 use model::wire::join::{CertificateRequest, NodeJoinRequest, NodeJoinResponse};
+use system::frame::{self, MessageError};
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 

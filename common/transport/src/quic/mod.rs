@@ -32,7 +32,6 @@ use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use bytes::Bytes;
-use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use model::identity::NodeIdentity;
 use model::limits::{DATAGRAM_ARRIVALS_MAX, GOSSIP_DATAGRAM_BYTES_MAX, STREAM_ARRIVALS_MAX};
@@ -40,6 +39,7 @@ use model::object::{ClusterId, NodeId};
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
 use quinn::{Runtime, TokioRuntime};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::debug;

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use hyper::StatusCode;
 use model::engine_api::access::AuditWho;
 use model::identity::{ClientCertificate, NodeCertificate};
@@ -323,7 +323,7 @@ pub(crate) fn require_role(caller: &ApiCaller, least: AccessRole, what: &str) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+    use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
     use model::object::cluster::Authority;
     use model::object::sensitive::Sensitive;
     use model::object::{ClientRecord, Cluster, ClusterId};

@@ -1,7 +1,7 @@
 //! Keeps an operator from taking what other stacks need: objects in use, ports and addresses. Pure.
 
-use cluster_state::store::ports::{is_conflict, requested};
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::ports::{is_conflict, requested};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::{Network, Service};
 use model::policy::fixed_address::fixed_address_on;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::boundary::owner_of_data;
-use cluster_state::store::{Object, ObjectWrite, ProposedChange, Tables};
+use control::boundary::owner_of_data;
+use control::store::{Object, ObjectWrite, ProposedChange, Tables};
 use model::object::stack::STACK_LABEL;
 use model::object::stack_access::{is_name_in_stack, stack_in_labels};
 use model::object::volume_job::VolumeJobKind;

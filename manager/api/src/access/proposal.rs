@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::stack_access::StackScope;
 use model::object::{AccessRole, Cluster, Service};
 

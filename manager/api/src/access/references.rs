@@ -1,11 +1,11 @@
-//! Applies the rule of `cluster_state::boundary` to the changes of a proposal, and explains its refusals. Pure.
+//! Applies the rule of `control::boundary` to the changes of a proposal, and explains its refusals. Pure.
 //!
 //! Operators receive these errors, so they never name a service of another stack.
 
 use std::collections::BTreeSet;
 
-use cluster_state::boundary::{ObjectReference, forbidden_references};
-use cluster_state::store::{ProposedChange, Tables};
+use control::boundary::{ObjectReference, forbidden_references};
+use control::store::{ProposedChange, Tables};
 use model::object::Service;
 
 use super::proposal::written_services;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::boundary::{owner_of_data, privileged_stacks, services_of};
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::boundary::{owner_of_data, privileged_stacks, services_of};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::service::UpdateState;
 use model::object::stack_access::{SharedKind, StackAccess, is_name_in_stack};
 use model::object::volume_job::VolumeJobKind;

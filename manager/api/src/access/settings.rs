@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cluster_state::boundary::services_of;
-use cluster_state::decide::allocate::risk_of_subnet;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::boundary::services_of;
+use control::decide::allocate::risk_of_subnet;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::{AccessRole, Network, Payload, Service, ServiceSpec, Task};
 use model::policy::check::change_above_role;
 

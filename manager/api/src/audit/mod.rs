@@ -21,9 +21,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use model::engine_api::access::{AuditAnswer, AuditRecord};
 use model::error_chain::Report;
+use system::shutdown::BackgroundTasks;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tracing::error;

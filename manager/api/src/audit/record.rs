@@ -2,13 +2,13 @@
 //!
 //! Reads the clock, and passes the record to the writer of the audit log.
 
-use cluster_state::store::Tables;
-use common::clock::SystemClock;
+use control::store::Tables;
 use hyper::StatusCode;
 use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
 use model::foreign_text;
 use model::object::PayloadKind;
 use model::time::{Clock, Monotonic};
+use system::clock::SystemClock;
 
 use super::{Audit, redact};
 use crate::http::error::ApiError;

@@ -1,13 +1,13 @@
 //! Endpoints below `/swarm/x/blobs`, with which a client uploads large project files before it deploys a stack, and the
 //! check that these files are never left without enough copies. `context::change` checks new configs.
 //!
-//! Not here: the format of blobs (`model::object::project_blobs`), and their replication (`manager/src/blobs`).
+//! Not here: the format of blobs (`model::object::project_blobs`), and their replication (`manager/server/src/blobs`).
 
 mod copies;
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::engine_api::stack::BlobList;
 use model::object::image::{format_digest, parse_digest};
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config};

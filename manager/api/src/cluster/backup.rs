@@ -12,12 +12,8 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use cluster_state::store::Tables;
-use cluster_state::store::format::{self, FormatError, read_leading_tables, write_tables};
-use common::backup::{
-    BackupCounts, BackupError, BackupHeader, BackupKey, BackupMeta, BackupWriter, EncryptedBackup, KeySource,
-};
-use common::blob::BlobFolder;
+use control::store::Tables;
+use control::store::format::{self, FormatError, read_leading_tables, write_tables};
 use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
 use model::engine_api::swarm::InitRequest;
@@ -25,6 +21,10 @@ use model::error_chain::Report;
 use model::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
 use model::object::{NodeId, PayloadKind};
 use model::random::SystemRandom;
+use system::backup::{
+    BackupCounts, BackupError, BackupHeader, BackupKey, BackupMeta, BackupWriter, EncryptedBackup, KeySource,
+};
+use system::blob::BlobFolder;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tracing::{info, warn};
 

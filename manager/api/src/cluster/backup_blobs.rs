@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use cluster_state::store::Tables;
-use common::blob::BlobFolder;
+use control::store::Tables;
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config, sha256};
+use system::blob::BlobFolder;
 
 use crate::blobs::needed_blobs;
 use crate::host::ClusterControl;

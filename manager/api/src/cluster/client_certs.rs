@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
 use model::error_chain::Report;
 use model::identity::client::request_from_pem;

@@ -2,8 +2,8 @@
 //!
 //! Only admins may change the settings, because the DNS program runs on the managers with the rights of the daemon.
 
-use cluster_state::http;
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::http;
+use control::store::{ObjectWrite, ProposedChange};
 use hyper::Uri;
 use model::engine_api::http::{AcmeRequest, HttpSettingsRequest};
 use model::identity::NodeKey;

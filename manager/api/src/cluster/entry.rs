@@ -4,8 +4,8 @@
 
 use std::net::IpAddr;
 
-use cluster_state::entry::{faults, is_settled};
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::entry::{faults, is_settled};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::entry::{EntryRequest, EntryStatus};
 use model::foreign_text;
 use model::object::Cluster;

@@ -1,7 +1,7 @@
 //! Endpoints below `/swarm/x/load`: the load of nodes, services and tasks. The leader has the data and writes the
 //! response.
 
-use cluster_state::load::LoadQuery;
+use control::load::LoadQuery;
 use model::object::TaskId;
 
 use crate::context::{ApiCall, ApiContext, ClusterView};

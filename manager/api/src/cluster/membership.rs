@@ -3,9 +3,8 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use cluster_state::root_ca::{self, RootCaPlan, RootCaRequest, RotateError};
-use cluster_state::store::Tables;
-use common::clock::SystemClock;
+use control::root_ca::{self, RootCaPlan, RootCaRequest, RotateError};
+use control::store::Tables;
 use model::engine_api::convert::{cluster_spec_from_api, cluster_to_api};
 use model::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey as UnlockKeyBody};
 use model::error_chain::Report;
@@ -18,6 +17,7 @@ use model::policy::check::check_changed_labels;
 use model::policy::table::LabelledObject;
 use model::random::SystemRandom;
 use model::time::Clock;
+use system::clock::SystemClock;
 
 use crate::cluster::nodes::reachable;
 use crate::cluster::{requests, rules};

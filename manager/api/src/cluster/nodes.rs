@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::engine_api::convert::{node_spec_from_api, node_to_api};
 use model::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
 use model::object::{AccessRole, Node, NodeId, NodeRole};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use cluster_state::notify;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::notify;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use hyper::Uri;
 use model::engine_api::notification::{NotificationTargetRequest, NotificationTargetSummary};
 use model::object::NotificationTargetId;

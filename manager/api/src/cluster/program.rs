@@ -3,7 +3,7 @@
 //! A POST request uploads a release file. With `?switch=VERSION`, it restarts the node with this version instead. The node
 //! decides which programs it accepts (`engine::program`). The manager only protects the quorum.
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use hyper::Method;
 use model::error_chain::Report;
 use model::limits::ENGINE_STREAM_OPEN_WAIT;

@@ -1,7 +1,7 @@
 //! Endpoint `/swarm/x/reboot`: starts, shows and cancels the reboot of machines (`swarm node reboot`).
 
-use cluster_state::maintenance::reboot::{self, changes};
-use cluster_state::store::Tables;
+use control::maintenance::reboot::{self, changes};
+use control::store::Tables;
 use model::engine_api::reboot::{NodeRebootStatus, RebootRequest, RebootState, RebootStatus};
 use model::foreign_text;
 use model::object::NodeId;

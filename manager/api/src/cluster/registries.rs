@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use hyper::StatusCode;
 use model::engine_api::ErrorBody;
 use model::engine_api::registry::{RegistryLoginRequest, RegistryLoginResult, RegistrySummary};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::cluster::{Authority, EncryptionAtRest};
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterSpec, Node, NodeId, NodeRole, NodeSpec, NodeState, Version};
@@ -203,7 +203,7 @@ const LOST_QUORUM_HINT: &str = "The only way to restore a swarm that has lost co
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cluster_state::store::{ClusterStore, Proposal};
+    use control::store::{ClusterStore, Proposal};
     use model::object::ClusterId;
     use model::object::node::{ManagerRecord, NodeStatus};
 

@@ -1,7 +1,7 @@
 //! Endpoints below `/swarm/x/` that show the state of this node, and that inject faults in a lab. Docker has no such
 //! endpoints.
 
-use cluster_state::problems::find_for_production;
+use control::problems::find_for_production;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use model::engine_api::program::ManagerList;
 use model::metrics;

@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use cluster_state::decide::upgrade::{raise, upgrade_status};
-use cluster_state::store::Tables;
-use cluster_state::store::format::write_tables;
+use control::decide::upgrade::{raise, upgrade_status};
+use control::store::Tables;
+use control::store::format::write_tables;
 use futures_util::future::join_all;
 use model::engine_api::upgrade::StateDigest;
 use model::identity::token::to_hex;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Response, StatusCode};
 use model::limits::{CLUSTER_VIEW_DOCUMENT_BYTES_MAX, ENGINE_DOCUMENT_BYTES_MAX};

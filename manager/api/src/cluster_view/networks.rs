@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::{Network, NodeId, TaskId};
 use serde_json::{Map, Value, json};
 

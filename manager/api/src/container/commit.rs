@@ -4,7 +4,7 @@
 //! succeed, but `docker images` would not list the image. The request is therefore rejected, and the error names the
 //! node.
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::NodeId;
 
 use crate::container::forward::forward_to_engine;

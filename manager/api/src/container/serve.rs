@@ -13,7 +13,6 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use common::shutdown::BackgroundTasks;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -23,6 +22,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use model::error_chain::Report;
 use model::limits::API_HEAD_TIME_MAX;
 use serde::Deserialize;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::Semaphore;
 use tracing::debug;
 use transport::TransportStream;

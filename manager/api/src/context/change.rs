@@ -9,8 +9,8 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::boundary::StackView;
-use cluster_state::store::{ProposedChange, Rejection, Tables};
+use control::boundary::StackView;
+use control::store::{ProposedChange, Rejection, Tables};
 use model::object::AccessRole;
 use model::object::project_blobs::{BlobDigest, blobs_of_config};
 use model::object::stack_access::StackScope;

@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use cluster_state::boundary::StackView;
-use cluster_state::load::LoadQuery;
-use cluster_state::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
-use cluster_volumes::VolumeNodes;
+use control::boundary::StackView;
+use control::load::LoadQuery;
+use control::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use futures_util::future::BoxFuture;
 use model::engine_api::load::{ClusterLoad, NodeLoad};
 use model::engine_api::system::RaftStatus;
@@ -23,6 +22,7 @@ use model::time::Timestamp;
 use model::wire::logs::LogRequest;
 use transport::blob_client::BlobAccessError;
 use transport::{OpenStreamError, StreamKind, TransportStream};
+use volumes::VolumeNodes;
 
 use crate::host::{BlobCopies, ClusterControl, ControlError, LogsError};
 

@@ -9,14 +9,14 @@ mod view;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use common::permits::PermitPool;
-use common::shutdown::BackgroundTasks;
 use hyper::header::HeaderMap;
 use hyper::{Method, Request};
 use model::limits::API_LARGE_BODIES_MAX;
 use model::object::AccessRole;
 use model::object::image::ImageContent;
 use model::object::stack_access::StackScope;
+use system::permits::PermitPool;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::Semaphore;
 
 use crate::access::caller::ApiCaller;

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use common::keyed_locks::KeyedLocks;
+use system::keyed_locks::KeyedLocks;
 
 pub(crate) struct SharedLookups<T> {
     /// Number of requests that have arrived.

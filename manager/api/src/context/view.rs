@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use hyper::Response;
 use hyper::header::HeaderValue;
 use model::object::NodeRole;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use common::shutdown::BackgroundTasks;
 use model::error_chain::Report;
 use model::limits::{ENGINE_DESCRIBE_TIME_MAX, ENGINE_SILENCE_MAX};
 use model::object::node::EngineDescription;
 use serde::Deserialize;
+use system::shutdown::BackgroundTasks;
 
 use crate::engine::proxy::{EngineProxy, EngineSettings};
 

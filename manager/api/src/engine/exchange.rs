@@ -6,8 +6,6 @@
 
 use std::io;
 
-use common::http_client;
-use common::shutdown::BackgroundTasks;
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
@@ -17,6 +15,8 @@ use hyper_util::rt::TokioIo;
 use model::engine_api::live_container::{END_MARK, END_MARK_HEADER};
 use model::error_chain::Report;
 use model::limits::PROCESS_CLIENT_CHECK_PERIOD;
+use system::http_client;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tracing::debug;
 

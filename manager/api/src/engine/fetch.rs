@@ -5,11 +5,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use model::engine_api::image::{ImagePushEvent, ImagePushState};
 use model::limits::API_CHUNKS_WAITING_MAX;
 use model::object::NodeId;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 
 use crate::http::error::ApiError;

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use common::chunk_reader::ChunkReader;
-use common::tar::{self, ArchiveError, TarEntryKind, padding};
 use http_body_util::BodyDataStream;
 use hyper::Response;
 use hyper::body::Incoming;
@@ -11,6 +9,8 @@ use model::engine_api::image::EngineImage;
 use model::limits::IMAGE_METADATA_BYTES_MAX;
 use model::object::image::{ImageContent, ImageDigest, parse_digest, parse_hex};
 use serde::Deserialize;
+use system::chunk_reader::ChunkReader;
+use system::tar::{self, ArchiveError, TarEntryKind, padding};
 use tokio::io::{AsyncRead, AsyncReadExt, copy, sink};
 use tokio::time::timeout;
 
@@ -79,9 +79,9 @@ async fn read_config_digest(mut archive: impl AsyncRead + Unpin) -> Result<Image
 
 #[cfg(test)]
 mod tests {
-    use common::tar::{BLOCK_BYTES, TAR_END, TarEntry, header};
     use model::engine_api::image::{EngineImageManifest, EngineImageSize, ImageDescriptor};
     use model::object::image::format_digest;
+    use system::tar::{BLOCK_BYTES, TAR_END, TarEntry, header};
 
     use super::*;
 

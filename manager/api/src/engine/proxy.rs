@@ -10,8 +10,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::shutdown::BackgroundTasks;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
@@ -22,6 +20,8 @@ use model::error_chain::Report;
 use model::limits::{ENGINE_DOCUMENT_BYTES_MAX, ENGINE_DOCUMENT_TIME_MAX};
 use model::time::{Clock, Monotonic};
 use serde::de::DeserializeOwned;
+use system::clock::SystemClock;
+use system::shutdown::BackgroundTasks;
 use tokio::net::UnixStream;
 use tracing::debug;
 

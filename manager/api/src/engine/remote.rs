@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use common::shutdown::BackgroundTasks;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
@@ -12,6 +11,7 @@ use model::error_chain::Report;
 use model::limits::ENGINE_STREAM_OPEN_WAIT;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
+use system::shutdown::BackgroundTasks;
 use tokio::time::timeout;
 use transport::{OpenStreamError, TransportStream};
 

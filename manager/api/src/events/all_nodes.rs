@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use hyper::StatusCode;
@@ -12,6 +11,7 @@ use model::error_chain::Report;
 use model::object::NodeId;
 use model::time::{Clock, Timestamp};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use system::clock::SystemClock;
 use tokio::sync::mpsc;
 use tracing::debug;
 

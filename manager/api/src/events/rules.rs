@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_state::store::{AppliedChange, Tables};
+use control::store::{AppliedChange, Tables};
 use model::engine_api::event::{Actor, Event};
 use model::object::job_run::JobRunState;
 use model::object::service::{UpdateCause, UpdateStatus};

@@ -1,7 +1,7 @@
 //! Parses the times in the query parameters `since` and `until`, in the formats of Docker's clients.
 
-use common::clock::SystemClock;
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

@@ -1,10 +1,10 @@
 //! Creates the tracing span of a request. It belongs to the client's trace if the request has a `traceparent` header.
 
-use common::traces::TRACED;
 use hyper::{Request, StatusCode};
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry_http::HeaderExtractor;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
+use system::traces::TRACED;
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;

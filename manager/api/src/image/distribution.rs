@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use cluster_state::boundary::image_references;
+use control::boundary::image_references;
 use http_body_util::BodyExt;
 use hyper::header::HeaderName;
 use hyper::{Method, Request};

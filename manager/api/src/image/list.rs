@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
-use common::shutdown::BackgroundTasks;
+use control::store::Tables;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::{Method, StatusCode};
 use model::engine_api::image::{ClusterImage, ClusterImages, EngineImage, UnavailableNode};
@@ -12,6 +11,7 @@ use model::limits::IMAGE_CALLS_MAX;
 use model::object::image::PROTECTED_REPOSITORY;
 use model::object::registry::without_tag;
 use model::object::{NodeId, NodeState};
+use system::shutdown::BackgroundTasks;
 
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::remote;

@@ -5,8 +5,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
-use common::shutdown::BackgroundTasks;
+use control::store::Tables;
 use futures_util::{FutureExt, StreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -17,6 +16,7 @@ use model::limits::IMAGE_PUSH_LINE_BYTES_MAX;
 use model::object::service::RuntimeKind;
 use model::object::{NodeId, NodeState};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 
 use super::list::names;

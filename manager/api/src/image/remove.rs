@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use common::shutdown::BackgroundTasks;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::Method;
 use model::engine_api::image::{EngineImage, ImageRemoval, RemovedImagePart};
 use model::limits::IMAGE_CALLS_MAX;
 use model::object::NodeId;
+use system::shutdown::BackgroundTasks;
 
 use super::list::{NodeImages, images_of_all_nodes, names};
 use super::name::ImageName;

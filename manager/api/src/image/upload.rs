@@ -5,12 +5,12 @@
 use std::io;
 use std::sync::Arc;
 
-use common::chunk_reader::ChunkReader;
 use futures_util::TryStreamExt;
 use http_body_util::{BodyDataStream, Limited};
 use model::engine_api::image::EngineImage;
 use model::engine_api::stack::BlobList;
 use model::object::image::{ImageContent, ImageDigest, parse_digest};
+use system::chunk_reader::ChunkReader;
 
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::storage::NodeStorage;

@@ -13,10 +13,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::store::{AppliedChange, Tables};
-use common::shutdown::BackgroundTasks;
+use control::store::{AppliedChange, Tables};
 use model::object::{NodeId, ServiceId, Task, TaskId, TaskState, Version};
 use model::wire::logs::LogRequest;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 
 use crate::context::{ApiCall, ApiContext, ClusterView};

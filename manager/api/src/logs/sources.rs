@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use common::frame::read_message;
-use common::shutdown::BackgroundTasks;
 use model::error_chain::Report;
 use model::limits::{LOG_LINES_WAITING_MAX, LOG_MESSAGE_BYTES_MAX};
 use model::object::{NodeId, TaskId};
 use model::wire::logs::{LogLine, LogMessage, LogRequest};
+use system::frame::read_message;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 use tokio::time::Sleep;
 use tracing::debug;

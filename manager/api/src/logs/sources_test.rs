@@ -1,9 +1,9 @@
 //! Tests of merging log streams: lines are ordered by time, and slow or broken streams do not block the others.
 
-use common::frame::write_message;
 use model::time::Timestamp;
 use model::wire::logs::LogStream;
 use proptest::prelude::*;
+use system::frame::write_message;
 
 use super::*;
 

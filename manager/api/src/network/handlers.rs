@@ -7,8 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::decide::allocate::AddressSpace;
-use cluster_state::store::Tables;
+use control::decide::allocate::AddressSpace;
+use control::store::Tables;
 use hyper::StatusCode;
 use model::engine_api::convert::{network_container_to_api, network_spec_from_api, network_to_api};
 use model::engine_api::network::{

@@ -3,8 +3,8 @@
 //!
 //! Error messages match those of Docker, if Docker has the same error.
 
-use cluster_state::decide::allocate::{SubnetError, subnets};
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::decide::allocate::{SubnetError, subnets};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use hyper::StatusCode;
 use model::engine_api::network::UpdateRequest;
 use model::object::{Network, NetworkId, NetworkSpec, Service};

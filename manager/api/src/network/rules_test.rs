@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use cluster_state::store::{ClusterStore, Proposal};
+use control::store::{ClusterStore, Proposal};
 use model::object::attachment::AttachedNetwork;
 use model::object::ports::{EndpointSpec, PortConfig};
 use model::object::service::NetworkAttachment;

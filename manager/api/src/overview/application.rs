@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::http;
-use cluster_state::rollout::waits_for_user;
-use cluster_state::store::Tables;
+use control::http;
+use control::rollout::waits_for_user;
+use control::store::Tables;
 use model::engine_api::application::{ApplicationParts, ScaledService, WaitingRollout};
 use model::engine_api::job::ScheduledJob;
 use model::engine_api::volume::VolumeCopySummary;

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cluster_state::decide::place::ReservationSums;
-use cluster_state::store::Tables;
+use control::decide::place::ReservationSums;
+use control::store::Tables;
 use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState};
 
 use super::tasks::is_shown;

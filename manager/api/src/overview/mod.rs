@@ -19,10 +19,10 @@ mod tests;
 
 use std::time::Duration;
 
-use cluster_state::decide::upgrade::upgrade_status;
-use cluster_state::load::{LoadQuery, OverviewLoad};
-use cluster_state::problems::ServiceJudge;
-use cluster_state::store::Tables;
+use control::decide::upgrade::upgrade_status;
+use control::load::{LoadQuery, OverviewLoad};
+use control::problems::ServiceJudge;
+use control::store::Tables;
 use model::engine_api::overview::ClusterOverview;
 use model::engine_api::problem::Problem;
 use model::limits::{OVERVIEW_PROBLEMS_MAX, OVERVIEW_SERVICES_MAX};

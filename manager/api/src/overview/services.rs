@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::decide::commit_of_image;
-use cluster_state::store::Tables;
+use control::decide::commit_of_image;
+use control::store::Tables;
 use model::engine_api::overview::{ServiceOverview, StackOverview};
 use model::engine_api::problem::{Problem, ServiceState};
 use model::engine_api::service::ServiceStatus;

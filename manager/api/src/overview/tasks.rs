@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::engine_api::overview::TaskOverview;
 use model::object::stack::STACK_LABEL;
 use model::object::{NodeId, Service, Task, TaskSlot, TaskState};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::problems::{self, ProblemView};
-use common::clock::SystemClock;
+use control::problems::{self, ProblemView};
 use model::engine_api::overview::TaskOverview;
 use model::engine_api::problem::ProblemObject;
 use model::engine_api::system::RaftStatus;
@@ -16,6 +15,7 @@ use model::object::{
     TaskSlot, TaskState,
 };
 use model::time::Clock;
+use system::clock::SystemClock;
 
 use super::*;
 

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::payload::PayloadVersion as Row;
 use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::payload::PayloadVersion;

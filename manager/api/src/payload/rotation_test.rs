@@ -1,7 +1,7 @@
 //! Tests of rotations of secrets and configs: which services are updated, which versions are kept, and which errors
 //! occur.
 
-use cluster_state::store::{ClusterStore, Proposal};
+use control::store::{ClusterStore, Proposal};
 use model::object::container::{DriverConfig, FileReference};
 use model::object::payload::PayloadSpec;
 use model::object::service::JobStatus;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::container::DriverConfig;
 use model::object::payload::PayloadSpec;
 use model::object::sensitive::SensitiveBytes;

@@ -1,12 +1,12 @@
 //! Tests of secrets and configs: which requests to create, update or remove them are rejected, and with which error.
 
-use PayloadKind::{Config, Secret};
-use cluster_state::store::{ClusterStore, Proposal};
+use control::store::{ClusterStore, Proposal};
 use model::object::container::FileReference;
 use model::object::service::{UpdateState, UpdateStatus};
 use model::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
 
 use super::*;
+use PayloadKind::{Config, Secret};
 
 const NOW: Timestamp = Timestamp(1);
 

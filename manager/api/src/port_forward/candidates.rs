@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::{NodeState, Task, TaskState};
 
 /// Maximum number of tasks that are tried for one connection of `swarm port-forward`. Together with `MESH_ANSWER_WAIT`,

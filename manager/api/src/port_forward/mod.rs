@@ -11,14 +11,14 @@ mod candidates;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
-use common::frame::{MessageError, expect_message, write_message};
+use control::store::Tables;
 use model::error_chain::Report;
 use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT};
 use model::object::Task;
 use model::object::ports::PortProtocol;
 use model::random::{Random, SystemRandom};
 use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
+use system::frame::{MessageError, expect_message, write_message};
 use transport::TransportStream;
 
 use crate::access::sandbox::check_entry;

@@ -5,12 +5,12 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use common::process_tasks::CommandSession;
 use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 use model::engine_api::live_container::PATH_STAT_HEADER;
 use model::limits::PROCESS_SESSION_PIECE_BYTES;
+use system::process_tasks::CommandSession;
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::query::read_errors;

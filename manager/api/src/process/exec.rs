@@ -5,8 +5,6 @@
 
 use std::pin::pin;
 
-use common::clock::SystemClock;
-use common::process_tasks::{CommandSession, ProcessTaskError, TaskCommand, TerminalSize};
 use hyper::Response;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::upgrade::OnUpgrade;
@@ -18,6 +16,8 @@ use model::engine_api::live_container::END_MARK_HEADER;
 use model::limits::API_DISCARD_TIME_MAX;
 use model::object::TaskState;
 use model::time::Clock;
+use system::clock::SystemClock;
+use system::process_tasks::{CommandSession, ProcessTaskError, TaskCommand, TerminalSize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::task::JoinHandle;
 use tracing::debug;

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use common::process_tasks::ResizeTerminal;
 use model::engine_api::exec::ExecCreateRequest;
 use model::object::TaskId;
 use model::random::{Random, SystemRandom};
 use model::time::Monotonic;
+use system::process_tasks::ResizeTerminal;
 
 use super::exec_id;
 use crate::http::error::ApiError;

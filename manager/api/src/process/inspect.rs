@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::process_tasks::{ProcessTask, TaskProcess};
 use model::engine_api::live_container::{
     ContainerConfig, ContainerHostConfig, ContainerInspect, ContainerNetworkSettings, ContainerState,
     ContainerTop, PortBinding,
 };
 use model::object::{TaskState, TaskStatus};
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
+use system::process_tasks::{ProcessTask, TaskProcess};
 
 use super::{ProcessCall, ProcessTaskServer, api_error};
 use crate::http::error::ApiError;

@@ -9,7 +9,7 @@
 //! - `logs`: `docker logs`. It needs no leader.
 //! - `archive`: `docker cp`. `path_stat`: paths and types of files. `query`: runs short commands for it.
 //!
-//! Not here: how commands run (`worker/src/runtime/process`).
+//! Not here: how commands run (`worker/agent/src/runtime/process`).
 
 mod archive;
 mod exec;
@@ -25,11 +25,11 @@ mod streams;
 
 use std::sync::Arc;
 
-use common::process_tasks::{ProcessTask, ProcessTaskError, ProcessTasks};
-use common::shutdown::BackgroundTasks;
 use hyper::{Request, StatusCode};
 use model::limits::API_LARGE_BODIES_MAX;
 use model::object::TaskId;
+use system::process_tasks::{ProcessTask, ProcessTaskError, ProcessTasks};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::Semaphore;
 
 use self::exec_table::ExecTable;

@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use common::process_tasks::{CommandSession, ProcessTask, TaskCommand};
 use model::limits::PROCESS_COMMAND_OUTPUT_BYTES_MAX;
+use system::process_tasks::{CommandSession, ProcessTask, TaskCommand};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{ProcessTaskServer, api_error};

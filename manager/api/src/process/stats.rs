@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::process_tasks::{ProcessTask, TaskUsage};
 use model::engine_api::live_container::{ContainerStats, CpuStats, CpuUsage, MemoryStats, PidsStats};
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
+use system::process_tasks::{ProcessTask, TaskUsage};
 
 use super::{ProcessCall, ProcessTaskServer, api_error};
 use crate::http::response::{self, ApiResult};

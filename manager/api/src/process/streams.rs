@@ -5,8 +5,8 @@
 
 use std::io::{self, ErrorKind};
 
-use common::process_tasks::CommandSession;
 use model::limits::{PROCESS_CLIENT_CHECK_PERIOD, PROCESS_SESSION_PIECE_BYTES};
+use system::process_tasks::CommandSession;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::engine::exchange::copy_output;

@@ -10,7 +10,7 @@ pub(crate) mod all_nodes;
 pub(crate) mod mark;
 pub(crate) mod task_container;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::{TaskId, TaskState};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use hyper::Method;
 use model::object::service::RuntimeKind;
 use model::object::{Node, Task, TaskId};

@@ -12,8 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use common::open_files::FileShares;
-use common::shutdown::BackgroundTasks;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -26,6 +24,8 @@ use model::error_chain::Report;
 use model::identity::ApiServerNames;
 use model::limits::{API_HEAD_TIME_MAX, API_WRITE_STALL_MAX};
 use model::object::task_socket::TaskGrant;
+use system::open_files::FileShares;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};

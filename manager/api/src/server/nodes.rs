@@ -6,10 +6,10 @@
 
 use std::sync::{Arc, Weak};
 
-use cluster_state::store::AppliedChange;
-use common::permits::PermitPool;
-use common::shutdown::BackgroundTasks;
+use control::store::AppliedChange;
 use model::limits::NODE_API_REQUESTS_MAX;
+use system::permits::PermitPool;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};

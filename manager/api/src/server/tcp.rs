@@ -2,7 +2,7 @@
 //! knows which client certificates are still valid, so other nodes respond to every client with an error.
 //!
 //! All resources that an unauthenticated client can use are limited, so that it cannot block others: see
-//! `common::handshakes`. New connections from an address are rejected for a while if too many of its handshakes have
+//! `system::handshakes`. New connections from an address are rejected for a while if too many of its handshakes have
 //! failed.
 
 use std::collections::BTreeSet;
@@ -12,12 +12,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use cluster_state::store::AppliedChange;
-use common::clock::SystemClock;
-use common::handshakes::{Handshake, Handshakes};
-use common::open_files::FileShares;
-use common::permits::PermitPool;
-use common::shutdown::BackgroundTasks;
+use control::store::AppliedChange;
 use hyper::StatusCode;
 use model::engine_api::access::{AuditRecord, AuditWho};
 use model::error_chain::Report;
@@ -27,6 +22,11 @@ use model::object::ClientSerial;
 use model::object::client::ClientState;
 use model::rate_limit::{RateLimiter, client_network};
 use model::time::{Clock, Timestamp};
+use system::clock::SystemClock;
+use system::handshakes::{Handshake, Handshakes};
+use system::open_files::FileShares;
+use system::permits::PermitPool;
+use system::shutdown::BackgroundTasks;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;

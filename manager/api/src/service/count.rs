@@ -1,7 +1,7 @@
 //! Counts running, desired, completed and updated tasks of a service. Pure.
 
-use cluster_state::decide::is_up_to_date;
-use cluster_state::store::Tables;
+use control::decide::is_up_to_date;
+use control::store::Tables;
 use model::engine_api::service::ServiceStatus;
 use model::object::{NodeState, Service, ServiceMode, Task, TaskState};
 

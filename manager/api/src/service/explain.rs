@@ -6,11 +6,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_state::decide::place::{self, FilterFailure, NodeFilter, NodeSuitability};
-use cluster_state::decide::{TaskHold, has_same_tasks};
-use cluster_state::load::LoadQuery;
-use cluster_state::problems::ServiceJudge;
-use cluster_state::store::Tables;
+use control::decide::place::{self, FilterFailure, NodeFilter, NodeSuitability};
+use control::decide::{TaskHold, has_same_tasks};
+use control::load::LoadQuery;
+use control::problems::ServiceJudge;
+use control::store::Tables;
 use model::engine_api::convert::service_to_api;
 use model::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
 use model::object::placement::Constraint;
@@ -152,7 +152,7 @@ fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
         old_tasks: ready(false),
         new_tasks: ready(true),
         can_promote: status.can_promote(),
-        is_at_rest: cluster_state::rollout::is_at_rest(service),
+        is_at_rest: control::rollout::is_at_rest(service),
         gates: status.gates.clone(),
         is_worse: status.is_worse,
     })

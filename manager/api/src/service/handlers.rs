@@ -5,10 +5,10 @@
 
 use std::sync::Arc;
 
-use cluster_state::decide::OrderReason;
-use cluster_state::decide::place::FreeResources;
-use cluster_state::problems::{PortWarnings, closed_ports};
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::decide::OrderReason;
+use control::decide::place::FreeResources;
+use control::problems::{PortWarnings, closed_ports};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use hyper::StatusCode;
 use model::engine_api::convert::{insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api};
 use model::engine_api::service::{

@@ -3,8 +3,8 @@
 //!
 //! Not here: when runs start, and their tasks (`decide::schedule`).
 
-use cluster_state::decide::schedule;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::decide::schedule;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::job::{JobList, JobRunStatus, JobSettingsRequest, JobStarted, ScheduledJob};
 use model::object::job_run::{JobRun, JobTrigger};
 use model::object::schedule::split_time_zone;

@@ -1,7 +1,7 @@
 //! The newest task of each slot of a service. Tasks that do not run are first, so that a limited list contains them.
 
-use cluster_state::problems::slots::{ServiceSlot, has_failed};
-use cluster_state::store::Tables;
+use control::problems::slots::{ServiceSlot, has_failed};
+use control::store::Tables;
 use model::engine_api::service::SlotTask;
 use model::object::{NodeState, Service, Task, TaskSlot, TaskState};
 use model::time::Timestamp;

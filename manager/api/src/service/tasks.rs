@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use cluster_state::decide::{is_up_to_date, place};
-use cluster_state::store::Tables;
+use control::decide::{is_up_to_date, place};
+use control::store::Tables;
 use model::engine_api::convert::{task_network_to_api, task_spec_to_api, task_to_api};
 use model::engine_api::task::{Task as ApiTask, TaskSpec};
 use model::object::group::is_member_ready;

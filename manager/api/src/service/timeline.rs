@@ -1,6 +1,6 @@
 //! The timeline of a task: the end of its predecessor, its milestones, and its current status. Pure.
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::engine_api::task::TaskEvent;
 use model::object::id::SHORT_ID_LENGTH;
 use model::object::service::RuntimeKind;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::boundary::ObjectReference;
-use cluster_state::store::Tables;
+use control::boundary::ObjectReference;
+use control::store::Tables;
 use model::engine_api::convert::{network_spec_from_api, payload_spec_from_api, service_spec_from_api};
 use model::engine_api::network::CreateRequest;
 use model::engine_api::payload::PayloadSpec as ApiPayloadSpec;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use cluster_state::store::{ProposedChange, Tables};
+use control::store::{ProposedChange, Tables};
 use model::engine_api::stack::{StackChange, StackResult};
 use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::{AccessRole, PayloadId, ServiceId, StackRevision};

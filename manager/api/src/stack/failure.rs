@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use cluster_state::decide::{has_program, last_working_revision, sees_newer_files};
-use cluster_state::rollout::is_at_rest;
-use cluster_state::store::Tables;
+use control::decide::{has_program, last_working_revision, sees_newer_files};
+use control::rollout::is_at_rest;
+use control::store::Tables;
 use model::engine_api::stack::StackFailure;
 use model::object::{Service, StackRevision, Task, TaskState};
 

@@ -1,6 +1,6 @@
 //! Handlers of `/swarm/x/stacks/`: deploy a stack, list its revisions, restore one of them, and remove the stack.
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::StatusCode;

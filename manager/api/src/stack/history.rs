@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::decide::has_worked;
-use cluster_state::store::Tables;
+use control::decide::has_worked;
+use control::store::Tables;
 use model::engine_api::stack::{RevisionState, StackRevision as Row};
 use model::object::container::MountKind;
 use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::container::{BindOptions, MountKind};
 use model::object::mount_groups::host_folder;
 use model::object::volume::local_data;

@@ -1,6 +1,6 @@
 //! Keeps a deployment from silently undoing what commands have changed since an earlier one. Pure.
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::ServiceSpec;
 
 use super::draft::StackDraft;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::stack::{STACK_LABEL, StackPayload};
 use model::object::{Network, Payload, Service};
 

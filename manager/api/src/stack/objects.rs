@@ -1,6 +1,6 @@
 //! Plans the networks, secrets and configs of a stack. Pure.
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::engine_api::stack::StackChange;
 use model::object::payload::PayloadSpec;
 use model::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};

@@ -1,6 +1,6 @@
 //! Checks the content of a stack without a cluster, with the rules of a deployment. Pure.
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::stack::StackDeployRequest;
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::place::FreeResources;
-use cluster_state::decide::{has_worked, last_working_revision, portable};
-use cluster_state::store::apply::apply;
-use cluster_state::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use control::decide::place::FreeResources;
+use control::decide::{has_worked, last_working_revision, portable};
+use control::store::apply::apply;
+use control::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::limits::STACK_REVISIONS_MAX;
 use model::object::release::Release;

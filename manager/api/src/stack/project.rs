@@ -2,8 +2,8 @@
 //!
 //! Not here: which mounts are project files. The client decides this, because only it sees the project.
 
-use cluster_state::problems::changed_copy;
-use cluster_state::store::Tables;
+use control::problems::changed_copy;
+use control::store::Tables;
 use model::object::container::{ContainerSpec, FileReference, Mount, MountKind};
 use model::object::payload::PayloadVersion;
 use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};

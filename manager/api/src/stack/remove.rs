@@ -2,7 +2,7 @@
 //!
 //! Volumes remain, because they belong to the nodes and contain data.
 
-use cluster_state::store::{ProposedChange, Tables};
+use control::store::{ProposedChange, Tables};
 use model::engine_api::stack::StackResult;
 use model::object::stack_access::stack_in_labels;
 

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use cluster_state::decide::{has_same_program, is_up_to_date, keep_rotated_secrets, portable, used_version};
-use cluster_state::problems::ServiceJudge;
-use cluster_state::rollout::is_at_rest;
-use cluster_state::scaling::is_scaled;
-use cluster_state::store::addresses::NetworkAddress;
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::decide::{has_same_program, is_up_to_date, keep_rotated_secrets, portable, used_version};
+use control::problems::ServiceJudge;
+use control::rollout::is_at_rest;
+use control::scaling::is_scaled;
+use control::store::addresses::NetworkAddress;
+use control::store::{ObjectWrite, ProposedChange};
 use model::engine_api::problem::ServiceState;
 use model::engine_api::stack::{StackChange, UnsettledService};
 use model::object::ports::PortConfig;

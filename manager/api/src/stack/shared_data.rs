@@ -4,8 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::decide::place::fits;
-use cluster_state::store::Tables;
+use control::decide::place::fits;
+use control::store::Tables;
 use model::object::replica_data::{declared_as_shared, exclusive_data};
 use model::object::scaling::replicas;
 use model::object::volume::local_data;

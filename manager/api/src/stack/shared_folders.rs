@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::container::{Mount, MountKind};
 use model::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
 use model::object::volume::is_temporary_folder;

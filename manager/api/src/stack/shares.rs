@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::access::{ShareRequest, ShareSummary};
 use model::object::name_pattern::NamePattern;
 use model::object::stack_access::{METADATA_SERVER, PROMETHEUS_SERVER, SharedKind, StackShare};

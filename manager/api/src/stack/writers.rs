@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use cluster_state::decide::place;
-use cluster_state::decide::volume_jobs::CopyUser;
-use cluster_state::store::Tables;
+use control::decide::place;
+use control::decide::volume_jobs::CopyUser;
+use control::store::Tables;
 use model::object::writers::repository;
 use model::object::{Service, ServiceSpec, VolumeCopy};
 

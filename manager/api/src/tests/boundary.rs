@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use http_body_util::BodyExt;
 use hyper::Request;
 use model::object::AccessRole::{self, Admin, Operator, Viewer};

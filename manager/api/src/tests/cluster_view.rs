@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use common::shutdown::BackgroundTasks;
 use hyper::Request;
 use model::object::{NodeId, NodeRole, NodeState};
 use serde_json::{Value, json};
+use system::shutdown::BackgroundTasks;
 use tokio::io::AsyncWriteExt;
 
 use super::client::{TestApi, read_until};

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::frame::write_message;
 use model::object::{NodeId, NodeRole, NodeState, ServiceMode, TaskSlot, TaskState};
 use model::wire::logs::{LogLine, LogMessage, LogStream};
+use system::frame::write_message;
 
 use super::client::TestApi;
 use super::docker::{ENGINE, docker_stdout, run_docker};

@@ -5,14 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use cluster_state::load::{LeaderLoad, LoadQuery};
-use cluster_state::store::{
+use control::load::{LeaderLoad, LoadQuery};
+use control::store::{
     ClusterStore, ObjectWrite, Proposal, ProposedChange, RaftLeaderTerm, Rejection, Tables,
 };
-use cluster_volumes::VolumeNodes;
-use common::clock::SystemClock;
-use common::frame::{expect_message, write_message};
-use common::shutdown::BackgroundTasks;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
@@ -33,8 +29,12 @@ use model::time::Timestamp;
 use model::wire::join::KnownManager;
 use model::wire::logs::LogRequest;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use system::clock::SystemClock;
+use system::frame::{expect_message, write_message};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, mpsc};
 use transport::{IncomingStream, OpenStreamError, PeerIdentity, StreamKind, TransportStream};
+use volumes::VolumeNodes;
 
 use super::api::{
     ApiError, ApiHost, ClusterControl, ControlError, HostStatus, InitOptions, JoinOptions, LabFault,
@@ -358,8 +358,8 @@ impl FakeHost {
 }
 
 impl ApiHost for FakeHost {
-    fn blob_folder(&self) -> common::blob::BlobFolder {
-        common::blob::BlobFolder::new("/dev/null/blobs".into())
+    fn blob_folder(&self) -> system::blob::BlobFolder {
+        system::blob::BlobFolder::new("/dev/null/blobs".into())
     }
 
     fn status(&self) -> HostStatus {

@@ -3,13 +3,13 @@
 
 use std::sync::{Arc, Mutex};
 
-use common::shutdown::BackgroundTasks;
-use common::tar::{BLOCK_BYTES, TAR_END, TarEntry, TarEntryKind, header};
 use futures_util::FutureExt;
 use model::engine_api::image::{ImagePushEvent, ImagePushState};
 use model::object::image::ImageContent;
 use model::object::{NodeId, NodeRole, NodeState};
 use serde_json::{Value, json};
+use system::shutdown::BackgroundTasks;
+use system::tar::{BLOCK_BYTES, TAR_END, TarEntry, TarEntryKind, header};
 
 use super::client::TestApi;
 use super::engine::FakeEngineSocket;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use common::frame::write_message;
 use model::object::{NodeId, NodeRole, NodeState, Task, TaskId, TaskSlot, TaskState};
 use model::time::Timestamp;
 use model::wire::logs::{LogLine, LogMessage, LogStream};
 use serde_json::json;
+use system::frame::write_message;
 
 use super::client::{TestApi, read_until};
 use super::fake::{FakeCluster, FakeHost, LogCall, NOW, id_of};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::attachment::AttachedNetwork;
 use model::object::task::ContainerStatus;
 use model::object::{Attachment, NodeId, Task, TaskId, TaskSlot, TaskState, TaskStatus};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::AccessRole::{Admin, Operator};
 use model::object::project_archive::{ProjectArchive, ProjectContent, ProjectEntry};
 use model::object::project_blobs::INLINE_BYTES_MAX;

@@ -1,10 +1,10 @@
 //! Tests of `/swarm/x/overview`.
 
-use common::clock::SystemClock;
 use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use model::time::Clock;
 use model::wire::load::{LoadReport, LoadSample};
 use serde_json::json;
+use system::clock::SystemClock;
 
 use super::client::TestApi;
 use super::fake::{FakeCluster, FakeHost, id_of};

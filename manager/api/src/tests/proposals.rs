@@ -2,7 +2,7 @@
 //!
 //! The handlers are called without the role of their endpoint. Only `access::proposal` can then keep a viewer from writing.
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::identity::client::request_to_pem;
 use model::identity::{NodeKey, RootAuthority};
 use model::object::AccessRole::{self, Admin, Operator, Viewer};

@@ -6,11 +6,11 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::shutdown::BackgroundTasks;
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::task::ContainerStatus;
 use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::json;
+use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 

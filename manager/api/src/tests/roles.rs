@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use common::shutdown::BackgroundTasks;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use hyper::Request;
 use model::object::stack::STACK_LABEL;
 use model::object::stack_access::StackScope;
@@ -13,6 +12,7 @@ use model::object::{
 };
 use model::time::Timestamp;
 use serde_json::{Value, json};
+use system::shutdown::BackgroundTasks;
 
 use super::fake::{FakeCluster, FakeHost, NOW, id_of};
 use crate::access::caller::{ApiCaller, CallerIdentity};

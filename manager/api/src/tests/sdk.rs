@@ -11,10 +11,10 @@ use bollard::query_parameters::{
     InspectServiceOptionsBuilder, ListServicesOptionsBuilder, ListTasksOptionsBuilder, LogsOptionsBuilder,
     UpdateServiceOptionsBuilder,
 };
-use common::frame::write_message;
 use futures_util::StreamExt;
 use model::object::{TaskId, TaskSlot, TaskState};
 use model::wire::logs::{LogLine, LogMessage, LogStream};
+use system::frame::write_message;
 
 use super::client::TestApi;
 use super::fake::{FakeCluster, FakeHost, NOW, id_of};

@@ -1,6 +1,6 @@
 //! A stack belongs either to the admins or to the sandbox, and nothing crosses its boundary unless an admin has shared it.
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::AccessRole::{self, Admin, Operator};
 use model::object::{TaskSlot, TaskState};
 use serde_json::{Value, json};

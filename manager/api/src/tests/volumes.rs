@@ -1,6 +1,6 @@
 //! Tests of `/swarm/x/volumes`: releasing and recovering the data of services.
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::data_stamp::{DataStamp, FoundData};
 use model::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
 use model::time::Timestamp;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::task::ContainerStatus;
 use model::object::{NodeId, Payload, PayloadKind, Service, ServiceId, Task, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange};
-use common::shutdown::BackgroundTasks;
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::task::ContainerStatus;
 use model::object::task_socket::TaskGrant;
 use model::object::{AccessRole, Node, NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
+use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 
 use super::client::{TestApi, read_until};

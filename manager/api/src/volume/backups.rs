@@ -1,4 +1,4 @@
-//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/src/effects/volumes`).
+//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/server/src/effects/volumes`).
 //!
 //! Only admins restore, because the backup can come from any volume, and can replace the data of any service.
 
@@ -7,10 +7,8 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use cluster_state::decide::volume_jobs::{self, JobRequest, backup, restore};
-use cluster_state::store::Tables;
-use cluster_volumes::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError, NodeOrder};
-use common::backup::age_key::AGE_HEADER_BYTES_MAX;
+use control::decide::volume_jobs::{self, JobRequest, backup, restore};
+use control::store::Tables;
 use model::engine_api::volume::{StoredBackup, VolumeRequest};
 use model::object::backup_name::BackupName;
 use model::object::volume::is_volume_name;
@@ -20,7 +18,9 @@ use model::policy::backup::DEFAULT_TARGET;
 use model::random::SystemRandom;
 use model::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder};
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use system::backup::age_key::AGE_HEADER_BYTES_MAX;
 use tracing::warn;
+use volumes::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError, NodeOrder};
 use zeroize::Zeroizing;
 
 use super::inspect::NodeFindings;

@@ -1,10 +1,10 @@
-//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/src/effects/volumes`).
+//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/server/src/effects/volumes`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
-use cluster_state::store::Tables;
+use control::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+use control::store::Tables;
 use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
 use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};

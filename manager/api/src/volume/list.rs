@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_state::decide::place::policy_of;
-use cluster_state::decide::volume_jobs::{self, CopyUser};
-use cluster_state::store::Tables;
-use cluster_volumes::{NodeOrder, NodeOrderError};
+use control::decide::place::policy_of;
+use control::decide::volume_jobs::{self, CopyUser};
+use control::store::Tables;
 use futures_util::future::join_all;
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
 use model::policy::data::LostDataPolicy;
 use model::time::Timestamp;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use volumes::{NodeOrder, NodeOrderError};
 
 use super::{jobs, kind};
 use crate::context::{ApiCall, ApiContext, ClusterView};

@@ -5,7 +5,7 @@
 //! `backups` lists, starts and restores backups. `targets` defines their places.
 //!
 //! Not here: orders to nodes and S3 (`cluster_volumes`), the volumes of the Docker Engines (`cluster_view`), and where a
-//! task runs because of its data (`cluster_state::decide`).
+//! task runs because of its data (`control::decide`).
 
 pub(crate) mod backups;
 mod inspect;
@@ -19,8 +19,8 @@ pub(crate) mod targets;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::place;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::decide::place;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::VolumeRequest;
 use model::object::data_stamp::ExpectedData;
 use model::object::project::ProjectFolderName;

@@ -3,9 +3,8 @@
 //! Each request first asks the nodes what they have, because users can delete or replace volumes at any time. Not here:
 //! machines that have joined again (`rejoin`).
 
-use cluster_state::decide::volume_jobs;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use cluster_volumes::NodeOrder;
+use control::decide::volume_jobs;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::VolumeRequest;
 use model::object::data_stamp::{DataFault, ExpectedData, FoundData};
 use model::object::lease::leased_data;
@@ -17,6 +16,7 @@ use model::object::{LocalData, NodeId, Task, TaskState, VolumeCopy};
 use model::random::{Random, SystemRandom};
 use model::time::Timestamp;
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use volumes::NodeOrder;
 
 use super::inspect::{NodeFindings, inspect};
 use super::{copies, find, list, new_copy, ready_node, users, write};

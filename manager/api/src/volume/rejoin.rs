@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use cluster_volumes::NodeOrder;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::VolumeRequest;
 use model::object::backup_target::BackupLocation;
 use model::object::data_stamp::FoundData;
 use model::object::{Node, NodeId, VolumeCopy, VolumeCopyId};
 use model::random::SystemRandom;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use volumes::NodeOrder;
 
 use super::inspect::inspect;
 use super::ready_node;

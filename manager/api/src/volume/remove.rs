@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::decide::volume_jobs::{self, tasks_using};
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use cluster_volumes::NodeOrder;
+use control::decide::volume_jobs::{self, tasks_using};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::VolumeRequest;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::{LocalData, NodeId, Service, TaskSlot, VolumeCopy};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use volumes::NodeOrder;
 
 use super::select_copy;
 use crate::context::{ApiCall, ApiContext, change};

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
-use cluster_volumes::{BackupStorage, BackupStorageError};
-use common::backup::age_key::PublicBackupKey;
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::BackupTargetSpec;
 use model::object::Cluster;
 use model::object::backup_target::{BackupLocation, BackupTarget, S3Location};
 use model::object::volume::is_volume_name;
+use system::backup::age_key::PublicBackupKey;
+use volumes::{BackupStorage, BackupStorageError};
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;

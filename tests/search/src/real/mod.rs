@@ -9,7 +9,6 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-use common::clock::SystemClock;
 use harness::engine::{TestEngine, TestMachines};
 use harness::faketime::{WallClock, wall_clock};
 use harness::netns::NetworkHosts;
@@ -19,6 +18,7 @@ use model::time::Clock;
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
 use serde_json::Value;
+use system::clock::SystemClock;
 use tokio::runtime::Runtime;
 
 use crate::machines::{
@@ -240,6 +240,6 @@ fn build_image() -> anyhow::Result<String> {
     fs::create_dir(&root)?;
     fs::write(root.join("program"), include_str!("program.sh"))?;
     let status = Command::new("sh").args(["-c", include_str!("image.sh")]).current_dir(&root).status()?;
-    ensure!(status.success(), "cannot build the image: run deploy/ci-dependencies.sh");
+    ensure!(status.success(), "cannot build the image: run .ci/dependencies.sh");
     Ok(root.with_file_name("image.tar").display().to_string())
 }

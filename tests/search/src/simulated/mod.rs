@@ -58,7 +58,7 @@ impl SimulatedMachines {
     pub fn start() -> anyhow::Result<Self> {
         start_log()?;
         record_panics();
-        common::open_files::raise_limit()?;
+        system::open_files::raise_limit()?;
         let kernel = Arc::new(SimulatedKernel::new()?);
         let subnet = Arc::default();
         let nodes = (0..NODES)

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use clap::Parser;
-use common::shutdown::BackgroundTasks;
 use model::object::NodeId;
 use model::random::SeededRandom;
+use system::shutdown::BackgroundTasks;
 use traffic::TrafficSettings;
 
 use super::engine::{ModelEngine, SharedEngine};

@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::clock::SystemClock;
-use common::shutdown::{BackgroundTasks, wake_ups};
 use model::time::{Clock, Monotonic, Timestamp};
+use system::clock::SystemClock;
+use system::shutdown::{BackgroundTasks, wake_ups};
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tokio::task::JoinHandle;
 

@@ -6,13 +6,13 @@ use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::shutdown::BackgroundTasks;
 use http_body_util::Full;
 use hyper::Response;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use model::time::Timestamp;
+use system::shutdown::BackgroundTasks;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use agent::entry::{ADDRESS_LIFETIME, EntryNetwork, EntryQuery, InterfaceAddress, NetworkResult};
 use tokio::time::sleep;
-use worker::entry::{ADDRESS_LIFETIME, EntryNetwork, EntryQuery, InterfaceAddress, NetworkResult};
 
 use super::process::uptime;
 use crate::machines::ENTRY_ADDRESS;

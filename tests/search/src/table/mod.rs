@@ -13,9 +13,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::builder::PossibleValuesParser;
-use common::clock::SystemClock;
 use harness::require;
 use model::time::Clock;
+use system::clock::SystemClock;
 
 use self::cluster::ClusterShape;
 use self::events::{EVENTS, EventTrait, TableEvent};

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use common::clock::SystemClock;
 use model::time::Clock;
 use serde_json::Value;
+use system::clock::SystemClock;
 
 use super::clients::TableClients;
 use super::cluster::{ClusterShape, ListedContainer, TableCluster};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::Node;
 use model::random::Random;
 use model::wire::session::GoodbyeReason;

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use manager::control::ControlEvent;
-use manager::decide::liveness::SessionActivity;
-use manager::dispatch::SessionEvent;
+use control::decide::liveness::SessionActivity;
 use model::limits::SESSION_CONNECT_WAIT;
 use model::object::NodeDescription;
 use model::time::Monotonic;
+use server::dispatch::SessionEvent;
+use server::leader::ControlEvent;
 
 use super::{IDLE, NodeSimulation, NodeSimulationEvent, PROBE};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use manager::control::{ControlEvent, ControlMachine, ControlSettings, ControlView};
-use manager::store::{ObjectWrite, ProposedChange};
+use control::store::{ObjectWrite, ProposedChange};
 use model::limits::LEADER_WAIT;
 use model::object::{Node, NodeId, NodeState};
 use model::random::Random;
 use model::time::Monotonic;
+use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlView};
 
 use super::talk::SimulatedLeaderSession;
 use super::{NodeSimulation, NodeSimulationEvent, NodeStateChange};

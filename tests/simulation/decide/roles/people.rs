@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use manager::api::cluster_rules;
-use manager::store::{ObjectWrite, ProposedChange};
+use api::cluster_rules;
+use control::store::{ObjectWrite, ProposedChange};
 use model::object::{Node, NodeId, NodeRole, NodeSpec};
 use model::random::Random;
 

@@ -12,11 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::Duration;
 
-use common::permits::{PermitPool, PoolPermit};
 use futures_util::future::BoxFuture;
 use model::limits::{DNS_ANSWER_BYTES_MAX, DNS_QUERY_BYTES_MAX};
 use model::object::ports::PortProtocol;
 use model::random::Random;
+use system::permits::{PermitPool, PoolPermit};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;

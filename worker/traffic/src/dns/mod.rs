@@ -25,13 +25,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 
-use common::permits::PermitPool;
-use common::shutdown::BackgroundTasks;
 use hickory_proto::op::ResponseCode;
 use model::limits::{DNS_CONNECTIONS_PER_SOURCE_MAX, DNS_UNKNOWN_CLIENT_WAIT};
 use model::random::Random;
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
+use system::permits::PermitPool;
+use system::shutdown::BackgroundTasks;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 use tokio::time::timeout;

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use common::clock::SystemClock;
 use hickory_proto::op::{Message, MessageType, OpCode, Query};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -14,6 +13,7 @@ use model::object::ports::EndpointMode;
 use model::object::{NetworkId, NodeId, ServiceId, TaskId, TaskSlot};
 use model::random::SystemRandom;
 use model::wire::mesh::{EndpointState, RoutedEndpoint, RoutedService, RoutedServiceNetwork};
+use system::clock::SystemClock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;

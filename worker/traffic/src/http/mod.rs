@@ -27,9 +27,9 @@ mod task;
 
 use std::sync::{Arc, OnceLock};
 
-use common::permits::PermitPool;
 use model::object::ServiceId;
 use model::wire::http::HttpTable;
+use system::permits::PermitPool;
 use tokio::sync::{Semaphore, watch};
 use transport::domain_tls::DomainTls;
 

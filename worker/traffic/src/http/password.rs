@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
-use common::keyed_locks::KeyedLocks;
-use common::shutdown::BackgroundTasks;
 use hyper::HeaderMap;
 use model::object::sensitive::Sensitive;
 use model::policy::http_syntax::parse_users;
 use model::rate_limit::client_network;
+use system::keyed_locks::KeyedLocks;
+use system::shutdown::BackgroundTasks;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use zeroize::Zeroizing;

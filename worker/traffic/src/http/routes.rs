@@ -4,12 +4,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
-use common::clock::SystemClock;
 use model::object::ServiceId;
 use model::policy::http_syntax::wildcard_of;
 use model::rate_limit::{RateLimiter, client_network};
 use model::time::Clock;
 use model::wire::http::{HttpRoute, HttpTable};
+use system::clock::SystemClock;
 use transport::domain_tls::DomainTls;
 
 use super::password::PasswordCheck;

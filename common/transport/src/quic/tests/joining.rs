@@ -1,6 +1,5 @@
 //! Tests what clients without a certificate can do.
 
-use common::frame;
 use model::identity::JoinToken;
 use model::limits::{
     JOIN_CONNECTIONS_MAX, JOIN_CONNECTIONS_PER_ADDRESS_MAX, JOIN_FRAME_BYTES_MAX, JOIN_STREAMS_MAX,
@@ -8,6 +7,7 @@ use model::limits::{
 use model::object::NodeAvailability;
 use model::random::SystemRandom;
 use model::wire::join::{CertificateRequest, IssuedCertificate, NodeJoinRequest, NodeJoinResponse};
+use system::frame;
 
 use super::super::{join, tls};
 use super::*;

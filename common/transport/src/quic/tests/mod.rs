@@ -15,10 +15,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::clock::SystemClock;
 use model::identity::{NodeKey, RootAuthority};
 use model::object::NodeRole;
 use model::time::{Monotonic, Timestamp};
+use system::clock::SystemClock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};

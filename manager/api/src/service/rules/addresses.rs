@@ -2,8 +2,8 @@
 
 use std::net::IpAddr;
 
-use cluster_state::store::Tables;
-use cluster_state::store::addresses::AddressHolder;
+use control::store::Tables;
+use control::store::addresses::AddressHolder;
 use model::object::{NetworkId, ServiceId, ServiceSpec};
 use model::policy::fixed_address::{check_fixed_address, fixed_address_on};
 

@@ -2,7 +2,7 @@
 //!
 //! Not here: settings that no member can have (`policy::conflicts`), and privileges (`store::groups`).
 
-use cluster_state::store::{ProposedChange, Tables};
+use control::store::{ProposedChange, Tables};
 use model::object::service::UpdateState;
 use model::object::volume::{has_single_writer, local_data};
 use model::object::{Service, ServiceSpec};
@@ -76,7 +76,7 @@ fn check_pair(main: &ServiceSpec, member: &ServiceSpec) -> Result<(), ApiError> 
 mod tests {
     use std::sync::Arc;
 
-    use cluster_state::store::ObjectWrite;
+    use control::store::ObjectWrite;
     use model::object::ServiceId;
     use model::object::service::UpdateStatus;
     use model::policy::group::WITH_LABEL;

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster_state::decide::commit_of_image;
-use cluster_state::store::Tables;
+use control::decide::commit_of_image;
+use control::store::Tables;
 use model::engine_api::convert::service_spec_to_api;
 use model::engine_api::service::{SpecDifference, SpecVersion as Row};
 use model::object::release::GitCommit;

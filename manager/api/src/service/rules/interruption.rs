@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::http::{moved_ports, routed_ports};
-use cluster_state::store::{ProposedChange, Tables};
+use control::http::{moved_ports, routed_ports};
+use control::store::{ProposedChange, Tables};
 use model::object::Service;
 use model::wire::mesh::MovedPort;
 

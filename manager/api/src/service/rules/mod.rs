@@ -30,10 +30,10 @@ pub(crate) mod writers;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster_state::decide::{
+use control::decide::{
     OrderReason, has_same_program, has_same_tasks, is_up_to_date, keep_rotated_secrets, schedule,
 };
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::limits::SERVICE_BYTES_MAX;
 use model::object::replica_data::{scale_up_warning, unmount_warning};
 use model::object::scaling::{replicas, set_scaled_replicas};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::container::{FileReference, target_variable};
 use model::object::network::INGRESS_NETWORK;
 use model::object::{Payload, PayloadKind, TaskSpec, similar_name};

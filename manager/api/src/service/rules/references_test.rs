@@ -1,7 +1,7 @@
 //! Tests of the secrets and configs in a task spec: which version each reference gets, and which references are
 //! rejected.
 
-use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use model::object::PayloadId;
 use model::object::payload::{PayloadSpec, PayloadVersion};
 use model::object::sensitive::SensitiveBytes;

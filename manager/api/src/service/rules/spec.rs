@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::limits::SERVICE_SPEC_BYTES_MAX;
 use model::object::container::{ContainerSpec, Mount, MountKind};
 use model::object::placement::{Constraint, LabelKey};

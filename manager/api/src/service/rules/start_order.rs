@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster_state::store::Tables;
+use control::store::Tables;
 use model::object::ServiceSpec;
 use model::policy::group::main_service_name;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster_state::store::{ClusterStore, ObjectWrite};
+use control::store::{ClusterStore, ObjectWrite};
 use model::engine_api::convert::service_spec_from_api;
 use model::engine_api::service::ServiceSpec as ApiServiceSpec;
 use model::limits::{SERVICE_BYTES_MAX, SERVICE_SPEC_BYTES_MAX};
@@ -172,7 +172,7 @@ fn the_number_of_placement_preferences_is_limited() {
 }
 
 fn put(store: &ClusterStore, index: u64, change: ProposedChange) {
-    let proposal = cluster_state::store::Proposal { id: index, at: NOW, changes: vec![change] };
+    let proposal = control::store::Proposal { id: index, at: NOW, changes: vec![change] };
     store.apply(index, proposal).expect("the proposal is valid");
 }
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::mount_groups::paths_overlap;
 use model::object::writers::{is_same_server, may_share, written_data};
 use model::object::{LocalData, Service, ServiceSpec};
 use model::policy::data::WRITERS_LABEL;
 
 use crate::http::error::ApiError;
-use cluster_state::store::{ObjectWrite, ProposedChange, Tables};
 
 /// Checks a change that creates or updates one service.
 pub fn check_change(tables: &Tables, change: &ProposedChange) -> Result<(), ApiError> {

@@ -15,8 +15,8 @@ mod writers;
 
 use std::sync::Arc;
 
-use cluster_state::decide::open_revisions;
-use cluster_state::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
+use control::decide::open_revisions;
+use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;

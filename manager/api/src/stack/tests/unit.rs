@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_state::decide::{Ctx, Planner};
+use control::decide::{Ctx, Planner};
 use model::object::route_check::{RouteCheck, RouteResponse};
 use model::object::service::UpdateState;
 use model::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
@@ -47,7 +47,7 @@ impl StackFixture {
             for changes in Planner::new(&tables).decide(&tables, &mut context).proposals {
                 self.write(changes);
             }
-            cluster_state::deployments::decide(&self.store.snapshot(), self.now)
+            control::deployments::decide(&self.store.snapshot(), self.now)
                 .into_iter()
                 .for_each(|changes| self.write(changes));
             let tables = self.store.snapshot();

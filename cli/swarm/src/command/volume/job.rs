@@ -1,0 +1,157 @@
+//! Starts a move, clone, backup or restore of a volume, and shows its progress until it has ended.
+
+use std::time::Duration;
+
+use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
+use model::limits::{CONVERGE_BLOCKED_MAX, CONVERGE_STALLED_MAX};
+use model::time::Clock;
+use system::clock::SystemClock;
+
+use super::PATH;
+use crate::client::ApiClient;
+use crate::exit::{CommandFailure, ExitReason};
+use crate::load_view::rows::bytes;
+use crate::output::note;
+use crate::output::problem::printable;
+use crate::polling::{StatePolling, unless_interrupted};
+use crate::progress::show::{ProgressDisplay, ProgressLine};
+
+/// Starts a job. `action` is `move`, `clone`, `backup` or `restore`.
+pub async fn start(client: &ApiClient, action: &str, request: &VolumeRequest) -> anyhow::Result<String> {
+    let started: VolumeJobStatus = client.post_for(&format!("{PATH}/{action}"), request).await?;
+    Ok(started.id)
+}
+
+/// Waits until a job is complete and its tasks are running, and returns the names of its volumes.
+pub async fn wait(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
+    unless_interrupted(poll(client, id, quiet), "swarm volume ls").await?
+}
+
+async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<String>> {
+    let mut display = ProgressDisplay::on_stderr();
+    let mut known = VolumeJobStatus::default();
+    let mut polling = StatePolling::new(None);
+    let mut changed = SystemClock.monotonic();
+    loop {
+        let response = client.get::<VolumeJobStatus>(&format!("{PATH}/jobs/{id}")).await;
+        let now = SystemClock.monotonic();
+        match response {
+            Ok(status) => {
+                if (&status.phase, status.sent_bytes) != (&known.phase, known.sent_bytes) {
+                    changed = now;
+                }
+                known = status;
+                polling.note_response();
+                if !quiet {
+                    display.show(vec![ProgressLine::new(known.volumes.join(", "), describe(&known))]);
+                }
+                if let Some(end) = end(&known, now.since(changed)) {
+                    for name in &known.kept {
+                        note(&format!(
+                            "The previous content is kept in the volume {name}. Delete it with `swarm volume rm {name}`."
+                        ));
+                    }
+                    return Ok(end.map(|()| known.volumes)?);
+                }
+            }
+            Err(error) if polling.tolerates(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
+        polling.sleep(Duration::MAX).await;
+    }
+}
+
+/// Describes what a job is doing.
+pub fn describe(job: &VolumeJobStatus) -> String {
+    let target = &job.target;
+    let (sent, total) = (bytes(job.sent_bytes), bytes(job.total_bytes));
+    match job.phase.as_str() {
+        "copying" | "stopped" if job.kind == "backup" => format!("reading the data: {sent}"),
+        "finishing" if job.kind == "backup" && job.total_bytes == 0 => {
+            format!("compressing the data: {sent}")
+        }
+        "finishing" if job.kind == "backup" => format!("uploading to {target}: {sent} of {total}"),
+        "copying" if job.kind == "restore" => format!("downloading and checking the backup: {sent}"),
+        "stopped" | "finishing" if job.kind == "restore" => "replacing the data".into(),
+        "done" if job.kind == "restore" && !job.starting.is_empty() => {
+            format!("starting ({})", job.starting.join(", "))
+        }
+        "done" if job.kind == "restore" => format!("restored from {target}"),
+        "copying" if job.total_bytes == 0 => format!("copying to {target}"),
+        "copying" if job.sent_bytes >= job.total_bytes => {
+            format!("copying changes to {target}: {sent}")
+        }
+        "copying" => format!("copying to {target}: {sent} of {total}"),
+        "stopping" => "stopping the tasks".into(),
+        "stopped" => format!("copying the last changes to {target}"),
+        "done" if !job.starting.is_empty() => format!("starting on {target} ({})", job.starting.join(", ")),
+        "done" if job.kind == "move" => format!("moved to {target}"),
+        "done" => format!("copied to {target}"),
+        other => other.into(),
+    }
+}
+
+/// Returns the result of the wait, or `None` if it must continue. `unchanged` is the time since the last progress.
+fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandFailure>> {
+    let (volumes, target) = (job.volumes.join(", "), &job.target);
+    let (reason, text) = match job.phase.as_str() {
+        "done" if job.starting.is_empty() => return Some(Ok(())),
+        "failed" if matches!(&*job.kind, "backup" | "restore") => {
+            let output = if job.output.is_empty() { "" } else { "\nOutput of the command: " };
+            let text = format!(
+                "the {} of {volumes} has failed.\n{}{output}{}",
+                job.kind,
+                job.error,
+                printable(&job.output)
+            );
+            (ExitReason::Failed, text)
+        }
+        "failed" => {
+            let text = format!(
+                "cannot {} {volumes} to {target}.\n{}\nThe data is unchanged on its node.",
+                job.kind, job.error
+            );
+            (ExitReason::Failed, text)
+        }
+        "done" if unchanged >= if job.blocked { CONVERGE_BLOCKED_MAX } else { CONVERGE_STALLED_MAX } => {
+            let tasks = job.starting.join("\n  ");
+            let done =
+                if job.kind == "restore" { "was restored".into() } else { format!("has moved to {target}") };
+            (ExitReason::Failed, format!("{volumes} {done}, but not all tasks are running:\n  {tasks}"))
+        }
+        _ if unchanged >= CONVERGE_STALLED_MAX => {
+            (ExitReason::TimedOut, "the operation makes no progress, and continues in the background".into())
+        }
+        _ => return None,
+    };
+    Some(Err(CommandFailure::new(reason, text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn move_only_succeeds_when_its_tasks_are_running() {
+        #[rustfmt::skip]
+        let cases = [ // phase, number of starting tasks, one is blocked, seconds without progress, success
+            ("copying", 0, false, 899, None),
+            ("copying", 0, false, 900, Some(false)),
+            ("failed",  0, false, 0,   Some(false)),
+            ("done",    1, false, 60,  None),
+            ("done",    1, true,  59,  None),
+            ("done",    1, true,  60,  Some(false)),
+            ("done",    0, false, 0,   Some(true)),
+        ];
+        for (phase, starting, blocked, seconds, expected) in cases {
+            let starting = vec!["db.1: preparing".into(); starting];
+            let job =
+                VolumeJobStatus { phase: phase.into(), starting, blocked, ..VolumeJobStatus::default() };
+            assert_eq!(
+                end(&job, Duration::from_secs(seconds)).map(|end| end.is_ok()),
+                expected,
+                "{job:?} {seconds}"
+            );
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Opens the published ports of this node, and its TCP port for other nodes.
+//!
+//! If this node cannot listen on a port, it reports the problem and retries, unless another program has the port (see
+//! `foreign_ports`). The other ports are not affected.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::backoff::Backoff;
+use model::object::ports::PortProtocol;
+use model::policy::connections::HOST_IP_LABEL;
+use model::wire::http::HttpTable;
+use system::shutdown::BackgroundTasks;
+use tokio::net::TcpSocket;
+use traffic::marks::mark;
+use traffic::orders::ListenerId;
+use traffic::table::{MeshTable, PublishedPort};
+use traffic::udp_path::bind_udp;
+
+use super::MeshState;
+use super::problems::TrafficProblem;
+use crate::machine::foreign_ports::{ForeignPorts, PortUsers};
+use crate::machine::holder;
+
+/// Maximum number of connections to one published port that the kernel queues until they are accepted.
+const MESH_BACKLOG_MAX: u32 = 4096;
+/// Pause after the first failed attempt to listen on a published port. The pause doubles after each further
+/// failure.
+const MESH_LISTEN_RETRY_MIN: Duration = Duration::from_millis(200);
+/// Maximum pause between attempts to listen on a published port.
+const MESH_LISTEN_RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// Opens and closes listeners so that they match the published ports of the known services, and the ports of routes.
+pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
+    // Until a manager has sent the services, the listeners of the previous daemon stay open.
+    inner.agent.wait_for_mesh().await;
+    let mut table = inner.table.clone();
+    let mut routes = inner.agent.shared.http.subscribe();
+    let foreign = Arc::new(ForeignPorts::load(inner.state_dir.join("foreign-ports")));
+    let mut opening: BTreeMap<PublishedPort, (PortUsers, BackgroundTasks)> = BTreeMap::new();
+    loop {
+        let (services, http) = (table.borrow_and_update().clone(), routes.borrow_and_update().clone());
+        let wanted = wanted_ports(&services, &http);
+        let outdated: BTreeMap<_, _>;
+        (opening, outdated) =
+            opening.into_iter().partition(|(port, (users, _))| wanted.get(port) == Some(users));
+        for (port, (_, tasks)) in outdated {
+            tasks.stop().await;
+            inner.problems.set_port(port, None);
+        }
+        inner.listeners.retain(|id| !matches!(id, ListenerId::Published(port) if !wanted.contains_key(port)));
+        for (port, users) in wanted {
+            opening.entry(port).or_insert_with(|| {
+                let tasks = inner.tasks.child();
+                tasks.spawn_until_stopped(open_published(
+                    inner.clone(),
+                    foreign.clone(),
+                    port,
+                    users.clone(),
+                ));
+                (users, tasks)
+            });
+        }
+        tokio::select! {
+            Ok(()) = table.changed() => {}
+            Ok(()) = routes.changed() => {}
+            else => return,
+        }
+    }
+}
+
+fn wanted_ports(table: &MeshTable, http: &HttpTable) -> BTreeMap<PublishedPort, PortUsers> {
+    let user = |id| (id, table.service(id).map_or(0, |known| known.service.force_update));
+    let published = table.published().into_iter().map(|(port, service)| (port, [user(service)].into()));
+    let of_routes = http.http_port.into_iter().chain(http.https_port).map(|port| {
+        let users = http.routes.iter().map(|route| user(route.service)).collect();
+        (PublishedPort { protocol: PortProtocol::Tcp, port, address: None }, users)
+    });
+    published.chain(of_routes).collect()
+}
+
+async fn open_published(
+    inner: Arc<MeshState>,
+    foreign: Arc<ForeignPorts>,
+    opening: PublishedPort,
+    users: PortUsers,
+) {
+    let PublishedPort { protocol, port, address } = opening;
+    let address = address.or(inner.listen);
+    let bind = || match protocol {
+        PortProtocol::Tcp => everywhere(address, |ip| bind_tcp(SocketAddr::new(ip, port))),
+        PortProtocol::Udp => everywhere(address, |ip| bind_udp(SocketAddr::new(ip, port))),
+        PortProtocol::Sctp => {
+            Err(io::Error::new(io::ErrorKind::Unsupported, "SCTP is not supported in ingress mode"))
+        }
+    };
+    let (id, key) = (ListenerId::Published(opening), (protocol, port));
+    let mut backoff = Backoff::new(MESH_LISTEN_RETRY_MIN, MESH_LISTEN_RETRY_MAX);
+    let problem = loop {
+        if let Some(holder) = foreign.holder(key, &users).filter(|_| !inner.listeners.is_open(id)) {
+            break Some(explain_holder(&inner, opening, &holder, &users));
+        }
+        // After an update from host mode to ingress mode, the old task still has the port, so the node keeps trying.
+        let is_of_task = inner.agent.has_host_port(protocol, port);
+        let Err(error) = inner.listeners.open(id, || Ok(vec![bind().inspect(mark)?])) else { break None };
+        if error.kind() != io::ErrorKind::AddrInUse {
+            inner.problems.set_port(opening, Some(explain_error(&inner, &error, opening)));
+        } else if let Some(holder) = find_holder(&inner, opening, address).await {
+            let name = holder.to_string();
+            inner.problems.set_port(opening, Some(explain_holder(&inner, opening, &name, &users)));
+            if !is_of_task && !holder.is_swarm() {
+                let (foreign, users) = (foreign.clone(), users.clone());
+                let _ = tokio::task::spawn_blocking(move || foreign.refuse(key, &users, name)).await;
+                continue;
+            }
+        } else {
+            inner.problems.set_port(opening, None);
+        }
+        tokio::time::sleep(backoff.next_pause()).await;
+    };
+    inner.problems.set_port(opening, problem);
+}
+
+/// Opens the port on which the traffic process accepts links from other nodes.
+pub(super) async fn open_node_port(inner: Arc<MeshState>, address: SocketAddr) {
+    inner.listeners.retain(|id| !matches!(id, ListenerId::Nodes(other) if *other != address));
+    let mut backoff = Backoff::new(MESH_LISTEN_RETRY_MIN, MESH_LISTEN_RETRY_MAX);
+    while let Err(error) = inner.listeners.open(ListenerId::Nodes(address), || Ok(vec![bind_tcp(address)?])) {
+        let problem = format!(
+            "cannot listen on TCP address {address}: {error}. Connections from other nodes are slower, and end when a \
+             daemon stops. Stop the program that uses the port"
+        );
+        inner.problems.set_traffic(TrafficProblem::NotListening, Some(problem));
+        tokio::time::sleep(backoff.next_pause()).await;
+    }
+    inner.problems.set_traffic(TrafficProblem::NotListening, None);
+}
+
+/// Binds to the given address. Without one, binds to all IPv6 and IPv4 addresses of the machine, or only to the IPv4
+/// addresses if IPv6 is not available. If the port is in use, returns the error.
+fn everywhere<T>(address: Option<IpAddr>, bind: impl Fn(IpAddr) -> io::Result<T>) -> io::Result<T> {
+    match address {
+        Some(address) => bind(address),
+        None => match bind(Ipv6Addr::UNSPECIFIED.into()) {
+            Err(error) if error.kind() != io::ErrorKind::AddrInUse => bind(Ipv4Addr::UNSPECIFIED.into()),
+            bound => bound,
+        },
+    }
+}
+
+fn bind_tcp(address: SocketAddr) -> io::Result<OwnedFd> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    // Old connections on the port must not prevent a new listener. Keepalive detects clients that no longer exist.
+    socket.set_reuseaddr(true)?;
+    socket.set_keepalive(true)?;
+    // Accepted connections inherit this option, which saves a system call for each of them.
+    socket.set_nodelay(true)?;
+    socket.bind(address)?;
+    Ok(socket.listen(MESH_BACKLOG_MAX)?.into_std()?.into())
+}
+
+/// Returns the program that has a port. `bound` is the address on which the node tried to listen.
+///
+/// Returns `None` if the port is free again, or if another node of the cluster listens at this address. In a lab, all nodes
+/// share the address 127.0.0.1, and clients reach the service through any of them.
+async fn find_holder(
+    inner: &MeshState,
+    opening: PublishedPort,
+    bound: Option<IpAddr>,
+) -> Option<holder::PortHolder> {
+    let (PublishedPort { protocol, port, .. }, nodes) = (opening, inner.neighbours());
+    let searching =
+        tokio::task::spawn_blocking(move || match holder::is_used_by_node(protocol, bound, port, &nodes) {
+            true => None,
+            false => holder::port_holder(protocol, bound, port),
+        });
+    searching.await.ok()?
+}
+
+fn explain_holder(inner: &MeshState, opening: PublishedPort, holder: &str, users: &PortUsers) -> String {
+    let (name, node) =
+        (holder::port_name(opening.protocol, opening.port), &inner.agent.shared.local_node().hostname);
+    let table = inner.table.borrow().clone();
+    let service =
+        users.iter().find_map(|(id, _)| table.service(*id)).map_or("SERVICE", |known| &known.service.name);
+    format!(
+        "port {name} on node {node} is in use by {holder}: clients there reach that program. Stop it and run `swarm service \
+         update --force {service}`, or publish another port."
+    )
+}
+
+fn explain_error(inner: &MeshState, error: &io::Error, opening: PublishedPort) -> String {
+    let (name, node) =
+        (holder::port_name(opening.protocol, opening.port), &inner.agent.shared.local_node().hostname);
+    match (error.kind(), opening.address) {
+        (io::ErrorKind::AddrNotAvailable, Some(address)) => format!(
+            "port {name} is not published on node {node}: the node does not have the address {address} of the label {HOST_IP_LABEL}"
+        ),
+        _ => format!("port {name} is not published on node {node}: {error}"),
+    }
+}

@@ -1,0 +1,240 @@
+//! Restores a backup. Nothing changes until the whole backup was received, decrypted and checked.
+//!
+//! The previous content is never deleted: it moves into a new volume, or is copied there before a restore command runs.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead, Seek, Write};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use model::object::sensitive::SensitiveBytes;
+use model::object::volume_job::RestoreJob;
+use model::time::Clock;
+use model::wire::backups::{BACKUP_CHUNK_BYTES, RestoredVolume, TaskCommand};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use system::backup::volume_file;
+use system::clock::SystemClock;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+use tracing::{info, warn};
+use transport::TransportStream;
+
+use super::backup::{BlockingPipe, ThreadProgress, supervise_thread, temporary_file};
+use super::exchange::{OrderResult, VolumeExchange, folder_of, read_order, refused, report};
+use super::send::await_proceed;
+use super::stage::StageMode;
+use crate::folder::archive::BoundedFile;
+use crate::folder::blocking;
+use crate::folder::extract::extract;
+use crate::folder::handle::unless_missing;
+use crate::folder::unpack::check_space;
+use crate::folder::volume_folder::VolumeFolder;
+
+/// A backup in a temporary file.
+struct ReceivedBackup {
+    file: File,
+    key: SensitiveBytes,
+    job: RestoreJob,
+}
+
+impl VolumeExchange {
+    pub(super) async fn restore(
+        &self,
+        job: RestoreJob,
+        volumes: &[RestoredVolume],
+        command: Option<TaskCommand>,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        let key = self.restore_key.decrypt(&job.sealed_key).map(SensitiveBytes::new);
+        let key =
+            key.map_err(|_| refused("the daemon has restarted and lost the key. Start the restore again"))?;
+        let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
+        let guards = self.lock_all(&names).await?;
+        let mut folders = Vec::new();
+        let mut can_be_copied = true;
+        for RestoredVolume { name, kept_as, .. } in volumes {
+            let volume = match self.engine.find(name).await? {
+                Some(volume) => volume,
+                None => self.engine.create(name, Default::default()).await?,
+            };
+            can_be_copied &= volume.is_plain;
+            let folder =
+                if command.is_some() { VolumeFolder { data: volume.folder } } else { folder_of(&volume)? };
+            if kept_as.is_none() && !folder.is_empty()? {
+                return Err(refused(format!(
+                    "the volume {name} has data that no service has used. Delete it first with `swarm volume rm {name}`"
+                )));
+            }
+            folders.push(folder);
+        }
+        let file = receive_file(temporary_file(&folders)?, job.size_bytes, order).await?;
+        let backup = Arc::new(ReceivedBackup { file, key, job });
+        let restoring = async {
+            let Some(command) = command else {
+                check(backup, folders.clone(), order).await?;
+                await_proceed(order).await?;
+                return self.exchange_content(&names, volumes, &folders).await;
+            };
+            check(backup.clone(), Vec::new(), order).await?;
+            if can_be_copied {
+                self.stage(&names, &folders, StageMode::Pause, order).await?;
+                self.keep_staged(volumes, &folders).await?;
+                report(&mut order.send, &VolumeReport::Kept).await?;
+            }
+            await_proceed(order).await?;
+            self.import(backup, &command, order).await
+        };
+        let result = restoring.await;
+        // Removing a large folder takes time, during which the service would still be stopped.
+        self.tasks.spawn_until_stopped(async move {
+            if let Err(error) =
+                blocking(move || folders.iter().try_for_each(VolumeFolder::remove_incoming)).await
+            {
+                warn!(volumes = ?names, %error, "unused content of volumes not removed");
+            }
+            drop(guards);
+        });
+        result
+    }
+
+    async fn exchange_content(
+        &self,
+        names: &[String],
+        volumes: &[RestoredVolume],
+        folders: &[VolumeFolder],
+    ) -> OrderResult {
+        for (folder, stamp) in folders.iter().cloned().zip(volumes.iter().map(|volume| volume.stamp)) {
+            blocking(move || folder.stamp_incoming(stamp)).await?;
+        }
+        let kept = self.create_kept(volumes).await?;
+        self.check_all_unused(names).await?;
+        let all = folders.to_vec();
+        blocking(move || VolumeFolder::replace_and_keep_all(&all, &kept)).await?;
+        // If the leader was replaced just now, a task can have started with the old content.
+        if let Err(error) = self.check_all_unused(names).await {
+            let name = format!("swarm-replaced-{}", SystemClock.now().to_compact());
+            for folder in folders {
+                unless_missing(fs::rename(folder.incoming(), folder.data.with_file_name(&name)))?;
+            }
+            return Err(refused(format!("{error}. Restart its tasks, which still use the previous content")));
+        }
+        info!(volumes = ?names, "volumes restored");
+        Ok(())
+    }
+
+    async fn keep_staged(&self, volumes: &[RestoredVolume], folders: &[VolumeFolder]) -> OrderResult {
+        for (folder, kept) in folders.iter().cloned().zip(self.create_kept(volumes).await?) {
+            blocking(move || kept.map_or(Ok(()), |kept| folder.keep_incoming(&kept))).await?;
+        }
+        Ok(())
+    }
+
+    /// Creates the empty volumes for the previous content.
+    async fn create_kept(&self, volumes: &[RestoredVolume]) -> OrderResult<Vec<Option<VolumeFolder>>> {
+        let mut folders = Vec::new();
+        for volume in volumes {
+            folders.push(match &volume.kept_as {
+                Some(name) if self.engine.find(name).await?.is_some() => {
+                    return Err(refused(format!(
+                        "the volume {name} already exists. Start the restore again"
+                    )));
+                }
+                Some(name) => Some(folder_of(&self.engine.create(name, Default::default()).await?)?),
+                None => None,
+            });
+        }
+        Ok(folders)
+    }
+
+    async fn import(
+        &self,
+        backup: Arc<ReceivedBackup>,
+        command: &TaskCommand,
+        order: &mut TransportStream,
+    ) -> OrderResult {
+        let (input, far) = tokio::io::duplex(BACKUP_CHUNK_BYTES);
+        let (sender, ended) = oneshot::channel();
+        let feeding = tokio::task::spawn_blocking(move || {
+            let mut pipe = BlockingPipe(far);
+            let copied = backup.open().and_then(|mut content| io::copy(&mut content, &mut pipe));
+            let is_complete = copied.is_ok();
+            let _ = sender.send((copied, pipe)); // the command may have ended
+            is_complete
+        });
+        // The pipe only ends after a success, so that the command never takes a part of the backup for all of it.
+        let failed = async {
+            match ended.await {
+                Ok((Ok(_), pipe)) => drop(pipe),
+                Ok((Err(error), _)) => return error,
+                Err(error) => return io::Error::other(error),
+            }
+            std::future::pending().await
+        };
+        self.run_command(command, input, tokio::io::sink(), failed, order).await?;
+        match feeding.await.map_err(io::Error::from)? {
+            true => Ok(()),
+            false => {
+                Err(refused("the restore command has not read the whole backup from its standard input"))
+            }
+        }
+    }
+}
+
+impl ReceivedBackup {
+    fn open(&self) -> io::Result<impl BufRead> {
+        (&self.file).rewind()?;
+        volume_file::open(&self.file, &self.key, &self.job.backup)
+    }
+
+    /// Reads the whole backup. Unpacks it next to the volumes, unless there are none.
+    fn unpack(&self, folders: &[VolumeFolder], step: impl Fn() -> io::Result<()>) -> io::Result<()> {
+        let mut content = self.open()?;
+        if folders.is_empty() {
+            while let length @ 1.. = content.fill_buf()?.len() {
+                content.consume(length);
+                step()?;
+            }
+            return Ok(());
+        }
+        folders.iter().try_for_each(VolumeFolder::remove_incoming)?;
+        let incoming: Vec<_> = folders.iter().map(VolumeFolder::incoming).collect();
+        extract(content, &incoming, self.job.allows_privileged_files, &step)
+    }
+}
+
+/// Reads the whole backup, and unpacks it next to the volumes.
+async fn check(
+    backup: Arc<ReceivedBackup>,
+    folders: Vec<VolumeFolder>,
+    order: &mut TransportStream,
+) -> OrderResult {
+    let unpacking = move |progress: &ThreadProgress<()>| {
+        progress.shared.total_bytes.store(backup.job.size_bytes, Relaxed);
+        backup.unpack(&folders, || {
+            progress.shared.sent_bytes.store((&backup.file).stream_position()?, Relaxed);
+            progress.step()
+        })
+    };
+    supervise_thread(unpacking, order).await
+}
+
+/// Reports `Ready` if there is enough space, and writes the chunks that follow to a file.
+pub(super) async fn receive_file(
+    mut file: BoundedFile,
+    size: u64,
+    order: &mut TransportStream,
+) -> OrderResult<File> {
+    check_space(&file.folder, size)?;
+    report(&mut order.send, &VolumeReport::Ready).await?;
+    let mut left = size;
+    while left > 0 {
+        match timeout(VOLUME_STALL_MAX, read_order(&mut order.recv)).await?? {
+            VolumeOrder::Chunk(bytes) if (1..=left).contains(&(bytes.len() as u64)) => {
+                left -= bytes.len() as u64;
+                file = blocking(move || file.write_all(&bytes).map(|()| file)).await?;
+            }
+            _ => return Err(refused("unexpected order")),
+        }
+    }
+    Ok(file.file)
+}
