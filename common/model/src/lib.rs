@@ -9,6 +9,7 @@
 //! - `metrics`: counters and histograms in Prometheus' text format. `program`: the version of this program.
 //! - `time`, `random`: times and random numbers. `error_chain`, `message_error`: the texts of errors.
 
+pub mod address_history;
 pub mod backoff;
 pub mod engine_api;
 pub mod error_chain;
@@ -20,6 +21,7 @@ pub mod member_state;
 mod message_error;
 pub mod metrics;
 pub mod object;
+pub mod peer;
 pub mod policy;
 pub mod program;
 pub mod random;

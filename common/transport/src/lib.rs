@@ -18,6 +18,7 @@ pub mod memory;
 pub mod mux;
 pub mod outside_http;
 pub mod quic;
+pub mod task_port;
 #[cfg(test)]
 mod test_identities;
 pub mod tls;
@@ -34,6 +35,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 
 pub use kind::{Lane, StreamKind};
+pub use model::peer::Peer;
 
 /// Opens a stream to another node over the network, or to the manager in this process through memory.
 pub type StreamOpener = Arc<
@@ -43,13 +45,6 @@ pub type StreamOpener = Arc<
 /// Returns the address of another node, and `true` if gossip considers the node alive. Returns `None` for an unknown
 /// node.
 pub type PeerLookup = Arc<dyn Fn(NodeId) -> Option<(Peer, bool)> + Send + Sync>;
-
-/// A node and the address to connect to. The peer must prove with its certificate that it is `node`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Peer {
-    pub node: NodeId,
-    pub addr: SocketAddr,
-}
 
 /// Identity of a peer according to its certificate. If the certificate has expired or was issued by an earlier root CA,
 /// the `KnownKeyLookup` provides the role instead.

@@ -79,7 +79,6 @@ pub use http::error::{self, ApiError};
 pub use http::json as request_json;
 pub use payload::rotation as rotation_rules;
 pub use payload::rules::check_data;
-pub use port_forward::open as connect_to_task;
 pub use process::ProcessTaskServer;
 pub use server::{ApiServer, TaskListener, serve};
 pub use stack::offline::check_stack;

@@ -31,3 +31,6 @@ pub mod rollout;
 pub mod root_ca;
 pub mod scaling;
 pub mod store;
+
+/// Lets effects read snapshots without depending on the rest of the store.
+pub use self::store::Tables;

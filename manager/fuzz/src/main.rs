@@ -7,7 +7,8 @@ mod store;
 
 use common_fuzz::{FuzzTarget, take_byte};
 
-const TARGETS: [FuzzTarget; 9] = [
+const TARGETS: [FuzzTarget; 10] = [
+    FuzzTarget { name: "manager-request", run: server::forward::fuzz, seeds: server::forward::fuzz_seeds },
     FuzzTarget { name: "raft-message", run: raft_message, seeds: server::raft::fuzz::message_seeds },
     FuzzTarget {
         name: "snapshot-file",
@@ -31,8 +32,6 @@ libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| co
 
 /// Decodes a message from another manager. The first byte selects the message type.
 fn raft_message(mut data: &[u8]) {
-    match take_byte(&mut data) {
-        0xff => server::forward::fuzz(data),
-        kind => server::raft::fuzz::message(kind, data),
-    }
+    let kind = take_byte(&mut data);
+    server::raft::fuzz::message(kind, data);
 }

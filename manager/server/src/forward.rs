@@ -427,6 +427,7 @@ pub fn fuzz(bytes: &[u8]) {
     }
 }
 
-pub fn fuzz_seed(proposal: Proposal) -> Vec<u8> {
-    [vec![0xff], model::wire::codec::encode(&ManagerRequest::Propose(proposal))].concat()
+pub fn fuzz_seeds() -> Vec<Vec<u8>> {
+    let proposal = Proposal { id: 7, at: Default::default(), changes: Vec::new() };
+    vec![model::wire::codec::encode(&ManagerRequest::Propose(proposal))]
 }

@@ -17,7 +17,6 @@
 mod blobs;
 pub mod ca;
 pub mod contacts;
-mod copies;
 pub mod dispatch;
 pub mod effects;
 pub mod forward;

@@ -177,7 +177,7 @@ impl ManagerHandle {
             }));
             let control = ControlLoop {
                 forward: manager.forward.clone(),
-                control: Arc::new(manager.clone()),
+                effect_host: Arc::new(manager.clone()),
                 gossip: manager.gossip.clone(),
                 identity: manager.identity.clone(),
                 sessions: manager.sessions.clone(),

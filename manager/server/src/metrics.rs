@@ -16,16 +16,11 @@ use model::object::{NodeRole, Task, TaskState};
 use model::time::Timestamp;
 
 use crate::raft::RaftGroupStatus;
+use crate::raft::metrics::{LOG_WRITTEN_BYTES, PROPOSALS, PROPOSALS_FAILED, SNAPSHOTS};
 
 /// Maximum number of services whose load is exported as metrics. The services with the lowest IDs are selected, so that
 /// the selection is stable.
 const LOAD_METRIC_SERVICES_MAX: usize = 1_000;
-
-/// Time until a proposal was committed and applied. Only the leader measures it.
-pub static PROPOSALS: DurationHistogram = DurationHistogram::new();
-pub static PROPOSALS_FAILED: Counter = Counter::new();
-pub static SNAPSHOTS: Counter = Counter::new();
-pub static LOG_WRITTEN_BYTES: Counter = Counter::new();
 
 pub static PASSES: DurationHistogram = DurationHistogram::new();
 pub static DECISIONS: DurationHistogram = DurationHistogram::new();

@@ -18,8 +18,8 @@ use model::object::{LivenessPreset, Node, NodeRole, NodeState};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::session::GoodbyeReason;
-use server::dispatch::SessionEvent;
-use server::leader::ControlEvent;
+use server::leader::from_gossip;
+use server::leader::{ControlEvent, SessionEvent};
 
 use self::writes::LeadingManager;
 use super::schedule::EventSchedule;
@@ -218,7 +218,9 @@ impl NodeSimulation {
             if let GossipEvent::LeaderHint(hint) = noticed.event {
                 self.leader_learned(noticed.by, self.world.index_of(hint.node));
             }
-            self.notify_leader(noticed.by, ControlEvent::Gossip(GossipUpdate::Event(noticed.event)));
+            if let Some(event) = from_gossip::event(GossipUpdate::Event(noticed.event)) {
+                self.notify_leader(noticed.by, event);
+            }
         }
     }
 

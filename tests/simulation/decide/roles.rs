@@ -10,8 +10,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use control::decide::roles::RoleStep;
-use control::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
-use gossip::GossipNode;
+use control::store::{
+    ApplyResult, ClusterStore, MemberStatus, ObjectWrite, Proposal, ProposedChange, Tables,
+};
 use model::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
@@ -19,10 +20,10 @@ use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeId, NodeRole};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
+use server::leader::GossipSighting;
 use server::leader::{
     ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
 };
-use server::raft::MemberStatus;
 use transport::Peer;
 
 use super::group::{GroupSeat, SimulatedGroup, SimulatedMembershipChange};
@@ -30,7 +31,7 @@ use super::schedule::EventSchedule;
 use crate::invariants::group_is_never_lost;
 use crate::invariants::raft_ids_are_given_once::RaftIds;
 use crate::invariants::time_goes_forward::TimeGoesForward;
-use crate::simulator::control::{gossip_event, gossip_node, next_topic};
+use crate::simulator::control::{gossip_node, next_topic};
 use crate::simulator::ms;
 
 const TICK: Duration = ms(50);
@@ -70,7 +71,7 @@ impl RoleMachine {
         Peer { node: self.id, addr: self.addr }
     }
 
-    fn in_gossip(&self) -> GossipNode {
+    fn in_gossip(&self) -> GossipSighting {
         gossip_node(self.peer(), self.raft_id.is_some(), self.seen)
     }
 }
@@ -231,7 +232,7 @@ impl RoleSimulation {
                 let machine = &mut self.machines[machine];
                 if machine.seen != machine.up {
                     machine.seen = machine.up;
-                    let event = gossip_event(machine.in_gossip());
+                    let event = ControlEvent::GossipChanged(machine.id);
                     self.notify_leader(event);
                 }
             }

@@ -7,8 +7,7 @@ use model::limits::LOAD_PERIOD;
 use model::object::scaling::replicas;
 use model::random::SeededRandom;
 use model::wire::load::{LoadReport, LoadSample};
-use server::dispatch::SessionEvent;
-use server::leader::{ControlEffect, ControlEvent, EffectEvent};
+use server::leader::{ControlEffect, ControlEvent, EffectEvent, SessionEvent};
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;

@@ -12,9 +12,9 @@ use model::object::{NodeId, Service, Task, TaskId};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::assignment::TaskReport;
-use server::dispatch::SessionEvent;
-use server::dispatch::session::SessionId;
-use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
+use server::leader::{
+    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, SessionEvent, SessionId,
+};
 
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;

@@ -13,10 +13,9 @@ use model::policy::rollout::CANARY_LABEL;
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::assignment::TaskReport;
-use server::dispatch::SessionEvent;
-use server::dispatch::session::SessionId;
 use server::leader::{
     ControlEffect, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, EffectEvent,
+    SessionEvent, SessionId,
 };
 
 use super::worker::{SimulatedWorker, TaskBehaviour};

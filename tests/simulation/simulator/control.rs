@@ -3,12 +3,11 @@
 use std::net::SocketAddr;
 
 use control::store::Tables;
-use gossip::{GossipEvent, GossipIdentity, GossipNode, GossipUpdate};
 use model::member_state::MemberState;
 use model::object::NodeId;
 use model::random::Random;
-use model::time::Monotonic;
-use server::leader::{ControlDecision, ControlEvent, ControlMachine, ControlTopic, ControlView};
+use server::leader::GossipSighting;
+use server::leader::{ControlDecision, ControlMachine, ControlTopic, ControlView};
 use transport::Peer;
 
 /// Maximum number of decisions at the same point in time. More decisions mean that they cause each other endlessly.
@@ -36,17 +35,7 @@ pub fn peer(node: NodeId) -> Peer {
 }
 
 /// Returns a node as gossip would report it, for simulations without real gossip.
-pub fn gossip_node(peer: Peer, manager: bool, is_alive: bool) -> GossipNode {
+pub fn gossip_node(peer: Peer, manager: bool, is_alive: bool) -> GossipSighting {
     let state = if is_alive { MemberState::Alive } else { MemberState::Down };
-    GossipNode {
-        id: GossipIdentity::new(peer.node, peer.addr, 1, manager),
-        state,
-        since: Monotonic::default(),
-    }
-}
-
-/// Returns the event with which gossip reports that a node has changed to its current state.
-pub fn gossip_event(node: GossipNode) -> ControlEvent {
-    let event = if node.state.is_active() { GossipEvent::Rejoined(node) } else { GossipEvent::Down(node) };
-    ControlEvent::Gossip(GossipUpdate::Event(event))
+    GossipSighting { state, addr: peer.addr, is_manager: manager }
 }

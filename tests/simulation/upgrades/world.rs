@@ -18,10 +18,11 @@ use model::object::{
 };
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
-use server::dispatch::SessionEvent;
-use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
+use server::leader::{
+    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, SessionEvent,
+};
 
-use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_event, gossip_node, next_decision, peer};
+use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
 
 /// The nodes with the IDs up to `MANAGERS` are managers.
 pub const MANAGERS: u128 = 3;
@@ -117,7 +118,7 @@ impl VersionedCluster {
         if self.node(id).session.take().is_some() {
             self.notify(ControlEvent::Session(SessionEvent::Closed(id)));
         }
-        self.notify(gossip_event(gossip_node(peer(id), false, false)));
+        self.notify(ControlEvent::GossipChanged(id));
         if !self.has_quorum() || self.leader.as_ref().is_some_and(|(leader, _)| *leader == id) {
             self.lose_leader();
         }

@@ -15,9 +15,8 @@ use model::object::{
 };
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
-use server::dispatch::session::SessionId;
-use server::dispatch::{SessionEvent, affected, mesh};
-use server::leader::ControlEvent;
+use server::dispatch::{affected, mesh};
+use server::leader::{ControlEvent, SessionEvent, SessionId};
 use traffic::table::MeshTable;
 
 use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession, SimulatedLink};
@@ -27,7 +26,7 @@ use super::rules::ClusterInvariants;
 use super::writes::ClusterLeadership;
 use crate::invariants::nothing_is_lost::ActualNodeTasks;
 use crate::invariants::payloads_stay_close::NodePayloads;
-use crate::simulator::control::{gossip_event, gossip_node, peer};
+use crate::simulator::control::peer;
 
 pub const NODES: u128 = 5;
 /// Duration of one step of the simulation.
@@ -272,7 +271,7 @@ impl SimulatedCluster {
         let reachable = self.machines[&node].is_up() && !link.is_cut;
         let is_down = !reachable && link.heard_at.is_none_or(|heard| self.now > heard + GOSSIP_LAG);
         if std::mem::replace(&mut link.is_down, is_down) != is_down {
-            self.notify_leader(gossip_event(gossip_node(peer(node), false, !is_down)));
+            self.notify_leader(ControlEvent::GossipChanged(node));
         }
     }
 

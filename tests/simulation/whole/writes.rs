@@ -8,9 +8,9 @@ use control::store::{ProposedChange, Tables};
 use model::object::NodeId;
 use model::time::Monotonic;
 use model::wire::assignment::TaskReport;
-use server::dispatch::SessionEvent;
-use server::dispatch::session::SessionId;
-use server::leader::{ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlView};
+use server::leader::{
+    ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlView, SessionEvent, SessionId,
+};
 
 use super::cluster::SimulatedCluster;
 use super::link::MessageToNode;

@@ -13,28 +13,18 @@ use std::sync::Arc;
 
 use control::store::Tables;
 use model::error_chain::Report;
-use model::limits::{MESH_ANSWER_BYTES_MAX, MESH_ANSWER_WAIT};
 use model::object::Task;
-use model::object::ports::PortProtocol;
 use model::random::{Random, SystemRandom};
-use model::wire::mesh::{MeshAccess, MeshRequest, MeshResponse};
-use system::frame::{MessageError, expect_message, write_message};
-use transport::TransportStream;
+use transport::task_port;
 
 use crate::access::sandbox::check_entry;
 use crate::context::{ApiCall, ApiContext};
 use crate::engine::exchange::{requests_upgrade, tunnel};
-use crate::host::ClusterControl;
 use crate::http::body::read_whole_body;
 use crate::http::error::ApiError;
 use crate::http::request::shortened;
 use crate::http::response::{self, ApiResult};
 use crate::lookup;
-
-model::message_error! {
-    /// Why no connection to a port of a task could be opened.
-    pub struct ConnectToTaskError from transport::OpenStreamError;
-}
 
 /// Handles `POST /swarm/x/services/{name}/connect?port=80`, which connects the client to a running task of the service.
 /// Tries tasks that are ready first.
@@ -74,7 +64,7 @@ async fn connect(context: &ApiContext, mut call: ApiCall, tables: &Tables, tasks
     let address = call.caller.from.parse().unwrap_or(SocketAddr::new(own, 0));
     let mut refusal = "no task is running on an available node".to_owned();
     for task in tasks {
-        match open(&*control, task, target, address).await {
+        match task_port::connect(|node| control.open_mesh(node), task, target, address).await {
             Ok(stream) => {
                 let server = async { Ok(tokio::io::join(stream.recv, stream.send)) };
                 context.tasks.spawn_until_stopped(tunnel(client, server, call.connection));
@@ -82,40 +72,10 @@ async fn connect(context: &ApiContext, mut call: ApiCall, tables: &Tables, tasks
             }
             Err(reason) => {
                 let name = lookup::full_task_name(tables, task).unwrap_or_else(|| task.id.to_string());
-                refusal = format!("{name}: {reason}");
+                refusal = format!("{name}: {}", Report(&reason));
             }
         }
     }
     let name = shortened(&call.name);
     Err(ApiError::unavailable(format!("cannot connect to port {target} of {name}: {refusal}")))
-}
-
-/// Requests a connection to the task from its node. After an error, the caller can try another task, because this task
-/// has received no data.
-pub async fn open(
-    control: &dyn ClusterControl,
-    task: &Task,
-    target: u16,
-    client: SocketAddr,
-) -> Result<TransportStream, ConnectToTaskError> {
-    let node = task.node.ok_or("the task has no node")?;
-    let request = MeshRequest {
-        service: task.service,
-        task: task.id,
-        target,
-        protocol: PortProtocol::Tcp,
-        client,
-        access: MeshAccess::Manager,
-    };
-    let failed = |error: MessageError| Report(&error).to_string();
-    let exchange = async {
-        let mut stream = control.open_mesh(node).await?;
-        write_message(&mut stream.send, &request).await.map_err(failed)?;
-        match expect_message(&mut stream.recv, MESH_ANSWER_BYTES_MAX).await.map_err(failed)? {
-            MeshResponse::Open => Ok(stream),
-            MeshResponse::Refused { reason } => Err(ConnectToTaskError(reason)),
-        }
-    };
-    let result = tokio::time::timeout(MESH_ANSWER_WAIT, exchange).await;
-    result.unwrap_or_else(|_| Err("the task's node did not respond in time".into()))
 }

@@ -12,6 +12,7 @@ mod groups;
 pub mod indexes;
 pub mod kinds;
 pub mod levels;
+mod member;
 pub mod ports;
 pub(crate) mod privileged;
 pub mod table;
@@ -30,6 +31,7 @@ use self::time::ClusterTime;
 pub use change::{ObjectWrite, Proposal, RaftLeaderTerm, Rejection};
 pub use feed::{Feed, FeedError, FeedResult};
 pub use kinds::{AppliedChange, ProposedChange};
+pub use member::MemberStatus;
 pub use table::{Object, ObjectTable};
 pub use tables::Tables;
 

@@ -20,4 +20,4 @@ pub mod payloads;
 mod routes;
 pub mod session;
 
-pub use session::{SessionEvent, Sessions};
+pub use session::Sessions;

@@ -14,20 +14,21 @@ use control::decide::liveness::SessionActivity;
 use control::load::LeaderLoad;
 use control::scaling::is_scaled;
 use control::store::{ClusterStore, Tables};
+use model::address_history::AddressHistory;
 use model::identity::custom_root::public_key;
 use model::identity::{ValueEncryptionError, ValueEncryptionKey};
 use model::limits::FRAME_BYTES_MAX;
 use model::object::cluster::Authority;
 use model::object::sensitive::SensitiveBytes;
-use model::object::{Node, NodeDescription, NodeId, ServiceId};
+use model::object::{Node, NodeDescription, NodeId};
 use model::random::SystemRandom;
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
-use model::wire::assignment::{AssignmentUpdate, TaskReport};
+use model::wire::assignment::AssignmentUpdate;
 use model::wire::codec::{encode, encoded_bytes};
 use model::wire::http::HttpTable;
 use model::wire::join::KnownManager;
-use model::wire::session::{ClusterMembership, GoodbyeReason, ManagerMessage, NodeMessage};
+use model::wire::session::{ClusterMembership, ManagerMessage, NodeMessage};
 use system::frame::{MessageError, expect_message, write_message};
 use system::session_frame::{read_known_message, send_trial_message};
 use tokio::sync::{Notify, mpsc, watch};
@@ -39,7 +40,7 @@ use super::affected::AffectedPart;
 use super::assignments::{DirtyAssignments, PendingProviderQueries, SentAssignments};
 use super::mesh;
 use super::routes::RouteCache;
-use crate::copies::AddressHistory;
+use crate::leader::{SessionEvent, SessionId};
 use crate::metrics;
 use crate::secret_driver::{SecretDriverResult, SecretDrivers};
 
@@ -58,41 +59,6 @@ const NODE_DESCRIPTION_BYTES_MAX: usize = 64 << 10;
 const DESCRIPTIONS_AT_ONCE_MAX: u32 = 20;
 /// Maximum sustained number of descriptions of itself that a node can send per second. Managers delay further ones.
 const DESCRIPTIONS_PER_SECOND_MAX: f64 = 1.0;
-
-/// An event that a session reports to the control loop.
-#[derive(Clone, Debug)]
-pub enum SessionEvent {
-    Opened(NodeId),
-    Closed(NodeId),
-    Described {
-        node: NodeId,
-        description: Box<NodeDescription>,
-        addr: String,
-    },
-    /// The node is stopping, or is leaving the cluster.
-    Goodbye(NodeId, GoodbyeReason),
-    /// A connection waits for the first task of a service that was scaled to zero.
-    Wake(ServiceId),
-    /// Another machine tried to use the identity of the node, and was refused.
-    Copied {
-        node: NodeId,
-        addr: String,
-    },
-    /// States of tasks that the node has observed. When they are written to the store, call
-    /// `Sessions::acknowledge_reports`.
-    Reports {
-        from: SessionId,
-        number: u64,
-        reports: Vec<TaskReport>,
-    },
-}
-
-/// Identifies one session of a node, so that an acknowledgement cannot reach a later session of the same node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct SessionId {
-    pub node: NodeId,
-    pub session: u64,
-}
 
 /// Whether this manager accepts sessions.
 #[derive(Clone, Debug)]

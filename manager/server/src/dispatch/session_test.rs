@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use control::store::{ObjectWrite, Proposal, ProposedChange};
 use model::object::{NodeAvailability, NodeRole};
+use model::wire::session::GoodbyeReason;
 use system::clock::SystemClock;
 use system::frame::read_message;
 

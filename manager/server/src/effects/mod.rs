@@ -8,6 +8,7 @@
 
 pub mod acme;
 mod admin_program;
+mod host;
 mod path_check;
 mod prometheus;
 mod volumes;
@@ -17,7 +18,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ClusterControl;
 use control::notify::notices;
 use model::object::VolumeJobId;
 use system::shutdown::BackgroundTasks;
@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 use self::acme::CertificateOrder;
+pub use self::host::EffectHost;
 use self::volumes::JobRunner;
 use crate::leader::{ControlEffect, EffectEvent};
 
@@ -40,7 +41,7 @@ const ENTRY_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The effects of one term.
 pub struct EffectRunner {
-    control: Arc<dyn ClusterControl>,
+    host: Arc<dyn EffectHost>,
     of_term: BackgroundTasks,
     /// Owns the cleanups that must outlive the term.
     of_manager: BackgroundTasks,
@@ -78,14 +79,10 @@ impl StepReporter {
 
 impl EffectRunner {
     /// The effects end when the tasks `of_term` are stopped.
-    pub fn new(
-        control: Arc<dyn ClusterControl>,
-        of_term: BackgroundTasks,
-        of_manager: BackgroundTasks,
-    ) -> Self {
+    pub fn new(host: Arc<dyn EffectHost>, of_term: BackgroundTasks, of_manager: BackgroundTasks) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         Self {
-            control,
+            host,
             of_term,
             of_manager,
             sender,
@@ -98,13 +95,13 @@ impl EffectRunner {
     }
 
     pub fn start(&mut self, effect: ControlEffect) {
-        let control = self.control.clone();
+        let host = self.host.clone();
         match effect {
             ControlEffect::ObserveProblems => {
                 self.spawn(|steps| async move {
                     let observing = tokio::task::spawn_blocking(move || EffectEvent::ProblemsObserved {
-                        problems: control.problems(),
-                        notices: notices::find(&control.local_tables()),
+                        problems: host.problems(),
+                        notices: notices::find(&host.local_tables()),
                     });
                     if let Ok(event) = observing.await {
                         steps.report(event).await;
@@ -114,7 +111,7 @@ impl EffectRunner {
             ControlEffect::Notify(target) => {
                 self.spawn(|steps| async move {
                     let message = target.queue.first();
-                    let result = webhook::send(&*control, &target, message).await;
+                    let result = webhook::send(&*host, &target, message).await;
                     if let Err(error) = &result {
                         warn!(name = target.name, %error, "notification failed");
                     }
@@ -123,18 +120,18 @@ impl EffectRunner {
                 });
             }
             ControlEffect::QueryScale { service, query } => self.request(&self.queries, async move {
-                EffectEvent::ScaleQueried { service, result: prometheus::query(&*control, &query).await }
+                EffectEvent::ScaleQueried { service, result: prometheus::query(&*host, &query).await }
             }),
             ControlEffect::QueryGate(check) => self.request(&self.queries, async move {
-                let results = prometheus::query_versions(&*control, &check).await;
+                let results = prometheus::query_versions(&*host, &check).await;
                 EffectEvent::GateQueried { service: check.service, results }
             }),
             ControlEffect::CheckPath(check) => self.request(&self.path_checks, async move {
-                EffectEvent::PathChecked { is_good: path_check::succeeds(&*control, &check).await, check }
+                EffectEvent::PathChecked { is_good: path_check::succeeds(&*host, &check).await, check }
             }),
             ControlEffect::StartJob(stored) => {
                 let id = stored.job.id;
-                let job = self.spawn(|steps| JobRunner { control, steps, id }.run(*stored));
+                let job = self.spawn(|steps| JobRunner { host, steps, id }.run(*stored));
                 self.jobs.insert(id, job);
             }
             ControlEffect::ContinueJob(id) => {
@@ -149,7 +146,7 @@ impl EffectRunner {
             }
             ControlEffect::StartOrder(request) => {
                 let (domain, cleanups) = (request.domain.clone(), self.of_manager.clone());
-                let order = self.spawn(|steps| CertificateOrder { control, steps, cleanups, request }.run());
+                let order = self.spawn(|steps| CertificateOrder { host, steps, cleanups, request }.run());
                 self.orders.retain(|_, order| !order.task.is_finished());
                 self.orders.insert(domain, order);
             }

@@ -4,19 +4,20 @@
 
 use std::time::Duration;
 
-use api::ClusterControl;
 use bytes::Bytes;
 use control::rollout::QueryCheck;
 use control::scaling::PrometheusQueryError;
-use control::store::Tables;
 use hyper::{Request, Uri, header};
 use model::error_chain::Report;
 use model::foreign_text;
+use model::object::Cluster;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::timeout;
 use tracing::warn;
 use transport::outside_http::OutsideClient;
+
+use crate::effects::host::EffectHost;
 
 const QUERY_TIME_MAX: Duration = Duration::from_secs(5);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
@@ -24,16 +25,16 @@ const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const MESSAGE_CHARS_MAX: usize = 200;
 
 /// Returns the results of a gate's query for the old and the new tasks, or `None` if a query fails.
-pub async fn query_versions(control: &dyn ClusterControl, check: &QueryCheck) -> Option<(f64, f64)> {
+pub async fn query_versions(host: &dyn EffectHost, check: &QueryCheck) -> Option<(f64, f64)> {
     // Without old tasks to compare with, only the limit applies.
-    let old = if let Some(old) = &check.old { query(control, old).await } else { Ok(0.0) };
-    let both = query(control, &check.new).await.and_then(|new| Ok((old?, new)));
+    let old = if let Some(old) = &check.old { query(host, old).await } else { Ok(0.0) };
+    let both = query(host, &check.new).await.and_then(|new| Ok((old?, new)));
     both.inspect_err(|error| warn!(service.id = %check.service, %error, "query of a rollout failed")).ok()
 }
 
 /// Returns the URL of the server, or an error for users.
-fn server(tables: &Tables) -> Result<Uri, PrometheusQueryError> {
-    let url = tables.cluster().and_then(|cluster| cluster.spec.labels.policy().prometheus.as_ref());
+fn server(cluster: Option<&Cluster>) -> Result<Uri, PrometheusQueryError> {
+    let url = cluster.and_then(|cluster| cluster.spec.labels.policy().prometheus.as_ref());
     let url = url.and_then(|url| url.parse::<Uri>().ok()).filter(|url| url.host().is_some());
     url.ok_or_else(|| {
         "the cluster has no server for queries. Set it with `swarm update --prometheus URL`".into()
@@ -41,8 +42,8 @@ fn server(tables: &Tables) -> Result<Uri, PrometheusQueryError> {
 }
 
 /// Returns the single number that is the result of a query.
-pub async fn query(control: &dyn ClusterControl, query: &str) -> Result<f64, PrometheusQueryError> {
-    let server = server(&control.local_tables())?;
+pub async fn query(host: &dyn EffectHost, query: &str) -> Result<f64, PrometheusQueryError> {
+    let server = server(host.local_tables().cluster().map(|cluster| &**cluster))?;
     let host = server.authority().map_or("", |authority| authority.as_str());
     let scheme = server.scheme_str().unwrap_or("http");
     let request =

@@ -4,7 +4,6 @@
 
 use std::time::Duration;
 
-use api::ClusterControl;
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -20,6 +19,7 @@ use percent_encoding::percent_decode_str;
 use tokio::time::timeout;
 use transport::outside_http::OutsideClient;
 
+use crate::effects::host::EffectHost;
 use crate::leader::DeliveryError;
 
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(15);
@@ -28,12 +28,12 @@ const REASON_CHARS_MAX: usize = 200;
 
 /// Sends a message, or a heartbeat if `message` is `None`.
 pub async fn send(
-    control: &dyn ClusterControl,
+    host: &dyn EffectHost,
     target: &NotificationTarget,
     message: Option<&Notification>,
 ) -> Result<(), DeliveryError> {
-    let cluster = control.local_tables().cluster().map(|cluster| cluster.id).unwrap_or_default();
-    let request = request(target, cluster, message, control.now()).ok_or("the URL is invalid")?;
+    let cluster = host.local_tables().cluster().map(|cluster| cluster.id).unwrap_or_default();
+    let request = request(target, cluster, message, host.now()).ok_or("the URL is invalid")?;
     let failed =
         |error: &dyn std::error::Error| foreign_text::clean(&Report(error).to_string(), REASON_CHARS_MAX);
     let client = OutsideClient::for_server(request.uri()).await.map_err(|error| failed(&error))?;

@@ -2,6 +2,7 @@
 //!
 //! Pure.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use control::decide::liveness::SessionActivity;
@@ -12,17 +13,15 @@ use control::decide::{NodeReason, ServiceReason};
 use control::http::orders::OrderFailure;
 use control::load::LeaderLoad;
 use control::maintenance::replacement::ReplacementStep;
-use control::store::{ClusterStore, ProposedChange};
-use gossip::{GossipNode, GossipUpdate};
+use control::store::{ClusterStore, MemberStatus, ProposedChange};
 use model::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
+use model::member_state::MemberState;
 use model::object::NodeId;
 use model::object::reboot::RebootPhase;
+use model::peer::Peer;
 use model::time::{Monotonic, Timestamp};
-use transport::Peer;
 
-use super::{ControlEffect, EffectEvent};
-use crate::dispatch::SessionEvent;
-use crate::raft::MemberStatus;
+use super::ControlEffect;
 
 /// Settings of the control loop. Only simulations and benchmarks change the values of `new`.
 #[derive(Clone, Copy, Debug)]
@@ -91,22 +90,6 @@ pub enum ControlTopic {
     Reboot,
 }
 
-/// An event that starts a pass. Changes in the store need no event, because the state machine reads the change feed.
-#[derive(Clone, Debug)]
-pub enum ControlEvent {
-    Session(SessionEvent),
-    Gossip(GossipUpdate),
-    /// The traffic process of a node whose daemon is silent has begun or ceased to respond.
-    Traffic {
-        node: NodeId,
-        responds: bool,
-    },
-    RoleStepEnded {
-        succeeded: bool,
-    },
-    Effect(EffectEvent),
-}
-
 /// The time and the leader's observations at the moment of a call. The state machine only reads them.
 pub struct ControlView<'a> {
     pub store: &'a ClusterStore,
@@ -116,7 +99,7 @@ pub struct ControlView<'a> {
     pub session: &'a dyn Fn(NodeId) -> Option<SessionActivity>,
     /// Returns by how many milliseconds a node's clock is ahead of the leader's clock, if this is known.
     pub clock_ahead_ms: &'a dyn Fn(NodeId) -> Option<i64>,
-    pub gossip: &'a dyn Fn(NodeId) -> Option<GossipNode>,
+    pub gossip: &'a dyn Fn(NodeId) -> Option<GossipSighting>,
     /// `true` if a majority of the managers has recently responded to the leader.
     pub has_majority: bool,
     /// Members of the Raft group, ordered by Raft ID.
@@ -125,6 +108,14 @@ pub struct ControlView<'a> {
     pub last_log: u64,
     /// The load that the nodes have reported.
     pub load: LeaderLoad,
+}
+
+/// What gossip currently reports about a node.
+#[derive(Clone, Copy, Debug)]
+pub struct GossipSighting {
+    pub state: MemberState,
+    pub addr: SocketAddr,
+    pub is_manager: bool,
 }
 
 impl<'a> ControlView<'a> {
@@ -152,7 +143,7 @@ impl<'a> ControlView<'a> {
 
     /// Returns `true` if the node is alive and its manager is running.
     pub(super) fn runs_manager(&self, node: NodeId) -> bool {
-        (self.gossip)(node).is_some_and(|member| member.state.is_active() && member.id.manager)
+        (self.gossip)(node).is_some_and(|member| member.state.is_active() && member.is_manager)
     }
 }
 

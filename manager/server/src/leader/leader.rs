@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use api::ClusterControl;
 use gossip::GossipHandle;
 use model::identity::NodeIdentity;
 use model::limits::CONTROL_RETRY;
@@ -17,21 +16,20 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 use transport::Peer;
 
-use super::ControlSettings;
 use super::term::LeaderTerm;
 use super::traffic_probes::TrafficProbes;
+use super::{ControlSettings, SessionEvent};
 use crate::contacts::contacts;
+use crate::dispatch::Sessions;
 use crate::dispatch::follow::wake_sessions;
 use crate::dispatch::session::SessionLeadership;
-use crate::dispatch::{SessionEvent, Sessions};
-use crate::effects::EffectRunner;
+use crate::effects::{EffectHost, EffectRunner};
 use crate::forward::Forward;
 
 /// The control loop of the leader, with the parts of the manager that it uses.
 pub struct ControlLoop {
     pub forward: Forward,
-    /// Gives effects their access to the nodes.
-    pub control: Arc<dyn ClusterControl>,
+    pub effect_host: Arc<dyn EffectHost>,
     pub gossip: GossipHandle,
     pub identity: watch::Receiver<NodeIdentity>,
     pub sessions: Sessions,
@@ -112,7 +110,7 @@ impl ControlLoop {
             self.sessions.clone(),
             beside.clone(),
         );
-        let effects = EffectRunner::new(self.control.clone(), beside.clone(), self.tasks.clone());
+        let effects = EffectRunner::new(self.effect_host.clone(), beside.clone(), self.tasks.clone());
         control.with_background_work(probes, effects).run(&mut self.events).await;
         beside.stop().await;
         info!(term, "stopped leading");

@@ -13,7 +13,6 @@
 use control::decide::{Ctx, Planner};
 use control::scaling::can_need_service;
 use control::store::{AppliedChange, ClusterStore, FeedError, ProposedChange, Tables};
-use gossip::{GossipEvent, GossipUpdate};
 use model::limits::CONTROL_RETRY;
 use model::object::{Cluster, Version};
 use model::random::Random;
@@ -33,9 +32,8 @@ use super::scaling::ScalingControl;
 use super::volume_jobs::VolumeJobControl;
 use super::{
     ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, EffectEvent,
+    SessionEvent, SessionId,
 };
-use crate::dispatch::SessionEvent;
-use crate::dispatch::session::SessionId;
 
 pub struct ControlMachine {
     settings: ControlSettings,
@@ -234,8 +232,11 @@ impl ControlMachine {
         for event in std::mem::take(&mut self.inbox) {
             match event {
                 ControlEvent::Session(event) => self.handle_session_event(event, now),
-                ControlEvent::Gossip(GossipUpdate::Event(event)) => self.handle_gossip(event),
-                ControlEvent::Gossip(GossipUpdate::Missed) => self.check_all_but_services(store),
+                ControlEvent::GossipChanged(node) => {
+                    self.nodes.wake.node(node);
+                    self.roles.check();
+                }
+                ControlEvent::GossipMissed => self.check_all_but_services(store),
                 ControlEvent::Traffic { node, responds } => self.nodes.record_traffic(node, responds),
                 ControlEvent::RoleStepEnded { succeeded } => self.roles.step_ended(succeeded, now),
                 ControlEvent::Effect(event) => self.handle_effect_event(event, now),
@@ -331,22 +332,6 @@ impl ControlMachine {
             EffectEvent::OrderEnded { domain, result } => {
                 self.certificates.step_reported(domain, OrderStep::End(result))
             }
-        }
-    }
-
-    fn handle_gossip(&mut self, event: GossipEvent) {
-        match event {
-            GossipEvent::Up(member)
-            | GossipEvent::Rejoined(member)
-            | GossipEvent::Changed { member, .. }
-            | GossipEvent::Down(member)
-            | GossipEvent::Left(member) => {
-                self.nodes.wake.node(member.id.node);
-                self.roles.check();
-            }
-            GossipEvent::Suspected(member) => self.nodes.wake.node(member.id.node),
-            GossipEvent::Forgotten(node) => self.nodes.wake.node(node),
-            GossipEvent::LeaderHint(_) | GossipEvent::Denied(_) | GossipEvent::GenerationChanged { .. } => {}
         }
     }
 

@@ -23,6 +23,8 @@ mod cluster;
 mod deployments;
 mod effect;
 mod entry;
+mod event;
+pub mod from_gossip;
 mod interface;
 pub mod leader;
 mod machine;
@@ -43,7 +45,9 @@ mod wake;
 mod writer;
 
 pub use effect::{AdminProgramError, CertificateRequest, ControlEffect, DeliveryError, EffectEvent};
+pub use event::{ControlEvent, SessionEvent, SessionId};
 pub use interface::{
-    ControlDecision, ControlEvent, ControlReason, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
+    ControlDecision, ControlReason, ControlSettings, ControlTopic, ControlView, GossipSighting,
+    PlannedRoleStep,
 };
 pub use machine::ControlMachine;

@@ -18,8 +18,7 @@ use model::time::Monotonic;
 use model::wire::session::GoodbyeReason;
 
 use super::wake::WakeSchedule;
-use super::{ControlDecision, ControlReason, ControlView};
-use crate::dispatch::SessionEvent;
+use super::{ControlDecision, ControlReason, ControlView, SessionEvent};
 
 #[derive(Default)]
 pub struct NodeControl {

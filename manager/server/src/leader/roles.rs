@@ -9,8 +9,8 @@ use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::limits::ROLES_CHECK_PERIOD;
 use model::object::node::ManagerRecord;
 use model::object::{Cluster, Node, NodeRole};
+use model::peer::Peer;
 use model::time::{Monotonic, Timestamp};
-use transport::Peer;
 
 use super::{ControlDecision, ControlReason, ControlView, PlannedRoleStep};
 
@@ -53,9 +53,7 @@ impl RoleControl {
         let Some(group) = membership(view, me) else { return decision };
         let address = |node| match node == me.node {
             true => Some(me.addr),
-            false => {
-                (view.gossip)(node).filter(|member| member.state.is_active()).map(|member| member.id.addr)
-            }
+            false => (view.gossip)(node).filter(|member| member.state.is_active()).map(|member| member.addr),
         };
         let RoleDecision { step, waiting } = decide_roles(tables, &group, &address);
         if waiting != self.waiting {

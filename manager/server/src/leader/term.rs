@@ -16,12 +16,15 @@ use tokio::sync::mpsc;
 use tracing::field::Empty;
 use tracing::{Instrument, Span, debug, info_span};
 
+use super::from_gossip;
 use super::reasons::log;
 use super::steps::RoleStepRunner;
 use super::traffic_probes::TrafficProbes;
 use super::writer::TermWriter;
-use super::{ControlDecision, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView};
-use crate::dispatch::{SessionEvent, Sessions};
+use super::{
+    ControlDecision, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, SessionEvent,
+};
+use crate::dispatch::Sessions;
 use crate::effects::EffectRunner;
 use crate::forward::Forward;
 use crate::metrics;
@@ -87,7 +90,7 @@ impl LeaderTerm {
                 update = next_update(&mut updates) => match update {
                     Some(update) => {
                         self.probes.iter_mut().for_each(|probes| probes.handle(&update));
-                        self.machine.receive(ControlEvent::Gossip(update));
+                        from_gossip::event(update).into_iter().for_each(|event| self.machine.receive(event));
                     }
                     None => break,
                 },
@@ -151,7 +154,7 @@ impl LeaderTerm {
             wall: forward.now(),
             session: &|node| self.sessions.activity(node),
             clock_ahead_ms: &|node| self.sessions.clock_ahead_ms(node),
-            gossip: &|node| self.gossip.as_ref()?.member(node),
+            gossip: &|node| self.gossip.as_ref()?.member(node).map(from_gossip::sighting),
             has_majority: forward.raft.is_followed(),
             members: &raft.members,
             last_log: raft.last_log.unwrap_or_default(),
@@ -207,3 +210,6 @@ async fn pause(wait: Duration) {
         tokio::time::sleep(wait).await;
     }
 }
+
+#[cfg(test)]
+mod tests;

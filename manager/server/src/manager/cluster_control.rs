@@ -12,6 +12,7 @@ use control::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
 use futures_util::future::BoxFuture;
 use gossip::GossipNode;
 use model::engine_api::access::AuditAnswer;
+use model::engine_api::problem::Problem;
 use model::engine_api::system as api_system;
 use model::error_chain::Report;
 use model::identity::NodeKey;
@@ -205,7 +206,12 @@ impl ClusterControl for ManagerHandle {
         key_id: &'a str,
         hmac_key: &'a Sensitive,
     ) -> BoxFuture<'a, Result<Sensitive, ApiError>> {
-        Box::pin(acme::bind_external_account(account, key_id, hmac_key))
+        Box::pin(async {
+            acme::bind_external_account(account, key_id, hmac_key).await.map_err(|error| match error {
+                acme::BindAccountError::InvalidKey => ApiError::invalid(error.to_string()),
+                acme::BindAccountError::Refused { .. } => ApiError::conflict(error.to_string()),
+            })
+        })
     }
 
     fn send_notification<'a>(
@@ -276,5 +282,23 @@ fn to_control(error: ForwardError) -> ControlError {
         ForwardError::Uncertain => ControlError::OutcomeUnknown { reason: error.to_string() },
         ForwardError::Rejected(rejection) => ControlError::Rejected(rejection),
         ForwardError::Stopped(_) => ControlError::NotReady,
+    }
+}
+
+impl crate::effects::EffectHost for ManagerHandle {
+    fn local_tables(&self) -> Tables {
+        self.forward.store.snapshot()
+    }
+
+    fn now(&self) -> Timestamp {
+        self.forward.now()
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        ClusterControl::problems(self)
+    }
+
+    fn open_mesh(&self, node: NodeId) -> BoxFuture<'_, Result<TransportStream, OpenStreamError>> {
+        ClusterControl::open_mesh(self, node)
     }
 }

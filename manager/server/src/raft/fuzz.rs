@@ -120,7 +120,6 @@ pub fn message_seeds() -> Vec<Vec<u8>> {
         seed(4, &offer),
         seed(10, &vote),
         seed(11, &log_id),
-        crate::forward::fuzz_seed(proposal),
     ]
 }
 

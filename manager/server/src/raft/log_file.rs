@@ -24,9 +24,9 @@ use zeroize::Zeroizing;
 
 use super::failure::is_disk_full;
 use super::log_disk::LogDisk;
+use super::metrics;
 use super::seal::{DecryptError, RecordCipher, RecordLocation};
 use super::types::{LogEntry, LogId, Vote, entry_bytes};
-use crate::metrics;
 
 /// Size of the page cache for the file of the Raft log.
 const LOG_FILE_CACHE_BYTES_MAX: usize = 4 << 20;

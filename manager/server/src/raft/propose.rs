@@ -16,9 +16,9 @@ use transport::Peer;
 
 use super::handle::{RaftHandle, RaftShared};
 use super::instance::is_only_voter;
+use super::metrics;
 use super::network::peer_of;
 use super::types::{CommittedLeaderId, EncodedProposal, TypeConfig};
-use crate::metrics;
 
 /// Why the leader did not confirm a proposal.
 #[derive(Clone, Debug, thiserror::Error)]

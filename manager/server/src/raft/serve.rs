@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::StreamExt;
 use futures_util::stream::unfold;
+use model::address_history::AddressHistory;
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_TIME_MAX};
 use model::object::NodeId;
@@ -31,7 +32,6 @@ use super::message::{
 use super::snapshot::{SnapshotFile, Snapshots};
 use super::snapshot_file::{ChunkWriter, SnapshotError};
 use super::types::{LogId, OpenRaft, Snapshot, TypeConfig};
-use crate::copies::AddressHistory;
 
 /// Maximum number of Raft snapshots that a manager can receive at the same time. The second one allows a new leader to
 /// send its snapshot before the transfer from the old leader has timed out.

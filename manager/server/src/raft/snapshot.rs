@@ -16,10 +16,10 @@ use model::random::{Random, SystemRandom};
 use system::disk::sync_dir;
 use tracing::warn;
 
+use super::metrics;
 use super::seal::RecordCipher;
 use super::snapshot_file::{ChunkReader, ChunkWriter, SnapshotError};
 use super::types::{Snapshot, SnapshotMeta};
-use crate::metrics;
 
 const NAME: &str = "snapshot-";
 const UNFINISHED: &str = "unfinished-";

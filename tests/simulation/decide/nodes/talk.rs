@@ -7,8 +7,7 @@ use control::decide::liveness::SessionActivity;
 use model::limits::SESSION_CONNECT_WAIT;
 use model::object::NodeDescription;
 use model::time::Monotonic;
-use server::dispatch::SessionEvent;
-use server::leader::ControlEvent;
+use server::leader::{ControlEvent, SessionEvent};
 
 use super::{IDLE, NodeSimulation, NodeSimulationEvent, PROBE};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};

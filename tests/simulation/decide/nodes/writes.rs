@@ -7,6 +7,7 @@ use model::limits::LEADER_WAIT;
 use model::object::{Node, NodeId, NodeState};
 use model::random::Random;
 use model::time::Monotonic;
+use server::leader::from_gossip;
 use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlView};
 
 use super::talk::SimulatedLeaderSession;
@@ -114,7 +115,9 @@ impl NodeSimulation {
         loop {
             let view = ControlView {
                 session: &|node| lead.sessions.get(&node).map(|open| open.line),
-                gossip: &|node| self.world.membership(manager).member(node).copied(),
+                gossip: &|node| {
+                    self.world.membership(manager).member(node).copied().map(from_gossip::sighting)
+                },
                 has_majority,
                 ..ControlView::new(&self.store, now, wall)
             };

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use api::ApiError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use instant_acme::{Account, ExternalAccountKey, Key, NewAccount};
@@ -21,6 +20,15 @@ use super::responses::AcmeError;
 const BIND_WAIT: Duration = Duration::from_secs(15);
 /// Length to which the reason of a failure is cut.
 const REASON_CHARS_MAX: usize = 300;
+
+#[derive(Debug, thiserror::Error)]
+pub enum BindAccountError {
+    #[error("the HMAC key is empty or not in base64url format")]
+    InvalidKey,
+    /// Contains a cleaned text instead of the original error, which can quote the HMAC key.
+    #[error("cannot create an account at {directory}: {reason}")]
+    Refused { directory: String, reason: String },
+}
 
 pub async fn open(account: &AcmeAccount) -> Result<Account, AcmeError> {
     let client = AcmeClient::new(account).await?;
@@ -45,15 +53,15 @@ pub async fn bind_external_account(
     account: &AcmeAccount,
     key_id: &str,
     hmac_key: &Sensitive,
-) -> Result<Sensitive, ApiError> {
+) -> Result<Sensitive, BindAccountError> {
     let text = hmac_key.reveal().trim().trim_end_matches('=');
     let bytes = BASE64.decode(text).ok().map(Zeroizing::new).filter(|bytes| !bytes.is_empty());
-    let bytes = bytes.ok_or_else(|| ApiError::invalid("the HMAC key is empty or not in base64url format"))?;
+    let bytes = bytes.ok_or(BindAccountError::InvalidKey)?;
     let external = ExternalAccountKey::new(key_id.into(), &bytes);
     let created = timeout(BIND_WAIT, create(account, &external)).await.unwrap_or(Err(AcmeError::Timeout));
     created.map_err(|error| {
         let reason = without_key(&Report(&error).to_string(), text);
-        ApiError::conflict(format!("cannot create an account at {}: {reason}", account.directory))
+        BindAccountError::Refused { directory: account.directory.clone(), reason }
     })
 }
 

@@ -12,6 +12,6 @@ mod order;
 pub(super) mod renewal;
 mod responses;
 
-pub(crate) use self::account::bind_external_account;
+pub use self::account::{BindAccountError, bind_external_account};
 pub(super) use self::order::CertificateOrder;
 pub use self::responses::{fuzz, fuzz_seeds};

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ClusterControl;
 use hyper::StatusCode;
 use instant_acme::{AuthorizationStatus, ChallengeType, Identifier, NewOrder, Order, OrderStatus};
 use model::backoff::Backoff;
@@ -24,6 +23,7 @@ use super::dns_record::DnsRecord;
 use super::responses::{AcmeError, NO_REASON, certificate, is_token, time_until_renewal};
 use super::{account, renewal};
 use crate::effects::StepReporter;
+use crate::effects::host::EffectHost;
 use crate::leader::{CertificateRequest, EffectEvent};
 
 /// Maximum time of an order, which then counts as failed.
@@ -33,8 +33,8 @@ const LISTEN_PAUSE: Duration = Duration::from_millis(500);
 /// Pauses between the queries of an order that the server is processing.
 const POLL_PAUSES: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 
-pub(in crate::effects) struct CertificateOrder {
-    pub control: Arc<dyn ClusterControl>,
+pub(crate) struct CertificateOrder {
+    pub host: Arc<dyn EffectHost>,
     pub steps: StepReporter,
     pub cleanups: BackgroundTasks,
     pub request: CertificateRequest,
@@ -66,7 +66,7 @@ impl CertificateOrder {
         let certificate = certificate(pem.reveal(), &self.request.domain, SystemClock.now())?;
         // The time of the cluster can be ahead of the real time, which must not make the leader renew continuously.
         let pause = time_until_renewal(certificate.not_before..certificate.not_after, SystemClock.now());
-        let renew_at = self.control.now().plus(pause);
+        let renew_at = self.host.now().plus(pause);
         let directory = self.request.account.directory.clone();
         Ok(IssuedCertificate { pem, directory, renew_at, expires_at: certificate.not_after })
     }
@@ -87,7 +87,7 @@ impl CertificateOrder {
         Ok(account.new_order(&NewOrder::new(&names)).await?)
     }
 
-    /// Proves the control of the domain, unless the server remembers an earlier proof. The caller removes `record`.
+    /// Proves the host of the domain, unless the server remembers an earlier proof. The caller removes `record`.
     async fn authorize(&self, order: &mut Order, record: &mut Option<DnsRecord>) -> Result<(), AcmeError> {
         let mut authorizations = order.authorizations();
         if let Some(mut authorization) = authorizations.next().await.transpose()?

@@ -23,21 +23,21 @@ impl JobRunner {
         mode: BackupMode,
         is_scheduled: bool,
     ) -> Result<JobStep, VolumeJobFailure> {
-        let tables = self.control.local_tables();
+        let tables = self.host.local_tables();
         let (target, name) = (backup::target(&tables, target)?, backup::name(stored, stored.job.since)?);
         let (storage, folder) =
-            (BackupStorage::open(&*self.control, &target.location).await?, format!("{}/", name.folder()));
+            (BackupStorage::open(&*self.host, &target.location).await?, format!("{}/", name.folder()));
         // The service is not interrupted for a target that is unavailable.
         storage.list(&folder).await?;
         // Backups of the wrong data would displace the good ones.
         for copy in &stored.copies {
-            let found = inspect_data(&*self.control, copy.node, copy.data.clone(), false).await?;
+            let found = inspect_data(&*self.host, copy.node, copy.data.clone(), false).await?;
             copy.expected.check(found).map_err(|fault| format!("the {} {fault}", copy.data))?;
         }
 
         let (public_key, command) = (target.public_key.clone(), backup::command(&tables, stored)?);
         let create = BackupOrder::Create { backup: name.to_string(), public_key, mode, command };
-        let mut node = NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Backup(create)).await?;
+        let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(create)).await?;
         if mode == BackupMode::Stop {
             self.follow(&mut node, VolumeReport::Ready, stored).await?;
             self.stop_tasks().await?;
@@ -82,7 +82,7 @@ impl JobRunner {
         backups: Vec<BackupName>,
     ) -> Result<(), VolumeJobFailure> {
         // The labels can have changed since the start. Without them, nothing is deleted.
-        let tables = self.control.local_tables();
+        let tables = self.host.local_tables();
         let policy = stored.copies.first().map(|copy| backup::policy_or_default(&tables, copy));
         let policy = policy.filter(|policy| {
             policy.schedule.is_some() && Some(&*policy.target) == stored.job.kind.backup_target()
@@ -101,9 +101,9 @@ impl JobRunner {
         stored: &StoredJob,
         job: &RestoreJob,
     ) -> Result<JobStep, VolumeJobFailure> {
-        let tables = self.control.local_tables();
+        let tables = self.host.local_tables();
         let storage =
-            BackupStorage::open(&*self.control, &backup::target(&tables, &job.target)?.location).await?;
+            BackupStorage::open(&*self.host, &backup::target(&tables, &job.target)?.location).await?;
         let command = backup::command(&tables, stored)?;
         let began_at = stored.job.since;
         let volumes = stored
@@ -117,7 +117,7 @@ impl JobRunner {
             .collect();
         let (is_dump, restore) =
             (command.is_some(), BackupOrder::Restore { job: job.clone(), volumes, command });
-        let mut node = NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Backup(restore)).await?;
+        let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(restore)).await?;
         node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
         let mut recorded_at = Instant::now();
         for offset in (0..job.size_bytes).step_by(BACKUP_PART_BYTES as usize) {
@@ -144,7 +144,7 @@ impl JobRunner {
         }
         node.proceed().await?;
         self.follow(&mut node, VolumeReport::Done, stored).await?;
-        Ok(JobStep::Finish { copied_at: self.control.now() })
+        Ok(JobStep::Finish { copied_at: self.host.now() })
     }
 
     async fn record_progress(&self, sent_bytes: u64, total_bytes: u64, recorded_at: &mut Instant) {

@@ -11,7 +11,6 @@ mod transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::ClusterControl;
 use control::decide::volume_jobs::{JobRefusal, JobStep, StoredJob};
 use model::object::VolumeJobId;
 use model::object::volume_job::VolumeJobKind;
@@ -19,6 +18,7 @@ use tokio::time::timeout;
 use volumes::{BackupStorageError, NodeOrderError};
 
 use super::StepReporter;
+use crate::effects::host::EffectHost;
 use crate::leader::EffectEvent;
 
 /// Interval at which the progress of a job is stored.
@@ -34,7 +34,7 @@ model::message_error! {
 }
 
 pub(super) struct JobRunner {
-    pub control: Arc<dyn ClusterControl>,
+    pub host: Arc<dyn EffectHost>,
     pub steps: StepReporter,
     pub id: VolumeJobId,
 }

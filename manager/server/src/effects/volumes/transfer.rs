@@ -28,7 +28,7 @@ impl JobRunner {
             expected: Vec::new(),
             stamp_change: Some(of_target),
         });
-        let mut target = NodeOrder::send(&*self.control, stored.job.target, &receive).await?;
+        let mut target = NodeOrder::send(&*self.host, stored.job.target, &receive).await?;
         target.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
 
         let volumes = stored.copies.iter().map(|copy| (copy.data.name().into(), copy.history())).collect();
@@ -36,13 +36,13 @@ impl JobRunner {
         let transfer =
             VolumeTransfer { peer: stored.job.target, ticket, volumes, expected, stamp_change: of_source };
         let mut source =
-            NodeOrder::send(&*self.control, stored.source, &VolumeOrder::Send { transfer, is_move }).await?;
+            NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Send { transfer, is_move }).await?;
         let sending = async {
             self.follow(&mut source, VolumeReport::Ready, stored).await?;
             if is_move {
                 self.stop_tasks().await?;
             }
-            let copied_at = self.control.now();
+            let copied_at = self.host.now();
             source.proceed().await?;
             self.follow(&mut source, VolumeReport::Done, stored).await?;
             Ok::<_, VolumeJobFailure>(copied_at)

@@ -2,7 +2,6 @@
 
 mod consensus;
 mod cost;
-mod deposed;
 mod disk;
 mod durability;
 mod group;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use model::time::Monotonic;
+use crate::time::Monotonic;
 
 /// A node counts as copied when its address has changed back to the previous address this number of times in a row: two
 /// machines then use its identity.
