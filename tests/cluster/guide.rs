@@ -4,7 +4,7 @@
 //! A block of commands can have a marker, for example `needs=machine`. It names what the block needs in addition to the
 //! cluster. `on_machines` runs the blocks that this cluster cannot.
 //!
-//! Not here: the syntax of the commands. `cli/swarm/src/command/help_test.rs` checks all blocks.
+//! Not here: the syntax of the commands. `cli/swarm/src/command/help/tests.rs` checks all blocks.
 
 mod on_machines;
 

@@ -1,7 +1,7 @@
 //! Routes by domain in real clusters. `acme` orders certificates from a test server. `examples` uses published
 //! labels for Traefik.
 //!
-//! Not here: the rules of single requests (`worker/agent/src/mesh/http_test.rs`).
+//! Not here: the rules of single requests (`worker/agent/src/mesh/tests/http.rs`).
 
 mod acme;
 mod examples;

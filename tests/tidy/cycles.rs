@@ -31,7 +31,7 @@ fn circular_imports(files: &[SourceFile], folder: &str) -> Violations {
 /// Returns the modules that each module imports. `lib.rs` of the folder itself is not a module of a level.
 fn imports(files: &[SourceFile], folder: &str) -> Imports {
     let mut imports = Imports::new();
-    for file in rust(files).filter(|file| !file.path.ends_with("_test.rs") && !file.path.contains("/tests/"))
+    for file in rust(files).filter(|file| !file.path.ends_with("/tests.rs") && !file.path.contains("/tests/"))
     {
         let Some(inside) = file.path.strip_prefix(folder).filter(|path| *path != "lib.rs") else { continue };
         let module = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");

@@ -51,7 +51,7 @@ const OWNERS: [(&str, &[&str]); 28] = [
     ("jiff", &["manager/volumes/src/s3_request.rs"]),
     ("landlock", &["common/system/src/confine.rs"]),
     ("seccompiler", &["common/system/src/confine.rs"]),
-    ("bcrypt", &["worker/traffic/src/http/", "worker/agent/src/mesh/http_test.rs"]),
+    ("bcrypt", &["worker/traffic/src/http/", "worker/agent/src/mesh/tests/http.rs"]),
     ("md5", &["worker/traffic/src/http/apr1.rs", "manager/volumes/src/s3_request.rs"]),
     ("age_core", &["common/system/src/backup/age_key.rs"]),
     ("croner", &["common/model/src/object/schedule.rs"]),
@@ -150,10 +150,7 @@ fn pure_code_has_no_side_effects(files: &[SourceFile]) -> Violations {
 }
 
 fn is_test(path: &str) -> bool {
-    path.starts_with("tests/")
-        || path.contains("/tests/")
-        || path.ends_with("_test.rs")
-        || path.ends_with("/tests.rs")
+    path.starts_with("tests/") || path.contains("/tests/") || path.ends_with("/tests.rs")
 }
 
 fn external_crates_have_one_owner(files: &[SourceFile]) -> Violations {
@@ -405,7 +402,7 @@ mod planted {
                 "in a pure folder: {code}"
             );
             assert_eq!(count(other, "cli/swarm/src/stacks.rs", code), 0, "{code}");
-            assert_eq!(count(pure, "worker/agent/src/task/next_step_test.rs", code), 0, "in a test: {code}");
+            assert_eq!(count(pure, "worker/agent/src/task/next_step/tests.rs", code), 0, "in a test: {code}");
         }
         let good =
             "// No async here.\nlet error = \"tokio\"; // Instant\n#[cfg(test)]\nmod tests { use std::fs; }";

@@ -592,5 +592,4 @@ fn choose(listen: &str, advertise: &str) -> Result<NodeAddresses, ApiError> {
 }
 
 #[cfg(test)]
-#[path = "host_test.rs"]
 mod tests;

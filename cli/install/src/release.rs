@@ -85,8 +85,8 @@ mod tests {
     use super::*;
 
     // The program minisign has created the signature. Each file of the list contains its own version.
-    const LIST: &str = include_str!("../../../tests/sample-release/SHA256SUMS");
-    const SIGNATURE: &str = include_str!("../../../tests/sample-release/SHA256SUMS.minisig");
+    const LIST: &str = include_str!("../../../tests/samples/release/SHA256SUMS");
+    const SIGNATURE: &str = include_str!("../../../tests/samples/release/SHA256SUMS.minisig");
     const KEY: &str = "RWSMbMZoNnW0HswnKojBW9Dp3ejNdK4gu6TlIOJwAg7v8jxFv6t7fSjg";
     const OTHER_KEY: &str = "RWQTQiT4S95m6Y8QDK69mOKGcwuPmJjwj1Jc6sjIuYRLDZUWqTUhWZPc";
 

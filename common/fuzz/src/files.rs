@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use common_fuzz::take_byte;
 use system::disk;
 use transport::identity_file;
+
+use crate::take_byte;
 
 const KIND: &str = "identity";
 

@@ -5,12 +5,13 @@
 
 use std::time::Duration;
 
-use common_fuzz::take_byte;
 use gossip::{GossipIdentity, GossipMembership, GossipOptions, RemovedNode};
 use model::limits::{GOSSIP_DATAGRAM_BYTES_MAX, GOSSIP_MEMBERS_MAX};
 use model::object::{LivenessPreset, NodeId, NodeRole};
 use model::time::{Monotonic, Timestamp};
 use transport::Peer;
+
+use crate::take_byte;
 
 const STEPS_MAX: usize = 64;
 const SENDS_PER_STEP_MAX: usize = 10_000;

@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use common_fuzz::take_byte;
 use model::identity::certificate::certificates_from_pem;
 use model::identity::client::{request_from_pem, request_to_pem};
 use model::identity::custom_root::{check_certificate, check_pair, public_key};
@@ -16,6 +15,8 @@ use model::object::{AccessRole, ClientRecord, ClientSerial, ClusterId, NodeId, N
 use model::random::SeededRandom;
 use model::time::Timestamp;
 use transport::external_ca::parse_response;
+
+use crate::take_byte;
 
 const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
 const DAY: Duration = Duration::from_secs(86_400);

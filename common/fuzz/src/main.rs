@@ -8,8 +8,6 @@ mod mux;
 mod text;
 mod wire;
 
-use common_fuzz::FuzzTarget;
-
 const TARGETS: [FuzzTarget; 7] = [
     FuzzTarget { name: "wire", run: wire::run, seeds: wire::seeds },
     FuzzTarget { name: "mux", run: mux::run, seeds: mux::seeds },
@@ -20,4 +18,4 @@ const TARGETS: [FuzzTarget; 7] = [
     FuzzTarget { name: "text", run: text::run, seeds: text::seeds },
 ];
 
-libfuzzer_sys::fuzz_target!(init: common_fuzz::start(&TARGETS), |data: &[u8]| common_fuzz::run(data));
+libfuzzer_sys::fuzz_target!(init: start(&TARGETS), |data: &[u8]| run(data));

@@ -5,7 +5,6 @@ use std::io::Cursor;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
-use common_fuzz::take_byte;
 use model::identity::ValueDecryptionKey;
 use model::limits::JOIN_FRAME_BYTES_MAX;
 use model::object::cluster::EncryptionAtRest;
@@ -34,6 +33,8 @@ use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use system::frame::read_message;
+
+use crate::take_byte;
 
 const READERS: [fn(&[u8]); 25] = [
     read::<NodeJoinRequest>,

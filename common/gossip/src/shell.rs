@@ -363,5 +363,4 @@ impl GossipTask {
 }
 
 #[cfg(test)]
-#[path = "shell_test.rs"]
 mod tests;

@@ -16,8 +16,6 @@
 //! - `root_ca`: validates a request to replace the root CA, and starts and completes the replacement.
 
 pub mod boundary;
-#[cfg(test)]
-mod cost_test;
 pub mod decide;
 pub mod deployments;
 pub mod entry;
@@ -31,6 +29,8 @@ pub mod rollout;
 pub mod root_ca;
 pub mod scaling;
 pub mod store;
+#[cfg(test)]
+mod tests;
 
 /// Lets effects read snapshots without depending on the rest of the store.
 pub use self::store::Tables;

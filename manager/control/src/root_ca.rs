@@ -192,5 +192,4 @@ pub fn finish(
 }
 
 #[cfg(test)]
-#[path = "root_ca_test.rs"]
 mod tests;

@@ -91,7 +91,7 @@ pub fn spec_seeds() -> Vec<Vec<u8>> {
     [EVERYTHING, SMALL].map(|spec| spec.as_bytes().to_vec()).into()
 }
 
-const EVERYTHING: &str = include_str!("../../../common/model/src/engine_api/convert/everything.json");
+const EVERYTHING: &str = include_str!("../../../tests/samples/service-with-all-fields.json");
 const SMALL: &str = r#"{"Name":"other","Labels":{},"TaskTemplate":{"ContainerSpec":{"Image":"nginx:latest","Init":false,"DNSConfig":{}},"Resources":{"Limits":{},"Reservations":{}},"Placement":{},"ForceUpdate":0},"Mode":{"Replicated":{}},"EndpointSpec":{"Mode":"vip","Ports":[{"Protocol":"tcp","TargetPort":80,"PublishedPort":8080,"PublishMode":"ingress"}]}}"#;
 
 pub fn seeds() -> Vec<Vec<u8>> {

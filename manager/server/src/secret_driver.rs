@@ -235,5 +235,4 @@ fn value(status: StatusCode, body: &[u8]) -> Result<SensitiveBytes, DriverError>
 }
 
 #[cfg(test)]
-#[path = "secret_driver_test.rs"]
 mod tests;

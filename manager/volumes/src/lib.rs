@@ -8,8 +8,6 @@
 mod order;
 mod s3;
 mod s3_request;
-#[cfg(test)]
-mod s3_test;
 mod storage;
 
 pub use order::{NodeOrder, NodeOrderError, VolumeNodes, inspect_data};

@@ -2,6 +2,9 @@
 //!
 //! Not here: signatures, limits and retries of single requests (`s3_request`).
 
+#[cfg(test)]
+mod tests;
+
 use hyper::{Uri, header};
 use model::object::backup_name::BackupName;
 use model::object::backup_target::S3Location;

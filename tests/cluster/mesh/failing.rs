@@ -1,6 +1,6 @@
 //! A task that stays healthy, but responds with errors.
 //!
-//! Not here: the rule (`worker/traffic/src/failing_test.rs`).
+//! Not here: the rule (`worker/traffic/src/failing/tests.rs`).
 
 use std::process::Command;
 

@@ -10,18 +10,12 @@
 //!
 //! Not here: the next step of a task (`task::next_step`), the connection to the leader (`session`).
 
-#[cfg(test)]
-mod group_test;
 mod journal;
 mod logs;
 mod mesh_tasks;
 mod processes;
-#[cfg(test)]
-mod restart_test;
 mod runner;
 mod strays;
-#[cfg(test)]
-mod updates_test;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -579,5 +573,4 @@ impl AgentState {
 }
 
 #[cfg(test)]
-#[path = "agent_test.rs"]
 mod tests;

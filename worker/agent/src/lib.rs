@@ -33,6 +33,6 @@ pub mod runtime;
 pub mod session;
 pub mod setup;
 pub mod task;
-pub mod volume;
 #[cfg(test)]
-mod world_test;
+mod testing;
+pub mod volume;

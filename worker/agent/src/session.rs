@@ -382,5 +382,4 @@ fn to_peer(known: Option<KnownManager>) -> Option<Peer> {
 }
 
 #[cfg(test)]
-#[path = "session_test.rs"]
 mod tests;

@@ -191,5 +191,4 @@ fn is_much_worse(results: u64, of_peers: impl Iterator<Item = u64> + Clone) -> b
 }
 
 #[cfg(test)]
-#[path = "failing_test.rs"]
 mod tests;

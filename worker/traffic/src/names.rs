@@ -583,5 +583,4 @@ fn take_out<K: std::hash::Hash + Eq, V: Ord>(sets: &mut HashMap<K, BTreeSet<V>>,
 }
 
 #[cfg(test)]
-#[path = "names_test.rs"]
 mod tests;

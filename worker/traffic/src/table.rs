@@ -327,5 +327,4 @@ fn client_affinity(client: IpAddr, task: TaskId) -> u64 {
 const AFFINITY_HASH_KIND: u64 = 4;
 
 #[cfg(test)]
-#[path = "table_test.rs"]
 mod tests;

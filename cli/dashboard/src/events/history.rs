@@ -1,6 +1,9 @@
 //! The latest events as sentences. A flood of events needs little time and memory, because similar events of tasks
 //! share a line, and the number of lines is limited.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 

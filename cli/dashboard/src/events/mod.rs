@@ -3,8 +3,6 @@
 //! - `history`: keeps the latest events. `sentence`: describes an event. `task_group`: describes events of many tasks.
 
 mod history;
-#[cfg(test)]
-mod history_test;
 mod sentence;
 mod task_group;
 

@@ -5,13 +5,13 @@
 //! - `services`: the table of services.
 
 mod nodes;
-#[cfg(test)]
-mod overview_test;
 mod problems;
 mod rollouts;
 #[cfg(test)]
 mod sample;
 mod services;
+#[cfg(test)]
+mod tests;
 mod tiles;
 
 use model::engine_api::overview::ClusterOverview;

@@ -232,5 +232,4 @@ impl CaRotationProgress {
 }
 
 #[cfg(test)]
-#[path = "ca_test.rs"]
 mod tests;

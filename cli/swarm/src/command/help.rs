@@ -179,5 +179,4 @@ fn without_link_targets(line: &str) -> String {
 }
 
 #[cfg(test)]
-#[path = "help_test.rs"]
 mod tests;

@@ -17,10 +17,10 @@ mod live;
 mod logs;
 mod pages;
 mod respond;
-#[cfg(test)]
-mod server_test;
 mod service;
 mod shell;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -130,5 +130,4 @@ fn on_terminal(line: &ProgressLine, width: usize) -> String {
 }
 
 #[cfg(test)]
-#[path = "show_test.rs"]
 mod tests;

@@ -31,15 +31,10 @@ mod project;
 mod resolve;
 mod sharing;
 mod short_form;
+#[cfg(test)]
+mod tests;
 mod volumes_from;
 mod yaml;
-
-#[cfg(test)]
-mod corpus_test;
-#[cfg(test)]
-mod keys_test;
-#[cfg(test)]
-mod load_test;
 
 use std::path::{Path, PathBuf};
 

@@ -320,5 +320,4 @@ fn replace_mounts(
 }
 
 #[cfg(test)]
-#[path = "project_test.rs"]
 mod tests;

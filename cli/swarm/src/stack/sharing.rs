@@ -242,5 +242,4 @@ fn add_mount(request: &mut StackDeployRequest, outer: &OuterMount) {
 }
 
 #[cfg(test)]
-#[path = "sharing_test.rs"]
 mod tests;

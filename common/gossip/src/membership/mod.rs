@@ -440,5 +440,4 @@ impl GossipMembership {
 }
 
 #[cfg(test)]
-#[path = "hostile_test.rs"]
-mod hostile_test;
+mod tests;

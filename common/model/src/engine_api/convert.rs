@@ -394,6 +394,8 @@ fn nanoseconds(duration: Duration) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    mod spec;
+
     use super::*;
     use proptest::prelude::*;
 
@@ -542,7 +544,3 @@ mod tests {
         }
     }
 }
-
-#[cfg(test)]
-#[path = "convert/spec_test.rs"]
-mod spec_test;

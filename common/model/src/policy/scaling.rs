@@ -292,5 +292,4 @@ fn parse_schedule(text: &str) -> Option<Vec<(CronSchedule, ReplicaRange)>> {
 }
 
 #[cfg(test)]
-#[path = "scaling_test.rs"]
 mod tests;

@@ -80,5 +80,4 @@ pub(super) fn written_services(changes: &mut [ProposedChange]) -> impl Iterator<
 }
 
 #[cfg(test)]
-#[path = "privileges_test.rs"]
 mod tests;

@@ -236,5 +236,4 @@ impl<'de> MapAccess<'de> for JsonMembers<'de> {
 }
 
 #[cfg(test)]
-#[path = "json_test.rs"]
 mod tests;

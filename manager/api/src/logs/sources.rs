@@ -304,5 +304,4 @@ async fn read_log_stream(
 }
 
 #[cfg(test)]
-#[path = "sources_test.rs"]
 mod tests;

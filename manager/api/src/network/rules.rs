@@ -172,5 +172,4 @@ fn services(tables: &Tables) -> impl Iterator<Item = &Service> {
 }
 
 #[cfg(test)]
-#[path = "rules_test.rs"]
 mod tests;

@@ -255,5 +255,4 @@ pub fn history(tables: &Tables, payload: &Payload) -> Vec<Row> {
 }
 
 #[cfg(test)]
-#[path = "rotation_test.rs"]
 mod tests;

@@ -176,5 +176,4 @@ pub(crate) fn equal_in_constant_time(one: &[u8], other: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "rules_test.rs"]
 mod tests;

@@ -223,5 +223,4 @@ fn has_lost_data(node: &Node, record: &ManagerRecord) -> bool {
 }
 
 #[cfg(test)]
-#[path = "roles_test.rs"]
 mod tests;

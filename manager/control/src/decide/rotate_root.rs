@@ -86,5 +86,4 @@ pub fn decide_rotation(tables: &Tables, now: Timestamp) -> RotationDecision {
 }
 
 #[cfg(test)]
-#[path = "rotate_root_test.rs"]
 mod tests;

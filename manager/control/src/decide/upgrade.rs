@@ -75,5 +75,4 @@ fn finish_at(tables: &Tables) -> Timestamp {
 }
 
 #[cfg(test)]
-#[path = "upgrade_test.rs"]
 mod tests;

@@ -145,5 +145,4 @@ impl LeaderLoad {
 }
 
 #[cfg(test)]
-#[path = "load_test.rs"]
 mod tests;

@@ -209,5 +209,4 @@ fn root_expires_soon(view: &ProblemView<'_>) -> Option<Problem> {
 }
 
 #[cfg(test)]
-#[path = "cluster_test.rs"]
 mod tests;

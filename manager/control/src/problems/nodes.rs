@@ -255,5 +255,4 @@ fn capitalized(text: &str) -> String {
 }
 
 #[cfg(test)]
-#[path = "nodes_test.rs"]
 mod tests;

@@ -45,5 +45,4 @@ fn unusual_services(tables: &Tables) -> BTreeSet<ServiceId> {
 }
 
 #[cfg(test)]
-#[path = "services_test.rs"]
 mod tests;

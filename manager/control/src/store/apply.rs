@@ -499,5 +499,4 @@ fn check_unused(tables: &Tables, id: PayloadId) -> Result<(), Rejection> {
 }
 
 #[cfg(test)]
-#[path = "apply_test.rs"]
 mod tests;

@@ -82,5 +82,4 @@ fn sandboxed_stack() -> Rejection {
 }
 
 #[cfg(test)]
-#[path = "privileged_test.rs"]
 mod tests;

@@ -361,5 +361,4 @@ fn spec(tables: &Tables, (service, number): SentSpecKey) -> Option<AssignedSpec>
 }
 
 #[cfg(test)]
-#[path = "assignments_test.rs"]
 mod tests;

@@ -407,5 +407,4 @@ fn merge(into: &mut MeshUpdate, part: MeshUpdate) {
 }
 
 #[cfg(test)]
-#[path = "mesh_test.rs"]
 mod tests;

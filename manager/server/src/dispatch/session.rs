@@ -550,5 +550,4 @@ pub fn known_managers(tables: &Tables) -> Vec<KnownManager> {
 }
 
 #[cfg(test)]
-#[path = "session_test.rs"]
 mod tests;

@@ -4,6 +4,9 @@
 //! Nodes that have received an image become senders as well. Because each node sends only `IMAGE_SENDS_PER_NODE_MAX`
 //! images at a time, N nodes receive an image in about log N rounds.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

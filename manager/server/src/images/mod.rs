@@ -9,8 +9,6 @@
 //! - `plan`: tells a node which images it must keep.
 
 mod distribute;
-#[cfg(test)]
-mod distribute_test;
 mod engines;
 mod plan;
 mod senders;

@@ -177,5 +177,4 @@ async fn write_line(send: &mut (impl AsyncWrite + Unpin), line: LogLine) -> Resu
 }
 
 #[cfg(test)]
-#[path = "logs_test.rs"]
 mod tests;

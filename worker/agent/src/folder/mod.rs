@@ -9,8 +9,6 @@
 //! - `helper`: the child process that walks through folders, because the daemon must not.
 
 pub(crate) mod archive;
-#[cfg(test)]
-mod archive_test;
 pub(crate) mod attributes;
 pub(crate) mod base;
 pub(crate) mod compare;
@@ -19,10 +17,10 @@ pub(crate) mod extract;
 pub(crate) mod handle;
 pub mod helper;
 pub(crate) mod pack;
-#[cfg(test)]
-mod pack_test;
 pub(crate) mod stamp;
 pub(crate) mod survey;
+#[cfg(test)]
+mod tests;
 pub(crate) mod unpack;
 pub(crate) mod volume_folder;
 

@@ -249,5 +249,4 @@ impl MeshState {
 }
 
 #[cfg(test)]
-#[path = "mesh_test.rs"]
 mod tests;

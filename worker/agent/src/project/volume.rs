@@ -134,5 +134,4 @@ fn staging(data: &Path) -> PathBuf {
 }
 
 #[cfg(test)]
-#[path = "volume_test.rs"]
 mod tests;

@@ -342,5 +342,4 @@ impl StagedAssignments {
 }
 
 #[cfg(test)]
-#[path = "assigned_test.rs"]
 mod tests;

@@ -369,5 +369,4 @@ impl StatusChange {
 }
 
 #[cfg(test)]
-#[path = "next_step_test.rs"]
 mod tests;

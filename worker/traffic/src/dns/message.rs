@@ -232,5 +232,4 @@ fn encoded(message: &Message) -> Vec<u8> {
 }
 
 #[cfg(test)]
-#[path = "message_test.rs"]
 mod tests;

@@ -250,5 +250,4 @@ impl DnsServer {
 }
 
 #[cfg(test)]
-#[path = "server_test.rs"]
 mod tests;

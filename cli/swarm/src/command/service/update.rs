@@ -185,5 +185,4 @@ fn change(document: &mut Value, args: &Args, resolved: &merge::ResolvedReference
 }
 
 #[cfg(test)]
-#[path = "update_test.rs"]
 mod tests;

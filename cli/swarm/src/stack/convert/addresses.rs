@@ -106,7 +106,7 @@ fn check_unique(stack: &StackContext<'_>, key: &str, address: Ipv4Addr) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use super::super::convert_test::TestFiles;
+    use crate::stack::convert::tests::convert::TestFiles;
 
     fn file(networks: &str, deploy: &str) -> TestFiles {
         TestFiles::new(&format!(

@@ -22,14 +22,9 @@ mod pre_start;
 mod resources;
 mod security;
 mod service;
+#[cfg(test)]
+mod tests;
 mod value;
-
-#[cfg(test)]
-mod convert_test;
-#[cfg(test)]
-mod docker_test;
-#[cfg(test)]
-mod stack_test;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

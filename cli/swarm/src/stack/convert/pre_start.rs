@@ -109,7 +109,7 @@ fn apply_step(container: &mut ContainerSpec, step: StackValue<'_>) {
 mod tests {
     use serde_json::json;
 
-    use super::super::convert_test::web;
+    use crate::stack::convert::tests::convert::web;
 
     #[test]
     fn steps_are_jobs_between_the_dependencies_and_the_service() {

@@ -24,7 +24,7 @@ pub mod rollout;
 mod spec;
 mod start_order;
 #[cfg(test)]
-mod table_test;
+mod tests;
 pub(crate) mod writers;
 
 use std::collections::BTreeSet;

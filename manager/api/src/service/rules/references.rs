@@ -227,5 +227,4 @@ fn check_payload_version(payload: &Payload, number: u64) -> Result<(), ApiError>
 }
 
 #[cfg(test)]
-#[path = "references_test.rs"]
 mod tests;

@@ -238,5 +238,4 @@ fn taken(tables: &Tables) -> impl Iterator<Item = (&Network, &Cidr)> {
 }
 
 #[cfg(test)]
-#[path = "networks_test.rs"]
 mod tests;

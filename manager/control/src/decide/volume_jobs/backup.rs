@@ -1,5 +1,8 @@
 //! Backups: the labels that apply to a volume, when a backup is due, and which task runs its command.
 
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 use std::time::Duration;
 

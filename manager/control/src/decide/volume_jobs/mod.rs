@@ -12,8 +12,6 @@
 //! Not here: the orders to the nodes (`manager/server/src/effects/volumes`).
 
 pub mod backup;
-#[cfg(test)]
-mod backup_test;
 mod due;
 mod group;
 mod move_back;

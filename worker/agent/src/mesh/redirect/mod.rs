@@ -9,4 +9,4 @@ pub mod ping;
 pub mod rules;
 
 #[cfg(test)]
-mod kernel_test;
+mod tests;

@@ -288,5 +288,4 @@ fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
 }
 
 #[cfg(test)]
-#[path = "rules_test.rs"]
 mod tests;

@@ -5,6 +5,9 @@
 //!
 //! Not here: resources and networks of the container (`host`), its mounts (`mounts`).
 
+#[cfg(test)]
+mod tests;
+
 use std::net::IpAddr;
 use std::time::Duration;
 

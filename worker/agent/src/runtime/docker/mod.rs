@@ -83,8 +83,6 @@ mod bridge;
 mod command;
 mod container;
 mod container_state;
-#[cfg(test)]
-mod container_test;
 mod containers;
 mod data_check;
 mod data_runs;

@@ -4,6 +4,9 @@
 //! containers started. A stack with other settings could start with empty data. Messages contain no values of variables,
 //! because these can be secrets.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 

@@ -8,8 +8,6 @@
 //! for this node, and a second one removes them without replacing tasks.
 
 mod compare;
-#[cfg(test)]
-mod compare_test;
 mod privileges;
 mod project;
 

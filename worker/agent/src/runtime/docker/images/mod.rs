@@ -64,8 +64,6 @@ mod records;
 mod reference;
 mod registry;
 mod request;
-#[cfg(test)]
-mod request_test;
 mod retention;
 mod send;
 #[cfg(test)]

@@ -4,6 +4,9 @@
 //! the request open and waits for a transfer that starts with the ticket of the request. If a node sends anything other
 //! than the image, the manager tries another node, and this node never accepts the image from the first one again.
 
+#[cfg(test)]
+mod tests;
+
 use std::pin::pin;
 use std::time::Duration;
 

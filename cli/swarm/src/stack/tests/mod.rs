@@ -1,0 +1,5 @@
+//! Tests that involve several modules of `stack`.
+
+mod corpus;
+mod keys;
+mod load;

@@ -1,0 +1,4 @@
+//! Tests that involve several modules of `folder`.
+
+mod archive;
+mod pack;
