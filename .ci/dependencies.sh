@@ -16,7 +16,7 @@
 # pebble     ACME server for tests of certificates
 # chromium   web browser for tests of the dashboard
 # prometheus contains promtool, which checks metrics and alerts
-# gcc, g++   C code of the cryptography library, and libFuzzer in C++ (deploy/fuzz.sh)
+# gcc, g++   C code of the cryptography library, and libFuzzer in C++ (tests/fuzz/run.sh)
 # seaweedfs  S3 server for backups of volumes (the program weed); only installed if micromamba is available
 # actionlint checks the workflow for GitHub in the guide; only installed if micromamba is available
 # traefik    reverse proxy that tests deploy; only installed if micromamba is available

@@ -19,7 +19,7 @@ check env SWARM_SIM_SEEDS=200 cargo simulate --release
 seed=$(date +%s)
 check cargo counterexamples --seed "$seed" --time 1h
 check cargo chaos --seed "$seed" --time 1h
-check deploy/fuzz.sh 60
+check tests/fuzz/run.sh 60
 # The search has built the program with the fake runtime.
 check cargo build --release --no-default-features --package swarm
 check deploy/release/check-program.sh target/release/swarm

@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets in `manager/fuzz`. They call the API without a socket.
+//! Entry points for the fuzz targets in `tests/fuzz`. They call the API without a socket.
 
 use std::sync::Arc;
 use std::time::Duration;

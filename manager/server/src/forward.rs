@@ -413,7 +413,7 @@ enum AskError {
     NoAnswer,
 }
 
-/// Decodes a request or response between managers, for `manager/fuzz`.
+/// Decodes a request or response between managers, for `tests/fuzz`.
 pub fn fuzz(bytes: &[u8]) {
     use model::wire::codec::{decode, encode};
 

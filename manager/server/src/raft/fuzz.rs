@@ -1,4 +1,4 @@
-//! Entry points for `manager/fuzz`, which tests all code that parses Raft messages and files.
+//! Entry points for `tests/fuzz`, which tests all code that parses Raft messages and files.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -3,7 +3,7 @@
 //! The input is a request as text: `METHOD target`, a line break and the body. With a leading `+`, the request goes to
 //! a node that is not in a cluster.
 
-#[path = "../../api/src/tests/fake.rs"]
+#[path = "../../../manager/api/src/tests/fake.rs"]
 #[allow(dead_code)] // the API tests use more of this module
 pub mod fake;
 

@@ -1,67 +1,53 @@
 #!/usr/bin/env bash
-# Builds the fuzz programs of all crates and runs their targets.
+# Builds the fuzz program and runs its targets.
 #
-#   deploy/fuzz.sh [SECONDS_PER_TARGET] [TARGET...]      default: 60 seconds for each of all targets
-#   deploy/fuzz.sh reproduce TARGET FILE                 runs a single input
-#   deploy/fuzz.sh build                                 only builds the programs
+#   tests/fuzz/run.sh [SECONDS_PER_TARGET] [TARGET...]      default: 60 seconds for each of all targets
+#   tests/fuzz/run.sh reproduce TARGET FILE                 runs a single input
+#   tests/fuzz/run.sh build                                 only builds the program
 #
-# Interesting inputs are stored in common/fuzz/corpus/, and later runs continue with them. Inputs that cause a failure
-# are stored in common/fuzz/artifacts/. The stable compiler supports the necessary instrumentation, so no other
+# Interesting inputs are stored in tests/fuzz/corpus/, and later runs continue with them. Inputs that cause a failure
+# are stored in tests/fuzz/artifacts/. The stable compiler supports the necessary instrumentation, so no other
 # toolchain is needed. libFuzzer is written in C++ and requires g++. FUZZ_JOBS sets the number of targets that run at
 # the same time (default: number of processors).
 #
 # FUZZ_QUICK=1 reuses the libraries that were built for the tests, which saves minutes. They are not instrumented, so
 # libFuzzer only mutates the seeds at random.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 top=$PWD
-fuzz=$top/common/fuzz
-programs=(common-fuzz manager-fuzz worker-fuzz cli-fuzz)
+fuzz=$top/tests/fuzz
 target_folder=${CARGO_TARGET_DIR:-$top/target}
 
 # Time limit for a single input, and memory limit for a target.
 input_seconds=10 memory_mb=2048
 
 # Packages that are instrumented.
-packages=("${programs[@]}")
-options=()
+packages=(fuzz)
+options=(--bin fuzz)
 if [ "${FUZZ_QUICK:-}" != 1 ]; then
   packages+=(system gossip control api server agent)
   export CARGO_INCREMENTAL=0
   # Cargo does not notice the instrumentation. The other optimization level keeps this build apart from that of the tests.
   for package in "${packages[@]}"; do options+=(--config "profile.dev.package.$package.opt-level=1"); done
 fi
-for program in "${programs[@]}"; do options+=(--bin "$program"); done
-FUZZ_PACKAGES=${packages[*]} RUSTC_WRAPPER="$top/deploy/fuzz-rustc.sh" \
+FUZZ_PACKAGES=${packages[*]} RUSTC_WRAPPER="$top/tests/fuzz/rustc.sh" \
   cargo build --workspace --features libfuzzer "${options[@]}"
 if [ "${1:-}" = build ]; then exit; fi
 
-# Collect lines with a target and its program. Each program prints its targets to stdout. Messages of libFuzzer go to
-# stderr.
-targets_known=$(
-  for program in "${programs[@]}"; do
-    for target in $("$target_folder/debug/$program" 2>/dev/null); do echo "$target $target_folder/debug/$program"; done
-  done
-)
+program=$target_folder/debug/fuzz
+# Without SWARM_FUZZ_TARGET, the program prints its targets. Messages of libFuzzer go to stderr.
+targets_known=$("$program" 2>/dev/null)
 
-# program_of TARGET: prints the program that contains this target.
-program_of() {
-  local target program
-  while read -r target program; do
-    if [ "$target" = "$1" ]; then
-      echo "$program"
-      return
-    fi
-  done <<<"$targets_known"
-  echo "unknown fuzz target $1. Available targets: $(cut -d' ' -f1 <<<"$targets_known" | xargs)" >&2
+check_target() {
+  grep -qxF "$1" <<<"$targets_known" && return
+  echo "unknown fuzz target $1. Available targets: $(xargs <<<"$targets_known")" >&2
   return 1
 }
 
 # fuzz_one SECONDS TARGET: prints one line after a successful run. After a failure, prints the log and how to reproduce
 # it.
 fuzz_one() {
-  local seconds=$1 target=$2 program corpus artifacts log first covered runs
-  program=$(program_of "$target")
+  local seconds=$1 target=$2 corpus artifacts log first covered runs
   corpus=$fuzz/corpus/$target artifacts=$fuzz/artifacts/$target log=$fuzz/artifacts/$target.log
   mkdir -p "$corpus" "$artifacts"
   export SWARM_FUZZ_TARGET=$target
@@ -75,24 +61,24 @@ fuzz_one() {
   else
     printf '\n%s FAILED. Last lines of its log:\n' "$target"
     tail -60 "$log"
-    printf '\nTo reproduce the failure, use the FILE in the log: deploy/fuzz.sh reproduce %s FILE\n' "$target"
+    printf '\nTo reproduce the failure, use the FILE in the log: tests/fuzz/run.sh reproduce %s FILE\n' "$target"
     return 1
   fi
 }
 
 if [ "${1:-}" = reproduce ]; then
   target=$2 file=$(realpath "$3")
-  program=$(program_of "$target")
+  check_target "$target"
   SWARM_FUZZ_TARGET=$target exec "$program" -timeout="$input_seconds" "$file"
 fi
 
 seconds=${1:-60}
 shift || true
 targets=("$@")
-if [ ${#targets[@]} -eq 0 ]; then mapfile -t targets < <(cut -d' ' -f1 <<<"$targets_known"); fi
-for target in "${targets[@]}"; do program_of "$target" >/dev/null; done
+if [ ${#targets[@]} -eq 0 ]; then mapfile -t targets <<<"$targets_known"; fi
+for target in "${targets[@]}"; do check_target "$target"; done
 
-export -f fuzz_one program_of
-export fuzz targets_known input_seconds memory_mb
+export -f fuzz_one
+export fuzz program input_seconds memory_mb
 printf '%s\0' "${targets[@]}" |
   xargs -0 -n1 -P "${FUZZ_JOBS:-$(nproc)}" bash -c 'set -euo pipefail; fuzz_one "$0" "$1"' "$seconds"

@@ -1,6 +1,6 @@
-//! Runs one fuzz target of a fuzz program under libFuzzer.
+//! Runs one fuzz target under libFuzzer.
 //!
-//! A fuzz program contains all targets of its crate. The environment variable `SWARM_FUZZ_TARGET` selects the target to
+//! The environment variable `SWARM_FUZZ_TARGET` selects the target to
 //! run. If `SWARM_FUZZ_SEEDS` contains a folder, the program writes the target's seeds to this folder instead. Without
 //! these variables, the program lists its targets.
 //!

@@ -1,11 +1,12 @@
 //! Fuzz targets for tables in a snapshot and for proposals in the Raft log.
 
-use common_fuzz::take_byte;
 use control::store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
 use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::object::{Cluster, Node, NodeId, NodeRole};
 use model::time::Timestamp;
 use model::wire::codec;
+
+use crate::runner::take_byte;
 
 /// Accepts every level, because a proposal can write any level.
 const LEVEL_MAX: model::object::FeatureLevel = model::object::FeatureLevel(u32::MAX);

@@ -3,11 +3,10 @@
 
 use std::cmp::Ordering;
 
-use common_fuzz::take_byte;
-
 use crate::daemon_address::{Interface, choose, with_default_port};
 use crate::duration::Nanoseconds;
 use crate::natural::compare;
+use crate::runner::take_byte;
 use crate::{human, listen_address, pair, size};
 
 /// Parses an option value. The first byte of the input selects the type, and several values are separated by line
