@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::Context;
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use harness::run;
 use harness::wait::wait_until;
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
@@ -16,8 +15,9 @@ use model::object::{
 };
 use model::random::{Random, SystemRandom};
 use model::time::Clock;
+use raft::{AddressResolver, MembershipError, RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
 use server::forward::Forward;
-use server::raft::{AddressResolver, MembershipError, RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use system::clock::SystemClock;
 use system::shutdown::BackgroundTasks;
 use transport::quic::{QuicSettings, QuicTransport};

@@ -9,8 +9,7 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use control::decide::place::{PlacementState, TaskPlacement, place};
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use control::placement::{PlacementState, TaskPlacement, place};
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use model::object::node::NodeDescription;
 use model::object::service::RuntimeKind;
@@ -21,6 +20,7 @@ use model::object::{
 use model::policy::placement::{ANTI_AFFINITY_LABEL, PRIORITY_LABEL};
 use model::random::{Random, SeededRandom};
 use model::time::Clock;
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use system::clock::SystemClock;
 
 use crate::machine::{ProcessUsage, now};

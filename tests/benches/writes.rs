@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use harness::cluster::SOON;
 use harness::figures::{MeasurementLimit, MeasurementRow, MeasurementTable, Measurements, Statistic};
 use harness::run;
-use server::raft::RaftHandle;
+use raft::RaftHandle;
 use system::shutdown::BackgroundTasks;
 
 use crate::api::{ApiConnection, CONFLICT};

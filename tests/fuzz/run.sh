@@ -25,7 +25,7 @@ input_seconds=10 memory_mb=2048
 packages=(fuzz)
 options=(--bin fuzz)
 if [ "${FUZZ_QUICK:-}" != 1 ]; then
-  packages+=(system gossip control api server agent)
+  packages+=(system gossip store raft control effects api server agent)
   export CARGO_INCREMENTAL=0
   # Cargo does not notice the instrumentation. The other optimization level keeps this build apart from that of the tests.
   for package in "${packages[@]}"; do options+=(--config "profile.dev.package.$package.opt-level=1"); done

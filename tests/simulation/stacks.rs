@@ -6,8 +6,7 @@
 
 use api::stack_rules::{self, DeployOptions, PlanContext, StackContent};
 use api::{Proposer, admit};
-use control::decide::{Ctx, Planner};
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use control::services::{Ctx, Planner};
 use harness::sample;
 use model::limits::DECISION_TASKS_MAX;
 use model::object::cluster::Authority;
@@ -16,6 +15,7 @@ use model::object::{AccessRole, Cluster, ClusterId};
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
 use serde_json::{Value, json};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
 use crate::simulator::seeds;
 

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use api::{ClusterControl, InitOptions};
-use control::store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use model::identity::{JoinToken, NodeIdentity, NodeKey, RootAuthority, UnlockKey};
 use model::object::cluster::{Authority, EncryptionAtRest};
 use model::object::node::{IssuedNodeCertificate, ManagerRecord};
@@ -12,7 +11,7 @@ use model::object::{Cluster, ClusterId, Node, NodeId, NodeRole, NodeSpec};
 use model::random::{Random, SystemRandom};
 use model::time::Timestamp;
 use model::wire::session::GoodbyeReason;
-use server::raft;
+use store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use transport::identity_file::{IdentityLock, StoredIdentity};
 
 use super::running::{NodeSetup, RunningNode};

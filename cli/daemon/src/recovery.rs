@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use server::raft::RaftStartError;
+use raft::RaftStartError;
 use system::disk::DiskError;
 use transport::identity_file::IdentityFileError;
 

@@ -9,8 +9,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use api::{ClusterControl, RestoreOptions};
-use control::decide::unconfirm_copies;
-use control::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use control::services::unconfirm_copies;
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::node::ManagerRecord;
@@ -18,7 +17,8 @@ use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec,
 use model::random::{Random, SystemRandom};
 use model::time::Timestamp;
 use model::wire::session::GoodbyeReason;
-use server::raft::{self, FirstManager};
+use raft::FirstManager;
+use store::{ObjectWrite, Proposal, ProposedChange, Tables};
 use transport::identity_file::{self, IdentityLock, StoredIdentity};
 
 use super::address::NodeAddresses;

@@ -12,7 +12,7 @@ use model::object::{NodeId, NodeRole};
 use model::random::SystemRandom;
 use model::time::{Monotonic, Timestamp};
 use model::wire::session::ClusterMembership;
-use server::raft::StopReason;
+use raft::StopReason;
 use tokio::sync::mpsc;
 use tracing::{debug, error, info, warn};
 use transport::{Peer, Transport};

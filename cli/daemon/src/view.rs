@@ -7,7 +7,7 @@ use gossip::GossipNode;
 use model::engine_api::system::GossipMember;
 use model::member_state::MemberState;
 use model::wire::join::KnownManager;
-use server::raft::StopReason;
+use raft::StopReason;
 use transport::Transport;
 
 use super::running::RunningNode;

@@ -39,7 +39,7 @@ pub fn backup(bytes: &[u8]) {
 }
 
 /// Returns valid inputs for `backup`, from which the fuzzer derives others.
-pub fn backup_seeds(tables: &control::store::Tables) -> Vec<Vec<u8>> {
+pub fn backup_seeds(tables: &store::Tables) -> Vec<Vec<u8>> {
     super::cluster::backup::fuzzing::seeds(tables)
 }
 

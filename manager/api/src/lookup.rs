@@ -6,12 +6,12 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use control::store::{Object, ObjectTable, Tables};
 use model::object::id::{ID_LENGTH, from_base36};
 use model::object::{
     Network, NetworkId, Node, NodeId, Payload, PayloadId, PayloadKind, Service, ServiceId, Task, TaskId,
     TaskSlot, TaskState,
 };
+use store::{Object, ObjectTable, Tables};
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

@@ -2,7 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use control::store::Tables;
 use hyper::header::{HeaderValue, SERVER};
 use hyper::{Request, Response, StatusCode};
 use model::engine_api::access::AuditWho;
@@ -12,6 +11,7 @@ use model::object::{AccessRole, ClientSerial, NodeId};
 use model::random::{Random, SystemRandom};
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
+use store::Tables;
 use system::clock::SystemClock;
 use tracing::{Instrument, debug, warn};
 

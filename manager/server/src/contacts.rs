@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use control::store::Tables;
 use model::limits::GOSSIP_CONTACTS_MAX;
 use model::object::{Node, NodeId, NodeState};
+use store::Tables;
 use transport::Peer;
 
 /// Returns up to `GOSSIP_CONTACTS_MAX` other nodes with their last known addresses. Nodes that are ready according to
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
     use model::object::{NodeAvailability, NodeRole};
 
-    use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
+    use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
     #[test]
     fn nodes_that_were_ready_come_first() {

@@ -11,18 +11,17 @@ use std::time::Duration;
 use api::audit::Audit;
 use api::audit::select::AuditFilter;
 use control::load::{LeaderLoad, LoadQuery};
-use control::store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejection, levels};
 use model::engine_api::access::AuditAnswer;
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, LEADER_WAIT};
 use model::object::{FeatureLevel, NodeId, Version};
 use model::random::{Random, SystemRandom};
 use model::time::{Clock, Monotonic, Timestamp};
+use raft::{ProposeError, RaftHandle, ReadIndexError};
 use serde::{Deserialize, Serialize};
+use store::{ClusterStore, Proposal, ProposedChange, RaftLeaderTerm, Rejection, levels};
 use system::frame::{MessageError, expect_message, write_message};
 use transport::{Peer, StreamKind, Transport, TransportStream};
-
-use crate::raft::{ProposeError, RaftHandle, ReadIndexError};
 
 /// Maximum time for each of the two steps in which a manager forwards a request to the leader: opening the stream, and
 /// the leader's response.

@@ -19,6 +19,8 @@ use std::time::Duration;
 
 use api::ClusterControl;
 use api::audit::{Audit, redact};
+use control::services::start::allocate;
+use control::volumes::leases::LeaseTable;
 use futures_util::future::BoxFuture;
 use gossip::{GossipHandle, RemovedNode};
 use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
@@ -31,6 +33,8 @@ use model::object::node::ManagerRecord;
 use model::object::{Cluster, ClusterId, ClusterSpec, LivenessPreset, NetworkId, Node, NodeId, Version};
 use model::random::SystemRandom;
 use model::time::{Clock, Timestamp};
+use raft::{RaftHandle, RaftSettings, RaftStartError, RaftTiming, ResealError, SnapshotPolicy, StopReason};
+use store::{AppliedChange, ClusterStore, FeedError, ObjectWrite, ProposedChange};
 use system::blob::BlobFolder;
 use system::frame::MessageError;
 use system::shutdown::BackgroundTasks;
@@ -48,15 +52,9 @@ use crate::ca::serve::{CertificateRequestOutcome, serve_join, serve_renew};
 use crate::dispatch::{Sessions, attach};
 use crate::forward::{Forward, ForwardError};
 use crate::images::ImageDistributor;
-use crate::leader::leader::ControlLoop;
+use crate::leader::leadership::ControlLoop;
 use crate::metrics;
-use crate::raft::{
-    RaftHandle, RaftSettings, RaftStartError, RaftTiming, ResealError, SnapshotPolicy, StopReason,
-};
 use crate::secret_driver::SecretDrivers;
-use control::decide::allocate;
-use control::decide::leases::LeaseTable;
-use control::store::{AppliedChange, ClusterStore, FeedError, ObjectWrite, ProposedChange};
 
 /// How long a stopping leader waits for another manager to take over the leadership.
 const LEADERSHIP_TRANSFER_WAIT: Duration = Duration::from_secs(3);

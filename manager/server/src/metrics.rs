@@ -7,16 +7,15 @@
 use std::collections::BTreeMap;
 
 use control::problems::ServiceJudge;
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::load::{Load, ServiceLoad};
 use model::engine_api::problem::{Problem, ProblemSeverity, ServiceState};
 use model::metrics::{Counter, DurationHistogram, MetricsPage, escape_label_value};
 use model::object::node::NodeState;
 use model::object::{NodeRole, Task, TaskState};
 use model::time::Timestamp;
-
-use crate::raft::RaftGroupStatus;
-use crate::raft::metrics::{LOG_WRITTEN_BYTES, PROPOSALS, PROPOSALS_FAILED, SNAPSHOTS};
+use raft::RaftGroupStatus;
+use raft::metrics::{LOG_WRITTEN_BYTES, PROPOSALS, PROPOSALS_FAILED, SNAPSHOTS};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 /// Maximum number of services whose load is exported as metrics. The services with the lowest IDs are selected, so that
 /// the selection is stable.

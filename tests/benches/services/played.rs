@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use control::decide::liveness::LivenessTimeouts;
-use control::store::{ClusterStore, ProposedChange};
+use control::nodes::liveness::LivenessTimeouts;
+use control::topic::{ControlSettings, ControlTopic};
 use futures_util::future::try_join_all;
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::{LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};
@@ -16,8 +16,8 @@ use server::dispatch::follow::wake_sessions;
 use server::dispatch::session::SessionLeadership;
 use server::forward::Forward;
 use server::leader::term::LeaderTerm;
-use server::leader::{ControlSettings, ControlTopic};
 use server::secret_driver::SecretDrivers;
+use store::{ClusterStore, ProposedChange};
 use system::clock::SystemClock;
 use system::shutdown::BackgroundTasks;
 use transport::{Peer, TransportStream};

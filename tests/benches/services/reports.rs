@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange};
 use harness::cluster::SOON;
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::wait::wait_until;
@@ -17,6 +16,7 @@ use model::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, Tas
 use model::time::Clock;
 use model::wire::assignment::TaskReport;
 use model::wire::session::{ManagerMessage, NodeMessage};
+use store::{ObjectWrite, ProposedChange};
 use system::clock::SystemClock;
 use system::frame::{expect_message, write_message};
 use system::shutdown::BackgroundTasks;

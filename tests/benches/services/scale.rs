@@ -10,7 +10,6 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
-use control::store::{ObjectWrite, ProposedChange};
 use harness::figures::{MeasurementRow, MeasurementTable, Measurements};
 use harness::wait::wait_until;
 use model::identity::ValueDecryptionKey;
@@ -25,6 +24,7 @@ use model::time::Clock;
 use model::wire::assignment::{AssignedTask, TaskReport};
 use model::wire::session::{ManagerMessage, NodeMessage};
 use server::dispatch::Sessions;
+use store::{ObjectWrite, ProposedChange};
 use system::clock::SystemClock;
 use system::frame::{expect_message, write_message};
 use system::shutdown::BackgroundTasks;

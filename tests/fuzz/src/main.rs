@@ -47,23 +47,19 @@ const TARGETS: &[FuzzTarget] = &[
     FuzzTarget { name: "state-file", run: files::run, seeds: files::seeds },
     FuzzTarget { name: "text", run: text::run, seeds: text::seeds },
     FuzzTarget { name: "manager-request", run: server::forward::fuzz, seeds: server::forward::fuzz_seeds },
-    FuzzTarget { name: "raft-message", run: raft_message, seeds: server::raft::fuzz::message_seeds },
+    FuzzTarget { name: "raft-message", run: raft_message, seeds: raft::fuzz::message_seeds },
     FuzzTarget {
         name: "snapshot-file",
-        run: server::raft::fuzz::snapshot_file,
-        seeds: server::raft::fuzz::snapshot_file_seeds,
+        run: raft::fuzz::snapshot_file,
+        seeds: raft::fuzz::snapshot_file_seeds,
     },
     FuzzTarget { name: "tables", run: state::tables, seeds: state::table_seeds },
     FuzzTarget { name: "proposals", run: state::proposals, seeds: state::proposal_seeds },
     FuzzTarget { name: "backup", run: api::fuzz::backup, seeds: state::backup_seeds },
     FuzzTarget { name: "api", run: requests::run, seeds: requests::seeds },
     FuzzTarget { name: "service-spec", run: api::fuzz::service_spec, seeds: requests::spec_seeds },
-    FuzzTarget { name: "http-labels", run: control::http::fuzz, seeds: control::http::fuzz_seeds },
-    FuzzTarget {
-        name: "acme-response",
-        run: server::effects::acme::fuzz,
-        seeds: server::effects::acme::fuzz_seeds,
-    },
+    FuzzTarget { name: "http-labels", run: control::domains::fuzz, seeds: control::domains::fuzz_seeds },
+    FuzzTarget { name: "acme-response", run: effects::acme::fuzz, seeds: effects::acme::fuzz_seeds },
     FuzzTarget { name: "dns-question", run: fuzz::question, seeds: fuzz::question_seeds },
     FuzzTarget { name: "dns-answer", run: fuzz::answer, seeds: fuzz::answer_seeds },
     FuzzTarget { name: "resolv-conf", run: fuzz::resolv_conf, seeds: fuzz::resolv_conf_seeds },
@@ -79,5 +75,5 @@ libfuzzer_sys::fuzz_target!(init: runner::start(TARGETS), |data: &[u8]| runner::
 /// Decodes a message from another manager. The first byte selects the message type.
 fn raft_message(mut data: &[u8]) {
     let kind = take_byte(&mut data);
-    server::raft::fuzz::message(kind, data);
+    raft::fuzz::message(kind, data);
 }

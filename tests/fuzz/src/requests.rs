@@ -21,7 +21,7 @@ use fake::{FakeCluster, FakeHost, NOW, id_of};
 
 use api; // `fake.rs` refers to it
 use api::ApiHost;
-use control::store::{ObjectWrite, ProposedChange};
+use store::{ObjectWrite, ProposedChange};
 use tokio::runtime::{Builder, Runtime};
 
 /// Value of the only secret in the cluster. No response may contain it, as plain text or in Base64.

@@ -1,10 +1,10 @@
 //! Fuzz targets for tables in a snapshot and for proposals in the Raft log.
 
-use control::store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use model::object::{Cluster, Node, NodeId, NodeRole};
 use model::time::Timestamp;
 use model::wire::codec;
+use store::format::{decode_proposal, encode_proposal, read_tables, write_tables};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
 use crate::runner::take_byte;
 

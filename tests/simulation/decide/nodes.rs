@@ -11,15 +11,15 @@ mod writes;
 
 use std::time::Duration;
 
-use control::decide::liveness::{self, LivenessTimeouts};
-use control::store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
+use control::nodes::liveness::{self, LivenessTimeouts};
+use control::topic::{ControlEvent, SessionEvent};
 use gossip::{GossipEvent, GossipUpdate};
 use model::object::{LivenessPreset, Node, NodeRole, NodeState};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::session::GoodbyeReason;
 use server::leader::from_gossip;
-use server::leader::{ControlEvent, SessionEvent};
+use store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
 use self::writes::LeadingManager;
 use super::schedule::EventSchedule;

@@ -9,9 +9,10 @@ mod people;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use control::decide::roles::RoleStep;
-use control::store::{
-    ApplyResult, ClusterStore, MemberStatus, ObjectWrite, Proposal, ProposedChange, Tables,
+use control::machine::ControlMachine;
+use control::roles::steps::RoleStep;
+use control::topic::{
+    ControlEvent, ControlSettings, ControlTopic, ControlView, GossipSighting, PlannedRoleStep,
 };
 use model::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
 use model::object::cluster::Authority;
@@ -20,10 +21,7 @@ use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeId, NodeRole};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
-use server::leader::GossipSighting;
-use server::leader::{
-    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, PlannedRoleStep,
-};
+use store::{ApplyResult, ClusterStore, MemberStatus, ObjectWrite, Proposal, ProposedChange, Tables};
 use transport::Peer;
 
 use super::group::{GroupSeat, SimulatedGroup, SimulatedMembershipChange};

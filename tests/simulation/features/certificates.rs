@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use control::http;
-use control::http::orders::RenewalAdvice;
+use control::domains;
+use control::domains::orders::RenewalAdvice;
+use control::topic::{ControlEffect, EffectEvent};
 use harness::sample;
 use model::object::http::{AcmeAccount, DomainChallenge, IssuedCertificate};
 use model::object::sensitive::Sensitive;
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
-use server::leader::{ControlEffect, EffectEvent};
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;
@@ -43,7 +43,7 @@ impl SimulatedAuthority {
                 EffectEvent::ChallengeOffered { domain, challenge }
             }
             ControlEffect::ContinueOrder(domain) => {
-                let on_nodes = http::table(&world.store.snapshot()).challenges;
+                let on_nodes = domains::table(&world.store.snapshot()).challenges;
                 assert_eq!(on_nodes[&domain].as_ref(), Some(&self.challenges[&domain]));
                 let issued = IssuedCertificate {
                     pem: Sensitive::new(domain.clone()),
@@ -85,7 +85,7 @@ fn certificates_never_expire() {
             if one_in(&mut authority.random, 10) {
                 world.new_leader();
             }
-            let routes = http::status(&world.store.snapshot(), world.now).routes;
+            let routes = domains::status(&world.store.snapshot(), world.now).routes;
             for route in routes.iter().filter(|route| route.host != "bad" && world.now > first_checked) {
                 assert!(route.expires_at > world.now.to_rfc3339(), "{route:?}");
                 let is_recent = route.expires_at > world.now.plus(VALID_TIME / 2).to_rfc3339();

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use control::decide::leases::LeaseTable;
-use control::store::Tables;
+use control::volumes::leases::LeaseTable;
 use harness::sample;
 use model::object::container::{DriverConfig, Mount, VolumeOptions};
 use model::object::{NodeId, ServiceMode, Task, TaskId, TaskState};
 use model::random::{Random, SeededRandom};
 use model::time::Monotonic;
 use model::wire::lease::{LEASE_REQUEST_WAIT, LEASE_TIME, LeaseAction, LeaseRequest};
+use store::Tables;
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;

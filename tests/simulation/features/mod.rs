@@ -7,11 +7,11 @@ mod leases;
 mod scaling;
 mod volume_jobs;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, ServiceSpec};
 use model::random::{Random, SeededRandom};
+use store::{ObjectWrite, ProposedChange};
 
 use crate::services::cluster::ServiceWorld;
 

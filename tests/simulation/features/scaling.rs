@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use control::topic::{ControlEffect, ControlEvent, EffectEvent, SessionEvent};
 use harness::sample;
 use model::limits::LOAD_PERIOD;
 use model::object::scaling::replicas;
 use model::random::SeededRandom;
 use model::wire::load::{LoadReport, LoadSample};
-use server::leader::{ControlEffect, ControlEvent, EffectEvent, SessionEvent};
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;

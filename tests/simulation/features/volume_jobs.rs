@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
+use control::topic::{ControlEffect, EffectEvent};
+use control::volumes::{self, JobRequest, JobStep, StoredJob};
 use harness::sample;
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::container::Mount;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, NodeId, NodeState, ServiceMode, TaskState, VolumeJobId};
 use model::random::{Random, SeededRandom};
-use server::leader::{ControlEffect, EffectEvent};
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;
@@ -107,7 +107,7 @@ impl DataWorld {
         let tables = self.world.store.snapshot();
         let copy = tables.copies_of(&data()).find(|copy| !copy.is_outdated).unwrap().clone();
         let request = JobRequest { id, copy, kind: VolumeJobKind::Move, target: None };
-        self.world.write(volume_jobs::start(&tables, request, self.world.now).ok()?).unwrap();
+        self.world.write(volumes::start(&tables, request, self.world.now).ok()?).unwrap();
         Some(id)
     }
 

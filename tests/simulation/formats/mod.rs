@@ -11,8 +11,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use agent::task::disk::TaskRecord;
-use control::store::Proposal;
-use control::store::format::TablesHeader;
 use model::object::container::Mount;
 use model::object::lifecycle::{RestartPolicy, UpdateConfig};
 use model::object::project_archive::ProjectArchive;
@@ -37,13 +35,15 @@ use model::wire::mesh::{MeshRequest, MeshResponse};
 use model::wire::session::{ManagerMessage, NodeMessage};
 use model::wire::volumes::{BaseRecord, VolumeOrder, VolumeRecord, VolumeReport, VolumeTransferStart};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+use raft::message::{
+    AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
+};
+use raft::{LogEntry, LogMetadata};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server::forward::{ManagerRequest, ManagerResponse};
-use server::raft::message::{
-    AppendReply, RaftRequest, SnapshotOffer, SnapshotReply, StreamAppendReply, TransferLeaderReply, VoteReply,
-};
-use server::raft::{LogEntry, LogMetadata};
+use store::Proposal;
+use store::format::TablesHeader;
 use system::backup::BackupMeta;
 
 use self::generate::ValueGenerator;
@@ -54,9 +54,9 @@ const SOURCES: [&str; 8] = [
     "common/model/src/wire",
     "common/system/src/backup",
     "manager/server/src/forward.rs",
-    "manager/server/src/raft/message.rs",
-    "manager/server/src/raft/log_file.rs",
-    "manager/control/src/store",
+    "manager/raft/src/message.rs",
+    "manager/raft/src/log_file.rs",
+    "manager/store/src",
     "worker/agent/src/task/disk.rs",
 ];
 

@@ -1,9 +1,9 @@
 //! Invariant: the leader acknowledges a report only after the store contains it. A node does not send an acknowledged
 //! report again, so the store would otherwise keep an outdated state.
 
-use control::store::Tables;
 use model::object::NodeId;
 use model::wire::assignment::TaskReport;
+use store::Tables;
 
 /// Checks reports of `node` that the leader is acknowledging.
 pub fn check(tables: &Tables, node: NodeId, reports: &[TaskReport]) -> Result<(), String> {

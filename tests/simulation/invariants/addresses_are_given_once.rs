@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use control::store::Tables;
 use model::object::NetworkId;
+use store::Tables;
 
 pub fn check(tables: &Tables) -> Result<(), String> {
     let mut holders: BTreeMap<(NetworkId, IpAddr), String> = BTreeMap::new();

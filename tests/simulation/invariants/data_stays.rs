@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use control::store::Tables;
 use model::object::volume::local_data_of_slot;
 use model::object::{LocalData, NodeId, Task, TaskSlot, TaskState};
 use model::policy::data::{LostDataPolicy, lost_data_policy};
+use store::Tables;
 
 /// Node on which each slot has written to its data, by the name of the service.
 #[derive(Default)]

@@ -2,7 +2,7 @@
 //! remaining voters have no quorum. Otherwise, the cluster state would still exist, but nobody could change it any
 //! more.
 
-use control::decide::roles::RoleStep;
+use control::roles::steps::RoleStep;
 
 use crate::decide::group::{GroupSeats, SimulatedGroup};
 

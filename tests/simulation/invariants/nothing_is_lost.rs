@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::object::{NodeId, NodeState, ServiceMode, Task, TaskId, TaskState};
+use store::Tables;
 
 /// Tasks that actually exist on a node, regardless of the state in the store.
 #[derive(Clone, Debug)]

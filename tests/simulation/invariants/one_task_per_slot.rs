@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::lifecycle::UpdateOrder;
 use model::object::{Service, ServiceId, ServiceMode, Task, TaskState};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 /// Collects the services that can have two tasks per slot. A service remains in the set after its update order has
 /// changed, because an earlier update may still be in progress.

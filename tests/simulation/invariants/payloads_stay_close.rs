@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::store::Tables;
 use model::object::{NodeId, PayloadId, Task, TaskId, TaskState};
 use model::wire::assignment::PayloadKey;
+use store::Tables;
 
 /// Payloads and files that a node has.
 #[derive(Clone, Debug)]

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::store::Tables;
 use model::object::NodeId;
+use store::Tables;
 
 use crate::decide::group::SimulatedGroup;
 

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::object::{Task, TaskId, TaskState};
+use store::Tables;
 
 /// Checks all nodes. `ended` contains the tasks whose end was reported to a leader.
 pub fn check(after: &Tables, ended: &BTreeSet<TaskId>) -> Result<(), String> {

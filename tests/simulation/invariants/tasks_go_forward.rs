@@ -2,7 +2,7 @@
 //! All users of a task rely on the fact that an ended task does not start again, and that a requested stop is not
 //! cancelled.
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 pub fn check(before: &Tables, after: &Tables, changes: &[ProposedChange]) -> Result<(), String> {
     for change in changes {

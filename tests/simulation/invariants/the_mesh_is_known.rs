@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::object::ports::PublishMode;
 use model::object::{NetworkId, NodeId, ServiceId, TaskId};
+use store::Tables;
 use traffic::table::MeshTable;
 
 type MeshEntries = BTreeSet<(ServiceId, Option<TaskId>)>;
@@ -49,9 +49,9 @@ pub fn check(tables: &Tables, node: NodeId, known: &MeshTable) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
     use model::object::ports::PortConfig;
     use model::object::{Service, ServiceSpec};
+    use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
     #[test]
     fn missing_service_is_detected() {

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use control::store::Tables;
 use model::object::{NodeId, Version};
 use model::time::Timestamp;
+use store::Tables;
 
 #[derive(Debug, Default)]
 pub struct TimeGoesForward {

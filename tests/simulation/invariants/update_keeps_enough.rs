@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::limits::MOVES_SHARE_PERCENT;
 use model::object::lifecycle::UpdateConfig;
 use model::object::service::UpdateState;
 use model::object::{NodeState, Service, ServiceId, Task, TaskSlot, TaskState};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 #[derive(Debug, Default)]
 pub struct UpdateKeepsEnough {

@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use control::machine::ControlMachine;
+use control::topic::{ControlEvent, ControlSettings, ControlTopic, ControlView, SessionEvent, SessionId};
 use harness::sample;
 use model::object::job_run::JobTrigger;
 use model::object::{NodeId, Service, Task, TaskId};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::assignment::TaskReport;
-use server::leader::{
-    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, SessionEvent, SessionId,
-};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::cluster::Authority;
 use model::object::lifecycle::RestartPolicy;
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeState, ServiceMode, ServiceSpec, TaskState};
+use store::{ObjectWrite, ProposedChange};
 
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use control::load::LeaderLoad;
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
+use control::machine::ControlMachine;
+use control::topic::{
+    ControlEffect, ControlEvent, ControlSettings, ControlTopic, ControlView, EffectEvent, SessionEvent,
+    SessionId,
+};
 use model::object::group::is_member_ready;
 use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
 use model::policy::rollout::CANARY_LABEL;
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
 use model::wire::assignment::TaskReport;
-use server::leader::{
-    ControlEffect, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, EffectEvent,
-    SessionEvent, SessionId,
-};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection};
 
 use super::worker::{SimulatedWorker, TaskBehaviour};
 use crate::invariants::data_stays::DataNodes;
@@ -320,7 +321,7 @@ fn should_still_run(task: &Task) -> bool {
 }
 
 /// Returns `true` if the task serves on a node that is not down.
-pub fn serves(tables: &control::store::Tables, task: &Task) -> bool {
+pub fn serves(tables: &store::Tables, task: &Task) -> bool {
     let node = task.node.and_then(|node| tables.nodes.get(node));
     task.is_serving() && node.is_some_and(|node| node.status.state != NodeState::Down)
 }

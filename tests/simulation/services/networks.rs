@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use control::decide::allocate::subnets;
-use control::store::{ObjectWrite, ProposedChange};
+use control::services::start::allocate::subnets;
 use model::object::network::{INGRESS_NETWORK, SubnetRequest};
 use model::object::ports::EndpointMode;
 use model::object::service::NetworkAttachment;
 use model::object::{Network, NetworkId, NetworkSpec, ServiceMode, ServiceSpec, Task, TaskState};
 use model::random::{Random, SeededRandom};
+use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 

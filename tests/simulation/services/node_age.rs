@@ -1,11 +1,11 @@
 //! The maximum age of nodes in scenarios. The script takes the place of the admin's program.
 
-use control::store::{ObjectWrite, ProposedChange};
+use control::topic::{AdminProgramError, ControlEffect, EffectEvent};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeAvailability};
 use model::policy::node_age::{MAX_AGE_LABEL, REPLACE_PROGRAM_LABEL};
-use server::leader::{AdminProgramError, ControlEffect, EffectEvent};
+use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 

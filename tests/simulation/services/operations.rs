@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::service::JobStatus;
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, Service, ServiceId, ServiceSpec, Task,
     VolumeCopy,
 };
+use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 use super::worker::SimulatedWorker;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::limits::{DECISION_TASKS_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::container::Mount;
 use model::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
@@ -15,6 +14,7 @@ use model::policy::dependency::AFTER_LABEL;
 use model::policy::group::WITH_LABEL;
 use model::policy::slot_order::ORDER_LABEL;
 use model::random::{Random, SeededRandom};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::cluster::{ServiceWorld, serves};
 use super::worker::TaskBehaviour;
@@ -333,7 +333,7 @@ impl RandomOperations {
             assert!(is_rebalanced || !is_moved, "the rebalance of {} does not end", service.name());
             for task in tasks.iter().filter(|task| task.should_run() && !service.spec().mode.is_job()) {
                 let node = task.node.and_then(|node| tables.nodes.get(node)).map(|node| &**node);
-                assert!(control::decide::is_up_to_date(service, task, node), "{task:?}");
+                assert!(control::services::is_up_to_date(service, task, node), "{task:?}");
             }
         }
     }

@@ -1,9 +1,9 @@
 //! `swarm node reboot` in scenarios. The script takes the place of the machines.
 
 use control::maintenance::reboot;
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::reboot::{BootReport, ClusterReboot};
 use model::object::{Cluster, NodeState};
+use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 use super::node_age;

@@ -2,11 +2,11 @@
 
 use anyhow::{Context, Result};
 use api::rotation_rules::{self, PayloadRotation};
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::container::FileReference;
 use model::object::payload::PayloadSpec;
 use model::object::sensitive::SensitiveBytes;
 use model::object::{Payload, PayloadId, PayloadKind, ServiceSpec};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::cluster::ServiceWorld;
 

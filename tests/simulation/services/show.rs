@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use control::decide::place;
+use control::placement;
 use control::problems::{self, ProblemView};
-use control::store::Tables;
 use model::object::volume_job::VolumeJobPhase;
 use model::object::{NodeId, Task, TaskSlot, VolumeCopy};
+use store::Tables;
 
 use super::cluster::ServiceWorld;
 
@@ -92,7 +92,8 @@ pub fn volumes(world: &ServiceWorld) -> Vec<String> {
 
 pub fn unsuitable_nodes(world: &ServiceWorld, name: &str) -> Vec<String> {
     let service = world.service(name);
-    let nodes = place::explain(&world.store.snapshot(), None, &service, service.current.number).into_iter();
+    let nodes =
+        placement::explain(&world.store.snapshot(), None, &service, service.current.number).into_iter();
     nodes.filter_map(|found| Some(format!("{}  {}", node_name(world, found.node), found.failure?))).collect()
 }
 

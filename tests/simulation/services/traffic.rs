@@ -106,7 +106,7 @@ pub fn promote(world: &mut ServiceWorld, name: &str) -> bool {
         if let Some(update) = &mut service.update {
             update.resume("alice", now);
         }
-        is_promoted = control::rollout::promote(service, "promoted by alice", now);
+        is_promoted = control::rollouts::promote(service, "promoted by alice", now);
     });
     is_promoted
 }

@@ -1,11 +1,11 @@
 //! Moves and copies of volumes in scenarios. The script takes the steps that the leader takes when its nodes respond.
 
 use anyhow::{Context, Result, bail};
-use control::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
-use control::store::{ObjectWrite, ProposedChange};
+use control::volumes::{self, JobRequest, JobStep, StoredJob};
 use model::object::data_stamp::DataStamp;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use model::object::{LocalData, VolumeCopy, VolumeJobId};
+use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::ServiceWorld;
 
@@ -17,7 +17,7 @@ pub fn start(world: &mut ServiceWorld, words: &[&str]) -> Result<Option<Vec<Stri
         words.get(2).map_or(VolumeJobKind::Move, |name| VolumeJobKind::Clone { name: name.to_string() });
     let (id, target) =
         (VolumeJobId::generate(&mut world.random), words.get(1).map(|node| world.nodes[*node]));
-    match volume_jobs::start(&tables, JobRequest { id, copy, kind, target }, world.now) {
+    match volumes::start(&tables, JobRequest { id, copy, kind, target }, world.now) {
         Ok(changes) => Ok(world.write(changes).map(|_| None)?),
         Err(reason) => Ok(Some(vec![format!("refused: {reason}")])),
     }
@@ -46,7 +46,7 @@ pub fn report_stamp(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
 /// Starts all standby copies and moves that are due.
 pub fn start_due_jobs(world: &mut ServiceWorld) -> Result<()> {
     while let Some(changes) =
-        volume_jobs::start_next(&world.store.snapshot(), VolumeJobId::generate(&mut world.random), world.now)
+        volumes::start_next(&world.store.snapshot(), VolumeJobId::generate(&mut world.random), world.now)
     {
         world.write(changes)?;
     }
@@ -55,7 +55,7 @@ pub fn start_due_jobs(world: &mut ServiceWorld) -> Result<()> {
 
 /// Takes steps of the active job, and runs the cluster for a second after each one.
 pub fn steps(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
-    let id = volume_jobs::active_jobs(&world.store.snapshot()).next().map(|job| job.id);
+    let id = volumes::active_jobs(&world.store.snapshot()).next().map(|job| job.id);
     let id = id.context("no active job")?;
     for word in words {
         let step = match *word {
@@ -65,7 +65,7 @@ pub fn steps(world: &mut ServiceWorld, words: &[&str]) -> Result<()> {
             "fail" => JobStep::Fail("disk full".into()),
             other => bail!("unknown step '{other}'"),
         };
-        let changes = volume_jobs::advance(&world.store.snapshot(), id, step, world.now, &mut world.random);
+        let changes = volumes::advance(&world.store.snapshot(), id, step, world.now, &mut world.random);
         world.write(changes)?;
         let StoredJob { job, copies, .. } = StoredJob::find(&world.store.snapshot(), id).context("no job")?;
         if (job.kind, job.phase) == (VolumeJobKind::Move, VolumeJobPhase::Done) {

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 
-use control::store::Tables;
+use control::machine::ControlMachine;
+use control::topic::{ControlDecision, ControlTopic, ControlView, GossipSighting};
 use model::member_state::MemberState;
 use model::object::NodeId;
 use model::random::Random;
-use server::leader::GossipSighting;
-use server::leader::{ControlDecision, ControlMachine, ControlTopic, ControlView};
+use store::Tables;
 use transport::Peer;
 
 /// Maximum number of decisions at the same point in time. More decisions mean that they cause each other endlessly.

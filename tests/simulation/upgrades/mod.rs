@@ -9,7 +9,7 @@ mod world;
 
 use std::time::Duration;
 
-use control::decide::upgrade::{FINISH_DELAY, raise};
+use control::upgrades::level::{FINISH_DELAY, raise};
 use harness::sample;
 use model::object::{FeatureLevel, NodeId};
 

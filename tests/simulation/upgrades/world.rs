@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use control::decide::liveness::SessionActivity;
-use control::store::format::{FormatError, encode_proposal, read_tables, write_tables};
-use control::store::levels::check_features;
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use control::machine::ControlMachine;
+use control::nodes::liveness::SessionActivity;
+use control::topic::{ControlEvent, ControlSettings, ControlTopic, ControlView, SessionEvent};
 use model::limits::FULL_PASS_PERIOD;
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
@@ -18,9 +17,9 @@ use model::object::{
 };
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
-use server::leader::{
-    ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, SessionEvent,
-};
+use store::format::{FormatError, encode_proposal, read_tables, write_tables};
+use store::levels::check_features;
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
 use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
+use control::topic::{ControlEvent, SessionEvent, SessionId};
 use model::limits::{DECISION_TASKS_MAX, RESYNC_PAUSE};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
@@ -16,7 +16,7 @@ use model::object::{
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
 use server::dispatch::{affected, mesh};
-use server::leader::{ControlEvent, SessionEvent, SessionId};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use traffic::table::MeshTable;
 
 use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession, SimulatedLink};
@@ -391,7 +391,7 @@ fn description(id: NodeId) -> NodeDescription {
 
 /// Describes a change in one line.
 fn brief(change: &ProposedChange) -> String {
-    fn write<T: control::store::Object>(write: &ObjectWrite<T>, value: impl Fn(&T) -> String) -> String {
+    fn write<T: store::Object>(write: &ObjectWrite<T>, value: impl Fn(&T) -> String) -> String {
         match write {
             ObjectWrite::Create(object) => format!("create {}", value(object)),
             ObjectWrite::Update { value: object, .. } => value(object),

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::{Task, TaskId, TaskState};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 /// Modifies the changes that a leader has proposed.
 pub type PlantedBug = fn(&Tables, Vec<ProposedChange>) -> Vec<ProposedChange>;

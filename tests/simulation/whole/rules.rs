@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::TaskId;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::invariants::one_task_per_slot::OneTaskPerSlot;
 use crate::invariants::payloads_stay_close::PayloadsStayClose;

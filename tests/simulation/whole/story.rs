@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use control::decide::allocate::subnets;
-use control::store::{ObjectWrite, ProposedChange};
+use control::services::start::allocate::subnets;
 use model::limits::DECISION_TASKS_MAX;
 use model::object::container::FileReference;
 use model::object::lifecycle::{FailureAction, Ratio, RestartPolicy, UpdateConfig, UpdateOrder};
@@ -16,6 +15,7 @@ use model::object::{
     Service, ServiceId, ServiceMode, ServiceSpec, TaskState,
 };
 use model::random::{Random, SeededRandom};
+use store::{ObjectWrite, ProposedChange};
 
 use super::cluster::{FailureRates, NODES, SimulatedCluster};
 use super::planted::PlantedBug;

@@ -3,14 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use control::decide::liveness::SessionActivity;
-use control::store::{ProposedChange, Tables};
+use control::machine::ControlMachine;
+use control::nodes::liveness::SessionActivity;
+use control::topic::{ControlEvent, ControlReason, ControlSettings, ControlView, SessionEvent, SessionId};
 use model::object::NodeId;
 use model::time::Monotonic;
 use model::wire::assignment::TaskReport;
-use server::leader::{
-    ControlEvent, ControlMachine, ControlReason, ControlSettings, ControlView, SessionEvent, SessionId,
-};
+use store::{ProposedChange, Tables};
 
 use super::cluster::SimulatedCluster;
 use super::link::MessageToNode;

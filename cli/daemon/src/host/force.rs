@@ -4,7 +4,6 @@ use api::{ApiError, InitOptions};
 use model::error_chain::Report;
 use model::object::NodeId;
 use model::wire::session::GoodbyeReason;
-use server::raft;
 use system::disk::DiskError;
 
 use super::{NodeHost, NodePhase, choose, new_cluster, phase_after_error};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use agent::runtime::docker::LeftoverScope;
 use api::{ClusterControl, NodeFailure};
-use control::store::{ObjectWrite, ProposedChange};
 use model::limits::LEAVE_TASKS_WAIT;
 use model::object::{NodeRole, NodeSpec};
 use model::wire::session::GoodbyeReason;
+use store::{ObjectWrite, ProposedChange};
 use tracing::warn;
 
 use super::super::leftovers;

@@ -1,7 +1,7 @@
 //! Data that tasks store on their node: Docker's local volumes, and writable folders of the node.
 //!
 //! This data does not move with a task, so the store records which node has it. Not here: which node a task may run on
-//! (`manager/control/src/decide/place`).
+//! (`manager/control/src/placement`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,6 +1,6 @@
 //! Jobs that copy volumes to another place: moves, clones, standby copies, backups and restores.
 //!
-//! Not here: the rules of these jobs (`manager/control/src/decide/volume_jobs`).
+//! Not here: the rules of these jobs (`manager/control/src/volumes`).
 
 use serde::{Deserialize, Serialize};
 

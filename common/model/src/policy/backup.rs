@@ -1,6 +1,6 @@
 //! The labels that configure backups of volumes, and which backups are kept.
 //!
-//! Not here: when a backup starts (`manager/control/src/decide/volume_jobs/backup.rs`).
+//! Not here: when a backup starts (`manager/control/src/volumes/backup.rs`).
 
 use std::collections::BTreeSet;
 use std::str::FromStr;

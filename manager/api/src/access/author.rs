@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 /// Sets `author` as the author of each service spec that becomes the current spec of its service through these changes.
 pub fn record_author(author: &str, tables: &Tables, changes: &mut [ProposedChange]) {

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 
-use control::store::Tables;
 use hyper::StatusCode;
 use model::engine_api::access::AuditWho;
 use model::identity::{ClientCertificate, NodeCertificate};
@@ -13,6 +12,7 @@ use model::object::task_socket::TaskGrant;
 use model::object::{AccessRole, ClientSerial, NodeId, TaskId};
 use model::policy::access::ACCESS_LABEL;
 use model::time::Timestamp;
+use store::Tables;
 
 use crate::audit::{cached_user_name, user_name};
 use crate::http::error::ApiError;
@@ -323,11 +323,11 @@ pub(crate) fn require_role(caller: &ApiCaller, least: AccessRole, what: &str) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
     use model::object::cluster::Authority;
     use model::object::sensitive::Sensitive;
     use model::object::{ClientRecord, Cluster, ClusterId};
     use std::time::Duration;
+    use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
     const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
 

@@ -1,9 +1,9 @@
 //! Keeps an operator from taking what other stacks need: objects in use, ports and addresses. Pure.
 
-use control::store::ports::{is_conflict, requested};
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::{Network, Service};
 use model::policy::fixed_address::fixed_address_on;
+use store::ports::{is_conflict, requested};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::ApiError;
 

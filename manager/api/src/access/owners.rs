@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use control::boundary::owner_of_data;
-use control::store::{Object, ObjectWrite, ProposedChange, Tables};
 use model::object::stack::STACK_LABEL;
 use model::object::stack_access::{is_name_in_stack, stack_in_labels};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{AccessRole, VolumeCopy};
+use store::{Object, ObjectWrite, ProposedChange, Tables};
 
 use super::proposal::Proposer;
 use crate::http::error::ApiError;

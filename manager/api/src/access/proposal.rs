@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::stack_access::StackScope;
 use model::object::{AccessRole, Cluster, Service};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::author::record_author;
 use super::settings::check_settings;

@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use control::boundary::{ObjectReference, forbidden_references};
-use control::store::{ProposedChange, Tables};
 use model::object::Service;
+use store::{ProposedChange, Tables};
 
 use super::proposal::written_services;
 use crate::http::error::ApiError;

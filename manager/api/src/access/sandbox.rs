@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use control::boundary::{owner_of_data, privileged_stacks, services_of};
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::service::UpdateState;
 use model::object::stack_access::{SharedKind, StackAccess, is_name_in_stack};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{AccessRole, Cluster, LocalData, Service, Task};
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::proposal::written_services;
 use super::references;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use control::boundary::services_of;
-use control::decide::allocate::risk_of_subnet;
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::services::start::allocate::risk_of_subnet;
 use model::object::{AccessRole, Network, Payload, Service, ServiceSpec, Task};
 use model::policy::check::change_above_role;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::privileges::{PrivilegedSetting, new_admin_setting, privileged_setting};
 use crate::http::error::ApiError;

@@ -2,12 +2,12 @@
 //!
 //! Reads the clock, and passes the record to the writer of the audit log.
 
-use control::store::Tables;
 use hyper::StatusCode;
 use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
 use model::foreign_text;
 use model::object::PayloadKind;
 use model::time::{Clock, Monotonic};
+use store::Tables;
 use system::clock::SystemClock;
 
 use super::{Audit, redact};

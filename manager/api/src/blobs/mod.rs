@@ -7,12 +7,12 @@ mod copies;
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::engine_api::stack::BlobList;
 use model::object::image::{format_digest, parse_digest};
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config};
 use model::object::{Node, NodeRole};
 use model::wire::blobs::BLOB_DIGESTS_MAX;
+use store::Tables;
 
 use crate::context::{ApiCall, ApiContext};
 use crate::host::ClusterControl;

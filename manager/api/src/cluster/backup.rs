@@ -12,8 +12,6 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use control::store::Tables;
-use control::store::format::{self, FormatError, read_leading_tables, write_tables};
 use http_body_util::BodyExt;
 use hyper::header::HeaderValue;
 use model::engine_api::swarm::InitRequest;
@@ -21,6 +19,8 @@ use model::error_chain::Report;
 use model::limits::{BACKUP_ROUNDS_MAX, BACKUP_ROUNDS_MIN};
 use model::object::{NodeId, PayloadKind};
 use model::random::SystemRandom;
+use store::Tables;
+use store::format::{self, FormatError, read_leading_tables, write_tables};
 use system::backup::{
     BackupCounts, BackupError, BackupHeader, BackupKey, BackupMeta, BackupWriter, EncryptedBackup, KeySource,
 };

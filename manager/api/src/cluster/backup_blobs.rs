@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use control::store::Tables;
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, blobs_of_config, sha256};
+use store::Tables;
 use system::blob::BlobFolder;
 
 use crate::blobs::needed_blobs;

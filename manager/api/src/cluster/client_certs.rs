@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::access::{ClientCert, ClientCertIssued, ClientCertRequest, ClientCertsRevoked};
 use model::error_chain::Report;
 use model::identity::client::request_from_pem;
@@ -13,6 +12,7 @@ use model::object::stack_access::StackScope;
 use model::object::{AccessRole, ClientRecord, ClientSerial, Cluster};
 use model::random::SystemRandom;
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::access::caller::{ApiCaller, CallerIdentity};
 use crate::audit::select::{AuditFilter, OUTCOMES, merged};

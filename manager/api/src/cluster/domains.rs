@@ -2,8 +2,7 @@
 //!
 //! Only admins may change the settings, because the DNS program runs on the managers with the rights of the daemon.
 
-use control::http;
-use control::store::{ObjectWrite, ProposedChange};
+use control::domains;
 use hyper::Uri;
 use model::engine_api::http::{AcmeRequest, HttpSettingsRequest};
 use model::identity::NodeKey;
@@ -12,6 +11,7 @@ use model::object::http::{AcmeAccount, ChallengeKind, HttpState};
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ManagedCertificate};
 use model::policy::http_syntax::parse_ranges;
+use store::{ObjectWrite, ProposedChange};
 use transport::tls::TlsClient;
 
 use crate::cluster::client_certs::no_cluster;
@@ -30,7 +30,7 @@ model::message_error! {
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
-    let status = http::status(&view.tables, context.control()?.now());
+    let status = domains::status(&view.tables, context.control()?.now());
     Ok(view.add_consistency_headers(response::json(&status)?))
 }
 
@@ -76,7 +76,7 @@ async fn bind_external_account(
 /// The admin may have removed the cause of failures.
 fn retry_now(stored: &ManagedCertificate) -> ProposedChange {
     let mut next = stored.clone();
-    http::orders::forget_failures(&mut next);
+    domains::orders::forget_failures(&mut next);
     ProposedChange::ManagedCertificate(ObjectWrite::update(next))
 }
 

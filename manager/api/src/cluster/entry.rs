@@ -5,12 +5,12 @@
 use std::net::IpAddr;
 
 use control::entry::{faults, is_settled};
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::entry::{EntryRequest, EntryStatus};
 use model::foreign_text;
 use model::object::Cluster;
 use model::object::entry::{ClusterEntry, EntryCall};
 use model::policy::node_age::program_path;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -3,8 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use control::root_ca::{self, RootCaPlan, RootCaRequest, RotateError};
-use control::store::Tables;
+use control::root_ca::authority::{self, RootCaPlan, RootCaRequest, RotateError};
 use model::engine_api::convert::{cluster_spec_from_api, cluster_to_api};
 use model::engine_api::swarm::{InitRequest, JoinRequest, SwarmSpec, UnlockKey as UnlockKeyBody};
 use model::error_chain::Report;
@@ -17,6 +16,7 @@ use model::policy::check::check_changed_labels;
 use model::policy::table::LabelledObject;
 use model::random::SystemRandom;
 use model::time::Clock;
+use store::Tables;
 use system::clock::SystemClock;
 
 use crate::cluster::nodes::reachable;
@@ -163,11 +163,11 @@ async fn next_authority(
     let external = &spec.external_authorities;
     // Nodes reject a certificate whose validity starts in the future.
     let now = control.now().min(SystemClock.now());
-    match root_ca::plan(present, request, external, now) {
+    match authority::plan(present, request, external, now) {
         Ok(RootCaPlan::Keep) => Ok(None),
         Ok(RootCaPlan::Replace(authority)) => Ok(Some(authority)),
         Ok(RootCaPlan::ReplaceByExternal { authority, root_pem }) => {
-            let outside = root_ca::signs_for(external, &root_pem, &present.certificate_pem).collect();
+            let outside = authority::signs_for(external, &root_pem, &present.certificate_pem).collect();
             match control.test_external_cas(outside, &root_pem).await {
                 Ok(()) => Ok(Some(authority)),
                 Err(reason) => Err(ApiError::invalid(format!("{}: {reason}", RotateError::NobodySigns))),

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::engine_api::convert::{node_spec_from_api, node_to_api};
 use model::engine_api::node::{ManagerStatus, Node as ApiNode, NodeSpec as ApiNodeSpec};
 use model::object::{AccessRole, Node, NodeId, NodeRole};
 use model::policy::check::check_changed_labels;
 use model::policy::table::LabelledObject;
+use store::Tables;
 
 use crate::cluster::rules;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

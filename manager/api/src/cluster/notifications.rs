@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use control::notify;
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::notifications;
 use hyper::Uri;
 use model::engine_api::notification::{NotificationTargetRequest, NotificationTargetSummary};
 use model::object::NotificationTargetId;
@@ -16,6 +15,7 @@ use model::object::notification::{NotificationFormat, NotificationTarget};
 use model::object::sensitive::Sensitive;
 use model::object::volume::is_volume_name;
 use model::random::{Random, SystemRandom};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
@@ -61,7 +61,7 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 pub(crate) async fn test(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
     let target = find(&control.read().await?, &call.name)?.clone();
-    let sample = notify::sample(to_base36(random_bits(&mut SystemRandom)), control.now());
+    let sample = notifications::sample(to_base36(random_bits(&mut SystemRandom)), control.now());
     control.send_notification(&target, target.gets_messages().then_some(&sample)).await?;
     Ok(response::no_content())
 }

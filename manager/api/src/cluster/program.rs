@@ -3,12 +3,12 @@
 //! A POST request uploads a release file. With `?switch=VERSION`, it restarts the node with this version instead. The node
 //! decides which programs it accepts (`engine::program`). The manager only protects the quorum.
 
-use control::store::Tables;
 use hyper::Method;
 use model::error_chain::Report;
 use model::limits::ENGINE_STREAM_OPEN_WAIT;
 use model::object::Node;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use store::Tables;
 use tokio::time::timeout;
 use transport::OpenStreamError;
 

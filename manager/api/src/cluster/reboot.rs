@@ -1,12 +1,12 @@
 //! Endpoint `/swarm/x/reboot`: starts, shows and cancels the reboot of machines (`swarm node reboot`).
 
 use control::maintenance::reboot::{self, changes};
-use control::store::Tables;
 use model::engine_api::reboot::{NodeRebootStatus, RebootRequest, RebootState, RebootStatus};
 use model::foreign_text;
 use model::object::NodeId;
 use model::object::node_replacement::ReplacementPhase;
 use model::object::reboot::{ClusterReboot, RebootPhase};
+use store::Tables;
 
 use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
-use control::store::{ObjectWrite, ProposedChange};
 use hyper::StatusCode;
 use model::engine_api::ErrorBody;
 use model::engine_api::registry::{RegistryLoginRequest, RegistryLoginResult, RegistrySummary};
@@ -19,6 +18,7 @@ use model::object::registry::{DOCKER_HUB, RegistryLogin, parse_registry};
 use model::object::sensitive::Sensitive;
 use model::time::Timestamp;
 use serde_json::json;
+use store::{ObjectWrite, ProposedChange};
 use zeroize::Zeroizing;
 
 use crate::cluster::client_certs::no_cluster;

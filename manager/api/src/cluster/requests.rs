@@ -1,6 +1,6 @@
 //! Validates the requests `POST /swarm/init` and `POST /swarm/join`, and replaces empty values by defaults. Pure.
 
-use control::decide::allocate::check_not_reserved;
+use control::services::start::allocate::check_not_reserved;
 use model::engine_api::convert::{availability_from_api, cluster_spec_from_api};
 use model::engine_api::swarm::{InitRequest, JoinRequest};
 use model::object::cidr::{Cidr, InvalidCidr};

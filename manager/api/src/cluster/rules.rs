@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::cluster::{Authority, EncryptionAtRest};
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterSpec, Node, NodeId, NodeRole, NodeSpec, NodeState, Version};
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::ApiError;
 
@@ -203,9 +203,9 @@ const LOST_QUORUM_HINT: &str = "The only way to restore a swarm that has lost co
 #[cfg(test)]
 mod tests {
     use super::*;
-    use control::store::{ClusterStore, Proposal};
     use model::object::ClusterId;
     use model::object::node::{ManagerRecord, NodeStatus};
+    use store::{ClusterStore, Proposal};
 
     const NOW: Timestamp = Timestamp(1_000);
 

@@ -7,7 +7,6 @@
 use std::env::consts::ARCH;
 use std::fs;
 
-use control::store::Tables;
 use hyper::header::{CACHE_CONTROL, HeaderValue, PRAGMA};
 use model::engine_api::API_VERSION_MIN;
 use model::engine_api::convert::cluster_to_api;
@@ -18,6 +17,7 @@ use model::object::NodeId;
 use model::object::node::image_architecture;
 use model::time::Clock;
 use serde_json::{Map, Value};
+use store::Tables;
 use system::clock::SystemClock;
 use system::platform;
 
@@ -154,7 +154,7 @@ fn swarm_info(host: &dyn ApiHost, status: &HostStatus) -> SwarmInfo {
 /// Adds information that only a manager has. It comes from the local state, and may be outdated if there is no leader.
 /// A warning then reports this.
 fn add_cluster(info: &mut SwarmInfo, tables: &Tables, leader: Option<NodeId>) {
-    info.upgrade = Some(control::decide::upgrade::upgrade_status(tables));
+    info.upgrade = Some(control::upgrades::level::upgrade_status(tables));
     info.nodes = tables.nodes.len() as u64;
     info.managers = tables.managers().count() as u64;
     if info.managers == 2 {

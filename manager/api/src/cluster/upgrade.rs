@@ -3,13 +3,13 @@
 use std::io::{self, Write};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use control::decide::upgrade::{raise, upgrade_status};
-use control::store::Tables;
-use control::store::format::write_tables;
+use control::upgrades::level::{raise, upgrade_status};
 use futures_util::future::join_all;
 use model::engine_api::upgrade::StateDigest;
 use model::identity::token::to_hex;
 use model::object::FeatureLevel;
+use store::Tables;
+use store::format::write_tables;
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::host::ClusterControl;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use control::store::Tables;
 use hyper::header::CONTENT_LENGTH;
 use hyper::{Method, Response, StatusCode};
 use model::limits::{CLUSTER_VIEW_DOCUMENT_BYTES_MAX, ENGINE_DOCUMENT_BYTES_MAX};
 use model::object::{Node, NodeId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Map, Value};
+use store::Tables;
 
 use crate::cluster::system;
 use crate::cluster_view::node_filter::NodeFilter;

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use control::store::Tables;
 use model::object::{Network, NodeId, TaskId};
 use serde_json::{Map, Value, json};
+use store::Tables;
 
 use crate::cluster_view::merge::list_mut;
 use crate::node_engines::NodeDocument;

@@ -4,8 +4,8 @@
 //! succeed, but `docker images` would not list the image. The request is therefore rejected, and the error names the
 //! node.
 
-use control::store::Tables;
 use model::object::NodeId;
+use store::Tables;
 
 use crate::container::forward::forward_to_engine;
 use crate::context::{ApiCall, ApiContext};

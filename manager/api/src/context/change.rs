@@ -10,10 +10,10 @@
 use std::collections::BTreeSet;
 
 use control::boundary::StackView;
-use control::store::{ProposedChange, Rejection, Tables};
 use model::object::AccessRole;
 use model::object::project_blobs::{BlobDigest, blobs_of_config};
 use model::object::stack_access::StackScope;
+use store::{ProposedChange, Rejection, Tables};
 
 use crate::access::caller::ApiCaller;
 use crate::access::proposal::{Proposer, admit};

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use control::boundary::StackView;
 use control::load::LoadQuery;
-use control::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use futures_util::future::BoxFuture;
 use model::engine_api::load::{ClusterLoad, NodeLoad};
 use model::engine_api::system::RaftStatus;
@@ -20,9 +19,10 @@ use model::object::stack_access::StackScope;
 use model::object::{AccessRole, NodeId, Version};
 use model::time::Timestamp;
 use model::wire::logs::LogRequest;
+use store::{ClusterStore, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use transport::blob_client::BlobAccessError;
 use transport::{OpenStreamError, StreamKind, TransportStream};
-use volumes::VolumeNodes;
+use volume_io::VolumeNodes;
 
 use crate::host::{BlobCopies, ClusterControl, ControlError, LogsError};
 

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use control::store::Tables;
 use hyper::Response;
 use hyper::header::HeaderValue;
 use model::object::NodeRole;
+use store::Tables;
 
 use super::ApiContext;
 use crate::host::{ApiHost, ClusterControl, HostStatus, LocalState, NodeFailure};

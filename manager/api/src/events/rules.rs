@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use control::store::{AppliedChange, Tables};
 use model::engine_api::event::{Actor, Event};
 use model::object::job_run::JobRunState;
 use model::object::service::{UpdateCause, UpdateStatus};
 use model::object::{Network, Node, Payload, Service, ServiceMode, Task, VolumeCopy};
 use model::time::Timestamp;
+use store::{AppliedChange, Tables};
 
 use crate::lookup::full_task_name;
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use control::store::Tables;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::{Method, StatusCode};
 use model::engine_api::image::{ClusterImage, ClusterImages, EngineImage, UnavailableNode};
@@ -11,6 +10,7 @@ use model::limits::IMAGE_CALLS_MAX;
 use model::object::image::PROTECTED_REPOSITORY;
 use model::object::registry::without_tag;
 use model::object::{NodeId, NodeState};
+use store::Tables;
 use system::shutdown::BackgroundTasks;
 
 use crate::context::{ApiCall, ApiContext};

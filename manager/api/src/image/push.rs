@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use control::store::Tables;
 use futures_util::{FutureExt, StreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -16,6 +15,7 @@ use model::limits::IMAGE_PUSH_LINE_BYTES_MAX;
 use model::object::service::RuntimeKind;
 use model::object::{NodeId, NodeState};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use store::Tables;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 

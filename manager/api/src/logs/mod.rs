@@ -13,9 +13,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use control::store::{AppliedChange, Tables};
 use model::object::{NodeId, ServiceId, Task, TaskId, TaskState, Version};
 use model::wire::logs::LogRequest;
+use store::{AppliedChange, Tables};
 use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 

@@ -7,8 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use control::decide::allocate::AddressSpace;
-use control::store::Tables;
+use control::services::start::allocate::AddressSpace;
 use hyper::StatusCode;
 use model::engine_api::convert::{network_container_to_api, network_spec_from_api, network_to_api};
 use model::engine_api::network::{
@@ -21,6 +20,7 @@ use model::object::{
 };
 use model::random::SystemRandom;
 use serde_json::Value;
+use store::Tables;
 
 use super::listing::{FILTER_KEYS, engine_networks};
 use crate::access::caller::require_role;

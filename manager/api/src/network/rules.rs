@@ -3,14 +3,14 @@
 //!
 //! Error messages match those of Docker, if Docker has the same error.
 
-use control::decide::allocate::{SubnetError, subnets};
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::services::start::allocate::{SubnetError, subnets};
 use hyper::StatusCode;
 use model::engine_api::network::UpdateRequest;
 use model::object::{Network, NetworkId, NetworkSpec, Service};
 use model::policy::check;
 use model::policy::table::LabelledObject;
 use model::wire::codec::encoded_bytes;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::{ApiError, ApiErrorKind};
 use crate::http::request::shortened;

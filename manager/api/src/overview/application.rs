@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use control::http;
-use control::rollout::waits_for_user;
-use control::store::Tables;
+use control::domains;
+use control::rollouts::waits_for_user;
 use model::engine_api::application::{ApplicationParts, ScaledService, WaitingRollout};
 use model::engine_api::job::ScheduledJob;
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::{Service, VolumeCopy, scaling};
 use model::policy::scaling::ReplicaRange;
 use model::time::Timestamp;
+use store::Tables;
 
 use super::services::{ServiceQuery, matches};
 use crate::context::{ApiCall, ApiContext};
@@ -54,8 +54,8 @@ fn describe(tables: &Tables, query: &ServiceQuery, name: &str, now: Timestamp) -
         scaling: services.iter().filter_map(|service| scaled(service)).collect(),
         is_partial: false,
     };
-    if services.iter().any(|service| http::is_routed(tables, service)) {
-        parts.routes = http::status(tables, now).routes;
+    if services.iter().any(|service| domains::is_routed(tables, service)) {
+        parts.routes = domains::status(tables, now).routes;
         parts.routes.retain(|route| names.contains(&*route.service));
     }
     parts.volumes.sort_by_cached_key(|copy| (copy.name.clone(), copy.outdated, copy.hostname.clone()));

@@ -6,9 +6,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use control::decide::place::ReservationSums;
-use control::store::Tables;
+use control::placement::ReservationSums;
 use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState};
+use store::Tables;
 
 use super::tasks::is_shown;
 use crate::service::count::TaskCounter;

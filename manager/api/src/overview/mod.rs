@@ -19,15 +19,15 @@ mod tests;
 
 use std::time::Duration;
 
-use control::decide::upgrade::upgrade_status;
 use control::load::{LoadQuery, OverviewLoad};
 use control::problems::ServiceJudge;
-use control::store::Tables;
+use control::upgrades::level::upgrade_status;
 use model::engine_api::overview::ClusterOverview;
 use model::engine_api::problem::Problem;
 use model::limits::{OVERVIEW_PROBLEMS_MAX, OVERVIEW_SERVICES_MAX};
 use model::object::NodeId;
 use model::time::Timestamp;
+use store::Tables;
 
 use self::counts::ClusterCounts;
 use self::services::ServiceQuery;

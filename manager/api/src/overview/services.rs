@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use control::decide::commit_of_image;
-use control::store::Tables;
+use control::services::commit_of_image;
 use model::engine_api::overview::{ServiceOverview, StackOverview};
 use model::engine_api::problem::{Problem, ServiceState};
 use model::engine_api::service::ServiceStatus;
 use model::object::release::GitCommit;
 use model::object::stack::STACK_LABEL;
 use model::object::{Service, ServiceId, ServiceMode, StackRevision};
+use store::Tables;
 
 use super::counts::ClusterCounts;
 use crate::service::count::{TaskCounter, has_two_specs, updated_tasks};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::Tables;
 use model::engine_api::overview::TaskOverview;
 use model::object::stack::STACK_LABEL;
 use model::object::{NodeId, Service, Task, TaskSlot, TaskState};
+use store::Tables;
 
 use crate::service::count::{has_two_specs, matches_spec};
 

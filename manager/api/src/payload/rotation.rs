@@ -9,7 +9,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::payload::PayloadVersion as Row;
 use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::payload::PayloadVersion;
@@ -19,6 +18,7 @@ use model::object::{Payload, PayloadId, Service, ServiceId, ServiceSpec};
 use model::policy::stack::project_path_of_config;
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::ApiError;
 use crate::lookup::needed_specs;

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::container::DriverConfig;
 use model::object::payload::PayloadSpec;
 use model::object::sensitive::SensitiveBytes;
 use model::object::{Payload, PayloadId, PayloadKind, Service, Version};
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::{ApiError, ApiErrorKind};
 use crate::http::request::shortened;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use control::store::Tables;
 use model::object::{NodeState, Task, TaskState};
+use store::Tables;
 
 /// Maximum number of tasks that are tried for one connection of `swarm port-forward`. Together with `MESH_ANSWER_WAIT`,
 /// it limits the time until the client gets an error.

@@ -11,10 +11,10 @@ mod candidates;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use control::store::Tables;
 use model::error_chain::Report;
 use model::object::Task;
 use model::random::{Random, SystemRandom};
+use store::Tables;
 use transport::task_port;
 
 use crate::access::sandbox::check_entry;

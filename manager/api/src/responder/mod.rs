@@ -10,9 +10,9 @@ pub(crate) mod all_nodes;
 pub(crate) mod mark;
 pub(crate) mod task_container;
 
-use control::store::Tables;
 use model::object::{TaskId, TaskState};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use store::Tables;
 
 use crate::container_id::{is_container_id, split_exec_id};
 use crate::context::ApiCall;

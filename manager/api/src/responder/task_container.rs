@@ -7,11 +7,11 @@
 
 use std::sync::Arc;
 
-use control::store::Tables;
 use hyper::Method;
 use model::object::service::RuntimeKind;
 use model::object::{Node, Task, TaskId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use store::Tables;
 
 use crate::container_id::{is_container_id, split_exec_id};
 use crate::http::error::{ApiError, ApiErrorKind};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::store::AppliedChange;
+use store::AppliedChange;
 use tokio::sync::watch;
 use tracing::info;
 

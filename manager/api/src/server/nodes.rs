@@ -6,8 +6,8 @@
 
 use std::sync::{Arc, Weak};
 
-use control::store::AppliedChange;
 use model::limits::NODE_API_REQUESTS_MAX;
+use store::AppliedChange;
 use system::permits::PermitPool;
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{mpsc, watch};

@@ -12,7 +12,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use control::store::AppliedChange;
 use hyper::StatusCode;
 use model::engine_api::access::{AuditRecord, AuditWho};
 use model::error_chain::Report;
@@ -22,6 +21,7 @@ use model::object::ClientSerial;
 use model::object::client::ClientState;
 use model::rate_limit::{RateLimiter, client_network};
 use model::time::{Clock, Timestamp};
+use store::AppliedChange;
 use system::clock::SystemClock;
 use system::handshakes::{Handshake, Handshakes};
 use system::open_files::FileShares;

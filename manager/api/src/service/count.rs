@@ -1,9 +1,9 @@
 //! Counts running, desired, completed and updated tasks of a service. Pure.
 
-use control::decide::is_up_to_date;
-use control::store::Tables;
+use control::services::is_up_to_date;
 use model::engine_api::service::ServiceStatus;
 use model::object::{NodeState, Service, ServiceMode, Task, TaskState};
+use store::Tables;
 
 /// Counts tasks of one service. For a job, only tasks of the current run count.
 ///

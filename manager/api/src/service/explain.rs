@@ -6,11 +6,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use control::decide::place::{self, FilterFailure, NodeFilter, NodeSuitability};
-use control::decide::{TaskHold, has_same_tasks};
 use control::load::LoadQuery;
+use control::placement::{self, FilterFailure, NodeFilter, NodeSuitability};
 use control::problems::ServiceJudge;
-use control::store::Tables;
+use control::services::{TaskHold, has_same_tasks};
 use model::engine_api::convert::service_to_api;
 use model::engine_api::service::{Explanation, NodeVerdict, RolloutProgress, UpdateProgress, WaitingTask};
 use model::object::placement::Constraint;
@@ -19,6 +18,7 @@ use model::object::{Node, NodeId, Service, ServiceMode, Task, TaskState};
 use model::policy::rollout::RolloutPolicy;
 use model::policy::scaling::ReplicaRange;
 use model::time::Timestamp;
+use store::Tables;
 
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView};
@@ -98,7 +98,7 @@ fn limited_explanation(
 
 /// Returns the explanation without the verdict and the list of nodes.
 fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanation {
-    let awaited = |task: &Task| place::awaited_data(tables, task);
+    let awaited = |task: &Task| placement::awaited_data(tables, task);
     let waiting =
         tables.tasks_of_service(service.id).filter(|task| is_waiting(task) || awaited(task).is_some());
     let waiting: Vec<WaitingTask> = waiting
@@ -107,7 +107,7 @@ fn explanation(tables: &Tables, service: &Service, now: Timestamp) -> Explanatio
             slot: task.slot.number(),
             state: task.status.state.to_string(),
             reason: match awaited(task) {
-                Some((data, node)) => place::awaited_data_text(tables, &data, node),
+                Some((data, node)) => placement::awaited_data_text(tables, &data, node),
                 None => reason(tables, task, now),
             },
         })
@@ -152,7 +152,7 @@ fn rollout(tables: &Tables, service: &Service) -> Option<RolloutProgress> {
         old_tasks: ready(false),
         new_tasks: ready(true),
         can_promote: status.can_promote(),
-        is_at_rest: control::rollout::is_at_rest(service),
+        is_at_rest: control::rollouts::is_at_rest(service),
         gates: status.gates.clone(),
         is_worse: status.is_worse,
     })
@@ -210,7 +210,10 @@ fn verdicts(tables: &Tables, service: &Service) -> Vec<NodeVerdict> {
             unmet_constraints: unmet(node),
         })
     };
-    place::explain(tables, None, service, service.current.number).into_iter().filter_map(verdict).collect()
+    placement::explain(tables, None, service, service.current.number)
+        .into_iter()
+        .filter_map(verdict)
+        .collect()
 }
 
 pub(super) fn hostname(tables: &Tables, node: NodeId) -> String {

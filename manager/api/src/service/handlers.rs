@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use control::decide::OrderReason;
-use control::decide::place::FreeResources;
+use control::placement::FreeResources;
 use control::problems::{PortWarnings, closed_ports};
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::services::OrderReason;
 use hyper::StatusCode;
 use model::engine_api::convert::{insert_defaults, service_spec_from_api, service_to_api, virtual_ip_to_api};
 use model::engine_api::service::{
@@ -22,6 +21,7 @@ use model::object::{AccessRole, Service, ServiceId, ServiceMode, ServiceSpec, Ta
 use model::policy::group::main_service_name;
 use model::random::SystemRandom;
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::access::redact;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -3,8 +3,7 @@
 //!
 //! Not here: when runs start, and their tasks (`decide::schedule`).
 
-use control::decide::schedule;
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::services::start::schedule;
 use model::engine_api::job::{JobList, JobRunStatus, JobSettingsRequest, JobStarted, ScheduledJob};
 use model::object::job_run::{JobRun, JobTrigger};
 use model::object::schedule::split_time_zone;
@@ -12,6 +11,7 @@ use model::object::service::JobStatus;
 use model::object::{Cluster, Service};
 use model::policy::other_schedulers::foreign_job;
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;

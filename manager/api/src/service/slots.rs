@@ -1,10 +1,10 @@
 //! The newest task of each slot of a service. Tasks that do not run are first, so that a limited list contains them.
 
-use control::problems::slots::{ServiceSlot, has_failed};
-use control::store::Tables;
+use control::services::problems::slots::{ServiceSlot, has_failed};
 use model::engine_api::service::SlotTask;
 use model::object::{NodeState, Service, Task, TaskSlot, TaskState};
 use model::time::Timestamp;
+use store::Tables;
 
 use super::count::{has_two_specs, matches_spec};
 use super::explain::{hostname, reason};

@@ -4,13 +4,14 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use control::decide::{is_up_to_date, place};
-use control::store::Tables;
+use control::placement;
+use control::services::is_up_to_date;
 use model::engine_api::convert::{task_network_to_api, task_spec_to_api, task_to_api};
 use model::engine_api::task::{Task as ApiTask, TaskSpec};
 use model::object::group::is_member_ready;
 use model::object::task_error::TaskCause;
 use model::object::{AccessRole, NodeId, Service, ServiceId, Task, TaskState};
+use store::Tables;
 
 use super::timeline::timeline;
 use crate::access::redact;
@@ -86,9 +87,9 @@ fn shown(tables: &Tables, task: &Task, specs: &TaskSpecCache) -> ApiTask {
         shown.status.err = task.stop_reason.to_string();
     }
     if task.node.is_some()
-        && let Some((data, node)) = place::awaited_data(tables, task)
+        && let Some((data, node)) = placement::awaited_data(tables, task)
     {
-        shown.status.err = place::awaited_data_text(tables, &data, node);
+        shown.status.err = placement::awaited_data_text(tables, &data, node);
     }
     shown
 }

@@ -1,12 +1,12 @@
 //! The timeline of a task: the end of its predecessor, its milestones, and its current status. Pure.
 
-use control::store::Tables;
 use model::engine_api::task::TaskEvent;
 use model::object::id::SHORT_ID_LENGTH;
 use model::object::service::RuntimeKind;
 use model::object::task::TaskMilestone;
 use model::object::{Task, TaskState};
 use model::time::Timestamp;
+use store::Tables;
 
 /// Returns the events of a task, oldest first. They contain no output of health checks, so viewers can see them.
 pub(super) fn timeline(tables: &Tables, task: &Task) -> Vec<TaskEvent> {

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use control::boundary::ObjectReference;
-use control::store::Tables;
 use model::engine_api::convert::{network_spec_from_api, payload_spec_from_api, service_spec_from_api};
 use model::engine_api::network::CreateRequest;
 use model::engine_api::payload::PayloadSpec as ApiPayloadSpec;
@@ -16,6 +15,7 @@ use model::object::sensitive::SensitiveBytes;
 use model::object::stack::STACK_LABEL;
 use model::object::stack_access::SharedKind;
 use model::object::{NetworkSpec, PayloadKind, ServiceSpec, StackRevision};
+use store::Tables;
 
 use super::draft::too_large;
 use super::host_paths::{self, FoundPaths};

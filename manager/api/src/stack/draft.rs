@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use control::store::{ProposedChange, Tables};
 use model::engine_api::stack::{StackChange, StackResult};
 use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::{AccessRole, PayloadId, ServiceId, StackRevision};
 use model::random::Random;
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
+use store::{ProposedChange, Tables};
 
 use super::problems::{StackProblems, object_label};
 use crate::access::settings::check_settings;

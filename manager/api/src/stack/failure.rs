@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use control::decide::{has_program, last_working_revision, sees_newer_files};
-use control::rollout::is_at_rest;
-use control::store::Tables;
+use control::rollouts::is_at_rest;
+use control::services::{has_program, last_working_revision, sees_newer_files};
 use model::engine_api::stack::StackFailure;
 use model::object::{Service, StackRevision, Task, TaskState};
+use store::Tables;
 
 /// Returns `None` if the revision has not failed. The tasks only show the effects of the newest revision.
 pub fn describe(tables: &Tables, revision: &StackRevision, is_newest: bool) -> Option<StackFailure> {

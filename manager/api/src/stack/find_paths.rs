@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control::store::Tables;
 use futures_util::future::join_all;
 use model::object::node::NodeProblemKind;
 use model::object::service::RuntimeKind;
 use model::object::{Node, NodeId, NodeState, ServiceSpec};
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use store::Tables;
 use tokio::time::timeout;
-use volumes::NodeOrder;
+use volume_io::NodeOrder;
 
 use super::host_paths::{FoundPaths, host_paths};
 use crate::host::ClusterControl;

@@ -5,14 +5,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control::store::Tables;
 use futures_util::future::join_all;
 use model::object::data_stamp::FoundData;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::{LocalData, NodeId, ServiceSpec};
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use store::Tables;
 use tokio::time::{sleep, timeout};
-use volumes::NodeOrder;
+use volume_io::NodeOrder;
 
 use super::find_paths::has_engine;
 use crate::host::ClusterControl;

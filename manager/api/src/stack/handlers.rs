@@ -1,6 +1,5 @@
 //! Handlers of `/swarm/x/stacks/`: deploy a stack, list its revisions, restore one of them, and remove the stack.
 
-use control::store::Tables;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::StatusCode;
@@ -10,6 +9,7 @@ use model::object::ServiceSpec;
 use model::object::image::{ImageContent, digest_of};
 use model::object::stack::STACK_LABEL;
 use model::random::SystemRandom;
+use store::Tables;
 
 use super::content::StackContent;
 use super::draft::PlanContext;

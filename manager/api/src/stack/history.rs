@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use control::decide::has_worked;
-use control::store::Tables;
+use control::services::has_worked;
 use model::engine_api::stack::{RevisionState, StackRevision as Row};
 use model::object::container::MountKind;
 use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
 use model::object::{AccessRole, ServiceSpec, StackRevision};
 use model::policy::stack::set_project_folder;
+use store::Tables;
 
 use super::failure;
 use super::members::{StackMembers, not_found};

@@ -8,11 +8,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::store::Tables;
 use model::object::container::{BindOptions, MountKind};
 use model::object::mount_groups::host_folder;
 use model::object::volume::local_data;
 use model::object::{LocalData, NodeId, ServiceMode, ServiceSpec};
+use store::Tables;
 
 use crate::http::error::ApiError;
 

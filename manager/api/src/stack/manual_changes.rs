@@ -1,7 +1,7 @@
 //! Keeps a deployment from silently undoing what commands have changed since an earlier one. Pure.
 
-use control::store::Tables;
 use model::object::ServiceSpec;
+use store::Tables;
 
 use super::draft::StackDraft;
 use super::problems::object_label;

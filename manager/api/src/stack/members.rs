@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use control::store::Tables;
 use model::object::stack::{STACK_LABEL, StackPayload};
 use model::object::{Network, Payload, Service};
+use store::Tables;
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

@@ -1,9 +1,9 @@
 //! Plans the networks, secrets and configs of a stack. Pure.
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::engine_api::stack::StackChange;
 use model::object::payload::PayloadSpec;
 use model::object::{Network, NetworkId, NetworkSpec, Payload, PayloadId, PayloadKind};
+use store::{ObjectWrite, ProposedChange};
 
 use super::content::RequestedPayload;
 use super::draft::{StackDraft, stack_change};

@@ -1,6 +1,5 @@
 //! Checks the content of a stack without a cluster, with the rules of a deployment. Pure.
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::stack::StackDeployRequest;
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
@@ -8,6 +7,7 @@ use model::object::{AccessRole, Cluster, ClusterId};
 use model::policy::fixed_address::remove_fixed_addresses;
 use model::random::SeededRandom;
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::content::StackContent;
 use super::plan::{self, DeployOptions, PlanContext};

@@ -5,10 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::decide::place::FreeResources;
-use control::decide::{has_worked, last_working_revision, portable};
-use control::store::apply::apply;
-use control::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use control::placement::FreeResources;
+use control::services::{has_worked, last_working_revision, portable};
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::limits::STACK_REVISIONS_MAX;
 use model::object::release::Release;
@@ -16,6 +14,8 @@ use model::object::stack::{DeployedSpec, DeploymentResult};
 use model::object::stack_access::StackScope;
 use model::object::{AccessRole, ObjectMeta, StackRevision, StackRevisionId, Version};
 use model::policy::stack::project_path_of_config;
+use store::apply::apply;
+use store::{ObjectWrite, Proposal, ProposedChange, Tables};
 
 pub use super::content::StackContent;
 pub use super::draft::PlanContext;

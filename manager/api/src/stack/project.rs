@@ -3,7 +3,6 @@
 //! Not here: which mounts are project files. The client decides this, because only it sees the project.
 
 use control::problems::changed_copy;
-use control::store::Tables;
 use model::object::container::{ContainerSpec, FileReference, Mount, MountKind};
 use model::object::payload::PayloadVersion;
 use model::object::project::{CHANGED_FILES_MAX, ProjectFolderName};
@@ -11,6 +10,7 @@ use model::object::project_archive::{FileRole, ProjectArchive, ProjectContent};
 use model::object::volume::local_data;
 use model::object::{LocalData, Payload, ServiceSpec};
 use model::policy::stack::{project_path, project_path_of_config, set_project_folder};
+use store::Tables;
 
 use crate::http::error::ApiError;
 

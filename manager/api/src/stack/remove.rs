@@ -2,9 +2,9 @@
 //!
 //! Volumes remain, because they belong to the nodes and contain data.
 
-use control::store::{ProposedChange, Tables};
 use model::engine_api::stack::StackResult;
 use model::object::stack_access::stack_in_labels;
+use store::{ProposedChange, Tables};
 
 use super::draft::{PlanContext, StackDraft, stack_change};
 use super::members::{StackMembers, not_found};

@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use control::decide::{has_same_program, is_up_to_date, keep_rotated_secrets, portable, used_version};
 use control::problems::ServiceJudge;
-use control::rollout::is_at_rest;
+use control::rollouts::is_at_rest;
 use control::scaling::is_scaled;
-use control::store::addresses::NetworkAddress;
-use control::store::{ObjectWrite, ProposedChange};
+use control::services::{has_same_program, is_up_to_date, keep_rotated_secrets, portable, used_version};
 use model::engine_api::problem::ServiceState;
 use model::engine_api::stack::{StackChange, UnsettledService};
 use model::object::ports::PortConfig;
@@ -16,6 +14,8 @@ use model::object::registry::registry_of;
 use model::object::scaling::{replicas, set_scaled_replicas};
 use model::object::stack::{DeploymentResult, STACK_IMAGE_LABEL};
 use model::object::{Service, ServiceId, ServiceSpec, Task, TaskSpec};
+use store::addresses::NetworkAddress;
+use store::{ObjectWrite, ProposedChange};
 
 use super::draft::{StackDraft, stack_change};
 use super::history::spec_changes;

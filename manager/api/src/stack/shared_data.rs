@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::decide::place::fits;
-use control::store::Tables;
+use control::placement::fits;
 use model::object::replica_data::{declared_as_shared, exclusive_data};
 use model::object::scaling::replicas;
 use model::object::volume::local_data;
 use model::object::{LocalData, NodeId, Service, ServiceSpec, VolumeCopy};
 use model::policy::data::{LostDataPolicy, WRITERS_LABEL, lost_data_policy};
+use store::Tables;
 
 use super::host_paths::hostnames;
 use crate::http::error::ApiError;

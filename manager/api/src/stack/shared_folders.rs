@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use control::store::Tables;
 use model::object::container::{Mount, MountKind};
 use model::object::mount_groups::{ServiceMount, host_folder, mount_groups, paths_overlap};
 use model::object::volume::is_temporary_folder;
 use model::object::{LocalData, NodeId, ServiceSpec};
 use model::policy::stack::set_shared_folder;
+use store::Tables;
 
 use super::host_paths::hostnames;
 use crate::http::error::ApiError;

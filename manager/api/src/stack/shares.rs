@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::access::{ShareRequest, ShareSummary};
 use model::object::name_pattern::NamePattern;
 use model::object::stack_access::{METADATA_SERVER, PROMETHEUS_SERVER, SharedKind, StackShare};
 use model::object::{Cluster, UnknownWord};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::access::references::{describe, forbidden_in_use};
 use crate::context::{ApiCall, ApiContext, ClusterView, change};

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
-use control::decide::place;
-use control::decide::volume_jobs::CopyUser;
-use control::store::Tables;
+use control::placement;
+use control::volumes::CopyUser;
 use model::object::writers::repository;
 use model::object::{Service, ServiceSpec, VolumeCopy};
+use store::Tables;
 
 use super::draft::StackDraft;
 use super::project::check_changes_are_kept;
@@ -75,7 +75,7 @@ impl StackDraft<'_> {
     pub fn check_groups(&mut self, specs: &[ServiceSpec]) {
         let split = |tables: &Tables| -> BTreeMap<String, String> {
             let services = specs.iter().filter_map(|spec| tables.service_by_name(&spec.name));
-            let split = place::split_groups(tables, services.map(|service| &**service));
+            let split = placement::split_groups(tables, services.map(|service| &**service));
             split.into_iter().map(|(service, reason)| (service.name().into(), reason)).collect()
         };
         let before = split(self.before);

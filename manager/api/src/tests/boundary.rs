@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::store::Tables;
 use http_body_util::BodyExt;
 use hyper::Request;
 use model::object::AccessRole::{self, Admin, Operator, Viewer};
 use model::object::{TaskSlot, TaskState};
 use model::random::{Random, SeededRandom};
 use serde_json::{Value, json};
+use store::Tables;
 
 use super::proposals::{fixture, samples};
 use super::roles::{RoleFixture, caller, service, stacks, volume};

@@ -6,9 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use control::load::{LeaderLoad, LoadQuery};
-use control::store::{
-    ClusterStore, ObjectWrite, Proposal, ProposedChange, RaftLeaderTerm, Rejection, Tables,
-};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use hyper::StatusCode;
@@ -29,12 +26,13 @@ use model::time::Timestamp;
 use model::wire::join::KnownManager;
 use model::wire::logs::LogRequest;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, RaftLeaderTerm, Rejection, Tables};
 use system::clock::SystemClock;
 use system::frame::{expect_message, write_message};
 use system::shutdown::BackgroundTasks;
 use tokio::sync::{Notify, mpsc};
 use transport::{IncomingStream, OpenStreamError, PeerIdentity, StreamKind, TransportStream};
-use volumes::VolumeNodes;
+use volume_io::VolumeNodes;
 
 use super::api::{
     ApiError, ApiHost, ClusterControl, ControlError, HostStatus, InitOptions, JoinOptions, LabFault,

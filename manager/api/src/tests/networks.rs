@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::attachment::AttachedNetwork;
 use model::object::task::ContainerStatus;
 use model::object::{Attachment, NodeId, Task, TaskId, TaskSlot, TaskState, TaskStatus};
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange};
 
 use super::client::TestApi;
 use super::fake::{FakeCluster, FakeHost, id_of};

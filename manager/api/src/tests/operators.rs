@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use control::store::Tables;
 use model::object::AccessRole::{Admin, Operator};
 use model::object::project_archive::{ProjectArchive, ProjectContent, ProjectEntry};
 use model::object::project_blobs::INLINE_BYTES_MAX;
@@ -12,6 +11,7 @@ use model::object::{LocalData, PayloadKind, Service, TaskSpec};
 use model::random::{Random, SeededRandom};
 use model::wire::codec;
 use serde_json::{Value, json};
+use store::Tables;
 
 use super::roles::{RoleFixture, in_stack, service, volume};
 

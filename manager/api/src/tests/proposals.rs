@@ -2,7 +2,6 @@
 //!
 //! The handlers are called without the role of their endpoint. Only `access::proposal` can then keep a viewer from writing.
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::identity::client::request_to_pem;
 use model::identity::{NodeKey, RootAuthority};
 use model::object::AccessRole::{self, Admin, Operator, Viewer};
@@ -15,6 +14,7 @@ use model::object::sensitive::Sensitive;
 use model::object::service::{UpdateState, UpdateStatus};
 use model::object::{Cluster, NodeId};
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange};
 
 use super::fake::{NOW, id_of};
 use super::roles::{RoleFixture, service, volume};

@@ -6,10 +6,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::task::ContainerStatus;
 use model::object::{NodeId, NodeRole, NodeState, TaskSlot, TaskState};
 use serde_json::json;
+use store::{ObjectWrite, ProposedChange};
 use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use hyper::Request;
 use model::object::stack::STACK_LABEL;
 use model::object::stack_access::StackScope;
@@ -12,6 +11,7 @@ use model::object::{
 };
 use model::time::Timestamp;
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange, Tables};
 use system::shutdown::BackgroundTasks;
 
 use super::fake::{FakeCluster, FakeHost, NOW, id_of};

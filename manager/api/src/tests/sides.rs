@@ -1,9 +1,9 @@
 //! A stack belongs either to the admins or to the sandbox, and nothing crosses its boundary unless an admin has shared it.
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::AccessRole::{self, Admin, Operator};
 use model::object::{TaskSlot, TaskState};
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange};
 
 use super::roles::{RoleFixture, in_stack, service, volume};
 use crate::access::sandbox::check_entry;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use control::store::{ObjectWrite, ProposedChange};
 use http_body_util::{BodyExt, Full};
 use hyper::Request;
 use hyper::client::conn::http1;
@@ -21,6 +20,7 @@ use model::object::task_error::TaskError;
 use model::object::{Cluster, NodeRole, NodeState, TaskSlot, TaskState};
 use model::time::Clock;
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange};
 use system::clock::SystemClock;
 use system::shutdown::BackgroundTasks;
 use tokio::io::AsyncReadExt;

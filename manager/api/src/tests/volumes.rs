@@ -1,10 +1,10 @@
 //! Tests of `/swarm/x/volumes`: releasing and recovering the data of services.
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::data_stamp::{DataStamp, FoundData};
 use model::object::{LocalData, NodeRole, NodeState, TaskSlot, TaskState, VolumeCopy, VolumeCopyId};
 use model::time::Timestamp;
 use serde_json::json;
+use store::{ObjectWrite, ProposedChange};
 
 use super::client::TestApi;
 use super::fake::{FakeCluster, FakeHost};

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::task::ContainerStatus;
 use model::object::{NodeId, Payload, PayloadKind, Service, ServiceId, Task, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange};
 
 use super::client::{TestApi, TestResponse};
 use super::fake::{FakeCluster, NOW, id_of};

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::task::ContainerStatus;
 use model::object::task_socket::TaskGrant;
 use model::object::{AccessRole, Node, NodeId, NodeRole, NodeState, TaskId, TaskSlot, TaskState};
 use serde_json::{Value, json};
+use store::{ObjectWrite, ProposedChange};
 use system::shutdown::BackgroundTasks;
 use tokio::sync::mpsc;
 

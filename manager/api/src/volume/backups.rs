@@ -1,4 +1,4 @@
-//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/server/src/effects/volumes`).
+//! Lists, sends and starts backups, and starts restores. The leader carries them out (`manager/effects/src/volume_jobs`).
 //!
 //! Only admins restore, because the backup can come from any volume, and can replace the data of any service.
 
@@ -7,8 +7,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use control::decide::volume_jobs::{self, JobRequest, backup, restore};
-use control::store::Tables;
+use control::volumes::{self, JobRequest, backup, restore};
 use model::engine_api::volume::{StoredBackup, VolumeRequest};
 use model::object::backup_name::BackupName;
 use model::object::volume::is_volume_name;
@@ -18,9 +17,10 @@ use model::policy::backup::DEFAULT_TARGET;
 use model::random::SystemRandom;
 use model::wire::backups::{BACKUP_CHUNK_BYTES, BackupOrder};
 use model::wire::volumes::{VolumeOrder, VolumeReport};
+use store::Tables;
 use system::backup::age_key::AGE_HEADER_BYTES_MAX;
 use tracing::warn;
-use volumes::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError, NodeOrder};
+use volume_io::{BACKUP_PART_BYTES, BackupStorage, BackupStorageError, NodeOrder};
 use zeroize::Zeroizing;
 
 use super::inspect::NodeFindings;
@@ -52,7 +52,7 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         if !backup::has_room(tables, &job.copy) {
             return Err(refused("too many backups are in progress: see `swarm volume ls`".to_owned()));
         }
-        Ok((volume_jobs::start(tables, job, control.now()).map_err(|refusal| refused(refusal.into()))?, ()))
+        Ok((volumes::start(tables, job, control.now()).map_err(|refusal| refused(refusal.into()))?, ()))
     })
     .await?;
     jobs::started(id)

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use control::store::Tables;
 use futures_util::future::try_join_all;
 use model::object::data_stamp::{DataFault, FoundData};
 use model::object::{LocalData, NodeId, VolumeCopy};
-use volumes::inspect_data;
+use store::Tables;
+use volume_io::inspect_data;
 
 use crate::host::ClusterControl;
 use crate::http::error::ApiError;

@@ -1,14 +1,14 @@
-//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/server/src/effects/volumes`).
+//! Starts, shows and cancels moves and clones of volumes. The leader carries them out (`manager/effects/src/volume_jobs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::decide::volume_jobs::{self, JobRequest, JobStep, StoredJob};
-use control::store::Tables;
+use control::volumes::{self, JobRequest, JobStep, StoredJob};
 use model::engine_api::volume::{VolumeJobStatus, VolumeRequest};
 use model::object::volume_job::{VolumeJob, VolumeJobKind, VolumeJobPhase};
 use model::object::{TaskSlot, TaskState, VolumeCopy, VolumeJobId};
 use model::random::SystemRandom;
+use store::Tables;
 
 use super::{find, ready_node, select_copy};
 use crate::access::caller::ApiCaller;
@@ -42,7 +42,7 @@ async fn start(
         };
         let action = format!("cannot {} the {}", kind_word(&kind), copy.data);
         let changes =
-            volume_jobs::start(tables, JobRequest { id, copy, kind: kind.clone(), target }, control.now());
+            volumes::start(tables, JobRequest { id, copy, kind: kind.clone(), target }, control.now());
         Ok((changes.map_err(|reason| ApiError::conflict(format!("{action}: {reason}")))?, ()))
     })
     .await?;
@@ -61,7 +61,7 @@ pub(crate) async fn cancel(context: &ApiContext, mut call: ApiCall) -> ApiResult
         let mut jobs = tables.copies_of(&data).filter_map(|copy| tables.active_job(copy));
         let job = jobs.next().ok_or_else(|| ApiError::conflict(format!("the {data} is not being copied")))?;
         let step = JobStep::Fail("cancelled by a user".into());
-        Ok((volume_jobs::advance(tables, job.id, step, control.now(), &mut SystemRandom), ()))
+        Ok((volumes::advance(tables, job.id, step, control.now(), &mut SystemRandom), ()))
     })
     .await?;
     Ok(response::no_content())
@@ -139,7 +139,7 @@ fn add_starting_tasks(
     status: &mut VolumeJobStatus,
 ) {
     let mut starting = BTreeSet::new();
-    for user in copies.iter().flat_map(|copy| volume_jobs::users(tables, copy)) {
+    for user in copies.iter().flat_map(|copy| volumes::users(tables, copy)) {
         let tasks = || tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot));
         let wanted = tasks().find(|task| task.should_run());
         if wanted.is_some_and(|task| task.is_serving() || task.status.state == TaskState::Complete) {

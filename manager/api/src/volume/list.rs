@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use control::decide::place::policy_of;
-use control::decide::volume_jobs::{self, CopyUser};
-use control::store::Tables;
+use control::placement::policy_of;
+use control::volumes::{self, CopyUser};
 use futures_util::future::join_all;
 use model::engine_api::volume::VolumeCopySummary;
 use model::object::{LocalData, NodeId, TaskSlot, VolumeCopy};
 use model::policy::data::LostDataPolicy;
 use model::time::Timestamp;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
-use volumes::{NodeOrder, NodeOrderError};
+use store::Tables;
+use volume_io::{NodeOrder, NodeOrderError};
 
 use super::{jobs, kind};
 use crate::context::{ApiCall, ApiContext, ClusterView};
@@ -82,7 +82,7 @@ pub(crate) fn summary(tables: &Tables, copy: &VolumeCopy) -> VolumeCopySummary {
             })
         })
         .map(|(name, slot)| format!("{name}.{slot}"));
-    let mut users = if copy.is_outdated { Vec::new() } else { volume_jobs::users(tables, copy) };
+    let mut users = if copy.is_outdated { Vec::new() } else { volumes::users(tables, copy) };
     users.retain(|user| {
         tables.tasks_of_slot(user.service.id, TaskSlot::Number(user.slot)).any(|task| task.should_run())
     });

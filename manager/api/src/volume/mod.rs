@@ -19,13 +19,13 @@ pub(crate) mod targets;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::decide::place;
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::placement;
 use model::engine_api::volume::VolumeRequest;
 use model::object::data_stamp::ExpectedData;
 use model::object::project::ProjectFolderName;
 use model::object::{LocalData, Node, NodeId, Task, VolumeCopy, VolumeCopyId, closest_word};
 use model::random::SystemRandom;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 pub(crate) use self::jobs::{cancel, inspect_job, start_clone, start_move};
 pub(crate) use self::list::{list, summary};
@@ -126,9 +126,10 @@ fn copies(tables: &Tables, data: &LocalData) -> Vec<VolumeCopy> {
 
 /// Returns the tasks that are assigned to a node, have not ended and use the data, with their nodes.
 fn users<'a>(tables: &'a Tables, data: &'a LocalData) -> impl Iterator<Item = (&'a Task, NodeId)> {
-    let services = tables.services.iter().filter(|service| place::has_data(tables, service));
+    let services = tables.services.iter().filter(|service| placement::has_data(tables, service));
     let tasks = services.flat_map(|service| tables.tasks_of_service(service.id));
-    let users = tasks.filter(|task| task.is_on_node() && place::data_of_task(tables, task).contains(data));
+    let users =
+        tasks.filter(|task| task.is_on_node() && placement::data_of_task(tables, task).contains(data));
     users.filter_map(|task| Some((&**task, task.node?)))
 }
 

@@ -3,8 +3,7 @@
 //! Each request first asks the nodes what they have, because users can delete or replace volumes at any time. Not here:
 //! machines that have joined again (`rejoin`).
 
-use control::decide::volume_jobs;
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::volumes;
 use model::engine_api::volume::VolumeRequest;
 use model::object::data_stamp::{DataFault, ExpectedData, FoundData};
 use model::object::lease::leased_data;
@@ -16,7 +15,8 @@ use model::object::{LocalData, NodeId, Task, TaskState, VolumeCopy};
 use model::random::{Random, SystemRandom};
 use model::time::Timestamp;
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
-use volumes::NodeOrder;
+use store::{ObjectWrite, ProposedChange, Tables};
+use volume_io::NodeOrder;
 
 use super::inspect::{NodeFindings, inspect};
 use super::{copies, find, list, new_copy, ready_node, users, write};
@@ -272,10 +272,10 @@ fn check_fenced(tables: &Tables, copy: &VolumeCopy) -> Result<(), ApiError> {
     if copy.is_outdated || !tables.is_lost(copy.node) {
         return Ok(());
     }
-    let has = |user: &volume_jobs::CopyUser<'_>, data| {
+    let has = |user: &volumes::CopyUser<'_>, data| {
         names_in_slot(data, user.spec, user.service.id, user.slot).contains(&copy.data)
     };
-    let unfenced = volume_jobs::users(tables, copy).into_iter().find(|user| {
+    let unfenced = volumes::users(tables, copy).into_iter().find(|user| {
         let container = &user.spec.task.container;
         has(user, writable_local_data(container)) && !has(user, leased_data(container, &user.spec.labels))
     });

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::VolumeRequest;
 use model::object::backup_target::BackupLocation;
 use model::object::data_stamp::FoundData;
 use model::object::{Node, NodeId, VolumeCopy, VolumeCopyId};
 use model::random::SystemRandom;
 use model::wire::volumes::{VolumeOrder, VolumeReport};
-use volumes::NodeOrder;
+use store::{ObjectWrite, ProposedChange, Tables};
+use volume_io::NodeOrder;
 
 use super::inspect::inspect;
 use super::ready_node;

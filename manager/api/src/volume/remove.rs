@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::decide::volume_jobs::{self, tasks_using};
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::volumes::{self, tasks_using};
 use model::engine_api::volume::VolumeRequest;
 use model::object::volume::{is_volume_name, local_data};
 use model::object::{LocalData, NodeId, Service, TaskSlot, VolumeCopy};
 use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
-use volumes::NodeOrder;
+use store::{ObjectWrite, ProposedChange, Tables};
+use volume_io::NodeOrder;
 
 use super::select_copy;
 use crate::context::{ApiCall, ApiContext, change};
@@ -95,8 +95,7 @@ async fn delete(
 fn check_unneeded(tables: &Tables, data: &LocalData, node: NodeId) -> Result<(), ApiError> {
     let current =
         tables.copy_on(data, node).filter(|copy| !copy.is_outdated && !is_of_removed_replica(tables, copy));
-    let users =
-        current.into_iter().flat_map(|copy| volume_jobs::users(tables, copy)).map(|user| user.service);
+    let users = current.into_iter().flat_map(|copy| volumes::users(tables, copy)).map(|user| user.service);
     let waiting = tables.services.iter().filter(|service| {
         current.is_some() && !service.removed && local_data(&service.spec().task.container).contains(data)
     });

@@ -4,13 +4,13 @@
 
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::engine_api::volume::BackupTargetSpec;
 use model::object::Cluster;
 use model::object::backup_target::{BackupLocation, BackupTarget, S3Location};
 use model::object::volume::is_volume_name;
+use store::{ObjectWrite, ProposedChange, Tables};
 use system::backup::age_key::PublicBackupKey;
-use volumes::{BackupStorage, BackupStorageError};
+use volume_io::{BackupStorage, BackupStorageError};
 
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;

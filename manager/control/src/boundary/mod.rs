@@ -18,7 +18,7 @@ use model::object::{LocalData, Service, ServiceSpec};
 
 pub use self::references::{ObjectReference, image_references};
 pub use self::view::StackView;
-use crate::store::Tables;
+use store::Tables;
 
 /// Returns `true` if a service with the owner `user` may have this reference.
 pub fn may_use(tables: &Tables, user: Option<&str>, reference: &ObjectReference<'_>) -> bool {

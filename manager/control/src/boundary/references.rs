@@ -9,9 +9,9 @@ use model::object::stack_access::{PROMETHEUS_SERVER, SharedKind};
 use model::object::{Payload, Service, ServiceSpec, StackRevision, TaskSpec};
 use model::policy::Policy;
 use model::policy::group::main_service_name;
+use store::Tables;
 
-use crate::http;
-use crate::store::Tables;
+use crate::domains;
 
 /// An engine follows the redirects of a registry to any address of its node. The users of these registries cannot choose
 /// their redirects.
@@ -153,7 +153,7 @@ fn of_labels<'a>(tables: &'a Tables, service: &Service, spec: &ServiceSpec) -> V
         found.push(ObjectReference::of_cluster(SharedKind::Server, PROMETHEUS_SERVER));
     }
     let (domains, secrets) =
-        http::domains_and_secrets(tables, &Service::new(service.id, spec.clone(), service.current.at));
+        domains::domains_and_secrets(tables, &Service::new(service.id, spec.clone(), service.current.at));
     found.extend(domains.into_iter().map(|domain| ObjectReference::of_cluster(SharedKind::Domain, domain)));
     found.extend(secrets.into_iter().map(ObjectReference::to_payload));
     found

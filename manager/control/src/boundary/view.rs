@@ -11,11 +11,11 @@ use model::object::stack_access::{SharedKind, StackAccess, StackScope, StackShar
 use model::object::{
     AccessRole, Cluster, LocalData, Network, NetworkId, NetworkSpec, Node, Payload, VolumeCopy,
 };
+use store::apply::StoredObject;
+use store::{AppliedChange, Tables};
 
 use super::{owner_of_data, privileged_stacks};
-use crate::http;
-use crate::store::apply::StoredObject;
-use crate::store::{AppliedChange, Tables};
+use crate::domains;
 
 pub struct StackView<'a> {
     all: &'a Tables,
@@ -41,7 +41,7 @@ impl<'a> StackView<'a> {
         for service in all.services.iter().filter(|service| self.owns(service.owner.as_deref())) {
             add(&mut shown, [service.clone()]);
             add(&mut shown, all.tasks_of_service(service.id).cloned());
-            domains.extend(http::domains_and_secrets(all, service).0);
+            domains.extend(domains::domains_and_secrets(all, service).0);
         }
         for copy in all.volume_copies.iter().filter(|copy| self.owns_data(&copy.data)) {
             add(&mut shown, [self.copy(copy)]);

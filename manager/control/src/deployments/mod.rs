@@ -9,6 +9,7 @@
 
 mod progress;
 mod reachability;
+pub(crate) mod topic;
 
 use model::limits::{PROPOSAL_BYTES_MAX, PROPOSAL_CHANGES_MAX};
 use model::object::service::UpdateCause;
@@ -16,12 +17,12 @@ use model::object::stack::{DeploymentFailure, DeploymentResult};
 use model::object::{Service, StackRevision, Version};
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
+use store::apply::apply;
+use store::{ObjectWrite, Proposal, ProposedChange, Tables};
 
 use self::progress::{DeploymentJudge, ServiceFailure, ServiceProgress};
-use crate::decide::failed_deployment::FailedDeployment;
-use crate::decide::{has_program, open_revisions};
-use crate::store::apply::apply;
-use crate::store::{ObjectWrite, Proposal, ProposedChange, Tables};
+use crate::services::rollback::failed_deployment::FailedDeployment;
+use crate::services::spec::revisions::{has_program, open_revisions};
 
 /// Returns one proposal for each deployment whose result changes. If it is not written, the next call returns it again.
 pub fn decide(tables: &Tables, now: Timestamp) -> Vec<Vec<ProposedChange>> {

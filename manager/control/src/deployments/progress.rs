@@ -10,14 +10,14 @@ use model::object::stack::DeploymentResult;
 use model::object::{Service, StackRevision, Task, TaskId, TaskState};
 use model::time::Timestamp;
 use model::wire::http::HttpRoute;
+use store::Tables;
 
 use super::reachability;
-use crate::decide::{place, was_idle};
-use crate::http;
-use crate::problems::slots::{ServiceSlot, has_failed};
 use crate::problems::{ServiceJudge, changed_copy, task_reason};
-use crate::rollout::is_at_rest;
-use crate::store::Tables;
+use crate::rollouts::is_at_rest;
+use crate::services::problems::slots::{ServiceSlot, has_failed};
+use crate::services::rollback::deployment::was_idle;
+use crate::{domains, placement};
 
 /// Number of attempts of a job whose restart policy has no limit. The first attempt often finds no database yet.
 const JOB_ATTEMPTS: u64 = 3;
@@ -130,14 +130,14 @@ impl<'a> DeploymentJudge<'a> {
     ) -> Option<ServiceProgress> {
         let lacks_node = |task: &&Task| {
             task.status.state < TaskState::Assigned && !task.status.error.is_empty()
-                || place::awaited_data(self.tables, task).is_some()
+                || placement::awaited_data(self.tables, task).is_some()
         };
         let task = slots
             .iter()
             .filter_map(|slot| slot.wanted)
             .find(lacks_node)
             .filter(|_| service.waiting.is_none())?;
-        let is_impossible = !self.tables.nodes.iter().any(|node| place::could_run(node, service.spec()));
+        let is_impossible = !self.tables.nodes.iter().any(|node| placement::could_run(node, service.spec()));
         let waited = self.now.since(task.state_since().max(self.revision.meta.created_at));
         if self.revision.waits_for_nodes || !is_impossible && waited < CONVERGE_BLOCKED_MAX {
             return Some(ServiceProgress::Blocked);
@@ -146,10 +146,10 @@ impl<'a> DeploymentJudge<'a> {
     }
 
     fn routed_ports(&self, service: &Service) -> Vec<u16> {
-        if !http::is_routed(self.tables, service) {
+        if !domains::is_routed(self.tables, service) {
             return Vec::new();
         }
-        let routes = self.routes.get_or_init(|| http::granted_routes(self.tables));
+        let routes = self.routes.get_or_init(|| domains::granted_routes(self.tables));
         routes.iter().filter(|route| route.service == service.id).map(|route| route.port).collect()
     }
 }

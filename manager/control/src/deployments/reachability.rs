@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use model::object::ports::PortConfig;
 use model::object::route_check::RouteResponse;
-
 use model::object::service::RuntimeKind;
 use model::object::{Service, Task};
 use model::time::Timestamp;
+use store::Tables;
 
 use super::progress::{ServiceFailure, ServiceProgress};
-use crate::decide::{has_same_program, is_other_version, lacks_listener, was_idle};
-use crate::problems::slots::ServiceSlot;
-
-use crate::store::Tables;
+use crate::services::problems::slots::ServiceSlot;
+use crate::services::progress::proof::{is_other_version, lacks_listener};
+use crate::services::rollback::deployment::was_idle;
+use crate::services::spec::up_to_date::has_same_program;
 
 /// How long a running task can take to serve clients. A health check gives a slow program more time, because this time
 /// only begins when the check has passed.

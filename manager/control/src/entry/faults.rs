@@ -7,9 +7,9 @@ use model::object::node::NodeProblemKind;
 use model::object::{Cluster, Node, NodeState};
 use model::policy::access::ENTRY_TARGET_LABEL;
 use model::time::Timestamp;
+use store::Tables;
 
 use super::{blocked_port, state_on};
-use crate::store::Tables;
 
 /// Returns each fault with its start time. A move also causes a fault for a short time.
 pub fn find(tables: &Tables) -> Vec<(String, Timestamp)> {

@@ -6,8 +6,10 @@
 //! - `faults`: why clients may not reach the cluster.
 
 pub mod faults;
+pub(crate) mod problems;
 #[cfg(test)]
 mod tests;
+pub(crate) mod topic;
 
 use std::time::Duration;
 
@@ -17,9 +19,9 @@ use model::object::node::{NodeProblem, NodeProblemKind};
 use model::object::ports::PortProtocol;
 use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeState};
 use model::time::Timestamp;
+use store::Tables;
 
-use crate::decide::liveness::{MOST_ARE_SILENT, NO_DAEMON};
-use crate::store::Tables;
+use crate::nodes::liveness::{MOST_ARE_SILENT, NO_DAEMON};
 
 /// Time in which the leader finds out whether a node still forwards connections after its daemon has stopped.
 const TRAFFIC_CHECK_TIME: Duration = Duration::from_secs(1);

@@ -30,9 +30,9 @@ use serde::{Deserialize, Serialize};
 pub use self::overview::OverviewLoad;
 use self::view::LoadView;
 use self::windows::LoadWindows;
-use crate::rollout::ReportedTraffic;
+use crate::rollouts::ReportedTraffic;
 use crate::scaling::{ServiceUsage, TaskUsage, scaled_services};
-use crate::store::Tables;
+use store::Tables;
 
 /// The objects whose load a client requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use model::object::{NodeId, ServiceId};
 use model::time::Monotonic;
+use store::Tables;
 
 use super::windows::LoadWindows;
-use crate::rollout::{EventSum, ReportedTraffic, VersionTraffic, services_in_steps};
-use crate::store::Tables;
+use crate::rollouts::{EventSum, ReportedTraffic, VersionTraffic, services_in_steps};
 
 /// Returns the traffic in the reports that have arrived after this time.
 pub fn traffic(windows: &LoadWindows, tables: &Tables, after: Monotonic) -> ReportedTraffic {

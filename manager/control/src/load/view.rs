@@ -5,11 +5,11 @@ use std::sync::Arc;
 use model::engine_api::load::{ClusterLoad, NodeLoad, ServiceLoad, TaskLoad};
 use model::object::{Node, NodeId, NodeState, Service, ServiceId, Task, TaskId, TaskState};
 use model::time::{Monotonic, Timestamp};
+use store::Tables;
 
 use super::requests;
 use super::values::LoadValues;
 use super::windows::LoadWindows;
-use crate::store::Tables;
 
 /// Maximum number of services, and of tasks, in a response about load. If there are more, the response contains those
 /// that use the most processor time.

@@ -12,10 +12,10 @@ use model::limits::{
 use model::object::{NodeId, ServiceId, TaskId};
 use model::time::Monotonic;
 use model::wire::load::{LoadSample, RequestSample, TaskExclusion};
+use store::Tables;
 
 use super::history::{LoadHistory, interval_at};
 use super::values::LoadValues;
-use crate::store::Tables;
 
 #[derive(Debug, Default)]
 pub struct LoadWindows {

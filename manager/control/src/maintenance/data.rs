@@ -2,11 +2,11 @@
 
 use model::object::{LocalData, Node, VolumeCopy};
 use model::policy::data::{LostDataPolicy, discards_anonymous_volumes};
+use store::Tables;
 
 use super::safety::NodeObstacle;
-use crate::decide::place::policy_of;
-use crate::decide::volume_jobs::active_jobs;
-use crate::store::Tables;
+use crate::placement::policy_of;
+use crate::volumes::active_jobs;
 
 /// Returns an error if the node has data that no other node has. This includes the data of removed services.
 pub fn check_erasable(tables: &Tables, node: &Node) -> Result<(), NodeObstacle> {

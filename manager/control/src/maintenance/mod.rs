@@ -4,10 +4,14 @@
 //! - `overdue`: which nodes have reached the maximum age. `replacement`: the steps that replace such a node.
 //! - `reboot`: the steps of `swarm node reboot`.
 
-pub mod data;
-pub mod overdue;
+pub(crate) mod data;
+pub(crate) mod node_age;
+mod overdue;
+pub(crate) mod problems;
 pub mod reboot;
-pub mod replacement;
-pub mod safety;
+pub(crate) mod reboot_problems;
+pub(crate) mod replacement;
+mod safety;
 #[cfg(test)]
 mod tests;
+pub(crate) mod topic;

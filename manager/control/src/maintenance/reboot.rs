@@ -13,12 +13,12 @@ use model::object::node::NodeProblemKind;
 use model::object::reboot::{ClusterReboot, RebootPhase};
 use model::object::volume_job::VolumeJobKind;
 use model::object::{Cluster, Node, NodeAvailability, NodeSpec, NodeState, ServiceId, Task, TaskSlot};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::safety::{MaintenanceView, NodeObstacle};
-use crate::decide::place::{bound_data, could_run, stranded_by_drain};
-use crate::decide::volume_jobs::active_jobs;
 use crate::entry;
-use crate::store::{ObjectWrite, ProposedChange, Tables};
+use crate::placement::{bound_data, could_run, stranded_by_drain};
+use crate::volumes::active_jobs;
 
 /// The reboot fails if one phase takes longer.
 const PHASE_TIME_MAX: Duration = Duration::from_secs(15 * 60);

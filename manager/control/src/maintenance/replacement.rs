@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use model::object::node_replacement::{NodeReplacement, ReplacementPhase};
 use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeSpec, NodeState};
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use super::data::check_erasable;
 use super::overdue::{check_each, older_than};
 use super::safety::{MaintenanceView, NodeObstacle};
 use crate::problems::node_reference;
-use crate::store::{ObjectWrite, ProposedChange, Tables};
 
 /// How long the moved tasks must run before their old machine is erased. A shorter maximum age also shortens this time.
 const PROBATION_TIME: Duration = Duration::from_secs(300);

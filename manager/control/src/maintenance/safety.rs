@@ -13,11 +13,11 @@ use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, ServiceId, Task, TaskSlot,
 };
 use model::time::Timestamp;
+use store::Tables;
 
-use crate::decide::liveness::LEFT;
-use crate::decide::place::stranded_by_drain;
+use crate::nodes::liveness::LEFT;
+use crate::placement::stranded_by_drain;
 use crate::problems::ServiceJudge;
-use crate::store::Tables;
 
 /// The smallest number of managers that keeps its quorum without one of them.
 const MANAGERS_MIN: usize = 3;

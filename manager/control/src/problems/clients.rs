@@ -7,7 +7,7 @@ use model::object::ClientRecord;
 use model::object::client::ClientState;
 
 use super::ProblemView;
-use super::advice::command;
+use crate::services::problems::advice::command;
 
 /// The warning lasts for the last quarter of the validity, but at most for this time.
 const WARNING_TIME_MAX: Duration = Duration::from_secs(14 * 24 * 3600);

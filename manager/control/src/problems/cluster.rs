@@ -14,8 +14,8 @@ use model::object::{Node, NodeRole, NodeState};
 use model::time::Timestamp;
 
 use super::ProblemView;
-use super::nodes::{inspect_node, node_reference};
-use crate::decide::upgrade::upgrade_status;
+use crate::nodes::problems::{inspect_node, node_reference};
+use crate::upgrades::level::upgrade_status;
 
 /// How long the managers can be without a leader before this is a problem. An election with the preset `wan` takes up
 /// to 6 s, and a manager that has just started needs about a second to find the leader.
@@ -35,7 +35,7 @@ pub fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     [managers, mixed_versions(view), root_expires_soon(view)].into_iter().flatten().collect()
 }
 
-pub(super) fn problem(view: &ProblemView<'_>, kind: &str, part: &str, since: Timestamp) -> Problem {
+pub(crate) fn problem(view: &ProblemView<'_>, kind: &str, part: &str, since: Timestamp) -> Problem {
     let id = view.tables.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default();
     Problem {
         kind: kind.into(),

@@ -1,68 +1,27 @@
-//! Finds the problems of the cluster: what does not work, since when, and which command helps.
-//! This folder is pure.
+//! Collects the problems of the cluster: what does not work, since when, and which command helps.
 //!
-//! - `cluster`: quorum, managers, versions and certificates. `nodes`: nodes that are down or nearly full.
-//! - `node_age`: nodes that are older than the maximum age. `images`: images that only one node has.
-//! - `entry`: faults of the entry addresses and of their program. `reboot`: a reboot of nodes that has stopped.
-//! - `causes`: why a service does not work. `slots`, `faults`, `data`, `updates` and `words` are parts of it. `advice`: which
-//!   command helps.
-//! - `services`: lists the causes that last. `verdict`: whether one service works, and why not.
-//! - `backups`: late and failed backups of volumes, and failed restores. `labels`: labels for data that have no effect.
-//! - `writers`: services that write to the data of another service. `copies`: data that was deleted, or that a new node has.
-//!   `anonymous_data`: volumes without a name that stay behind.
-//! - `jobs`: failed and late runs of scheduled jobs. `listeners`: services whose tasks open no port.
-//! - `capacity`: missing spare capacity, and failed queries of automatic scaling. `affinity`: rules that tasks do not meet.
-//! - `domains`, `clients`: certificates that expire.
-//! - `notifications`: targets that fail. `production`: the checklist for production.
-//! - `ports`: published ports on which nodes cannot listen. The API also shows them as warnings of a service.
+//! Each topic has its problems in its own folder. This folder has the rest: quorum and versions (`cluster`), client
+//! certificates (`clients`), and the checklist for production (`production`).
 //!
 //! `swarm doctor`, the dashboard and the metrics show the same problems.
 
-mod advice;
-mod affinity;
-mod anonymous_data;
-pub(crate) mod backups;
-mod capacity;
-mod causes;
 mod clients;
-mod cluster;
-mod copied_files;
-mod copies;
-mod data;
-mod domains;
-mod entry;
-mod faults;
-mod images;
-mod jobs;
-mod labels;
-mod listeners;
-mod node_age;
-mod nodes;
-mod notifications;
-mod ports;
+pub(crate) mod cluster;
 mod production;
-mod reboot;
-mod services;
-pub mod slots;
 #[cfg(test)]
 pub(crate) mod testing;
-mod updates;
-mod verdict;
-mod words;
-mod writers;
 
+pub(crate) use crate::nodes::problems::node_reference;
+pub use crate::services::problems::ports::{PortWarnings, closed_ports};
+pub use crate::services::problems::verdict::ServiceJudge;
+pub(crate) use crate::services::problems::words::reason as task_reason;
+pub use crate::volumes::problems::copied_files::changed_copy;
 use model::engine_api::problem::Problem;
 use model::engine_api::system::RaftStatus;
 use model::foreign_text;
 use model::object::NodeId;
 use model::time::Timestamp;
-
-use crate::store::Tables;
-pub use copied_files::changed_copy;
-pub(crate) use nodes::node_reference;
-pub use ports::{PortWarnings, closed_ports};
-pub use verdict::ServiceJudge;
-pub(crate) use words::reason as task_reason;
+use store::Tables;
 
 /// Maximum length of each text that describes a problem. The limit is necessary because nodes provide parts of these
 /// texts.
@@ -83,30 +42,30 @@ pub struct ProblemView<'a> {
 pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
     let parts = [
         cluster::problems,
-        nodes::problems,
-        node_age::problems,
-        images::single_copies,
-        entry::problems,
-        reboot::problems,
-        services::problems,
-        listeners::problems,
-        copied_files::problems,
-        data::failed_standby_copies,
-        copies::lost_copies,
-        copies::unknown_copies,
-        copies::unconfirmed_copies,
-        copies::rejoined_nodes,
-        backups::problems,
-        labels::problems,
-        affinity::problems,
-        writers::problems,
-        writers::foreign_servers,
-        anonymous_data::problems,
-        capacity::spare_capacity,
-        capacity::failed_queries,
+        crate::nodes::problems::problems,
+        crate::maintenance::problems::problems,
+        crate::images::problems::single_copies,
+        crate::entry::problems::problems,
+        crate::maintenance::reboot_problems::problems,
+        crate::services::problems::lasting::problems,
+        crate::services::problems::listeners::problems,
+        crate::volumes::problems::copied_files::problems,
+        crate::volumes::problems::data::failed_standby_copies,
+        crate::volumes::problems::copies::lost_copies,
+        crate::volumes::problems::copies::unknown_copies,
+        crate::volumes::problems::copies::unconfirmed_copies,
+        crate::volumes::problems::copies::rejoined_nodes,
+        crate::volumes::problems::backups::problems,
+        crate::volumes::problems::labels::problems,
+        crate::placement::problems::problems,
+        crate::volumes::problems::writers::problems,
+        crate::volumes::problems::writers::foreign_servers,
+        crate::volumes::problems::anonymous_data::problems,
+        crate::scaling::problems::spare_capacity,
+        crate::scaling::problems::failed_queries,
         clients::problems,
-        domains::problems,
-        notifications::problems,
+        crate::domains::problems::problems,
+        crate::notifications::problems::problems,
     ];
     cleaned_and_sorted(parts.map(|part| part(view)).concat())
 }

@@ -5,10 +5,11 @@ use model::object::{Cluster, VolumeCopy};
 use model::policy::backup::can_be_copied;
 use model::policy::data::LostDataPolicy;
 
-use super::advice::command;
-use super::{ProblemView, backups, cluster};
-use crate::decide::place::policy_of;
-use crate::decide::volume_jobs::backup;
+use super::{ProblemView, cluster};
+use crate::placement::policy_of;
+use crate::services::problems::advice::command;
+use crate::volumes::backup;
+use crate::volumes::problems::backups;
 
 pub(super) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
     let Some(settings) = view.tables.cluster() else { return Vec::new() };

@@ -13,9 +13,9 @@ use model::object::{
     Cluster, ClusterId, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
 };
 use model::time::Timestamp;
+use store::Tables;
 
 use super::ProblemView;
-use crate::store::Tables;
 
 pub const NOW: Timestamp = Timestamp(1_795_161_600_000_000_000);
 const DAY: Duration = Duration::from_secs(24 * 3600);

@@ -7,11 +7,11 @@ use model::object::stack::DeploymentResult;
 use model::object::task_error::TaskCause;
 use model::object::{Service, ServiceId, Task};
 use model::policy::placement::AffinityKind;
+use store::{AppliedChange, Tables};
 
-use crate::decide::open_revisions;
-use crate::decide::place::service_of_rule;
-use crate::decide::volume_jobs::{StoredJob, active_jobs, backup};
-use crate::store::{AppliedChange, Tables};
+use crate::placement::service_of_rule;
+use crate::services::spec::revisions::open_revisions;
+use crate::volumes::{StoredJob, active_jobs, backup};
 
 pub fn needed_services(tables: &Tables) -> BTreeSet<ServiceId> {
     let jobs = active_jobs(tables).filter_map(|job| StoredJob::find(tables, job.id));

@@ -9,10 +9,12 @@
 //! Not here: the labels (`policy::scaling` of `common`), and the tasks of the replicas (`decide`).
 
 mod demand;
+pub(crate) mod problems;
 mod rule;
 mod signals;
 #[cfg(test)]
 mod tests;
+pub(crate) mod topic;
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -26,8 +28,8 @@ use model::time::{Monotonic, Timestamp};
 pub use self::demand::can_need_service;
 use self::rule::ServiceScaler;
 pub use self::signals::{ServiceUsage, TaskUsage};
-use crate::decide::ServicePhase;
-use crate::store::{ObjectWrite, ProposedChange, Tables};
+use crate::services::spec::phase::ServicePhase;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 model::message_error! {
     /// Why a PromQL query has no result.

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use control::store::Tables;
 use futures_util::future::BoxFuture;
 use model::object::project_blobs::{BLOB_BYTES_MAX, BlobDigest, referenced_blobs};
 use model::object::{NodeId, PayloadKind};
 use model::wire::blobs::{BLOB_MESSAGE_BYTES_MAX, BLOB_REQUEST_TIME_MAX, BlobRequest, BlobResponse};
+use store::Tables;
 use system::frame::{MessageError, expect_message, read_frame, write_frame, write_message};
 use tracing::warn;
 use transport::TransportStream;

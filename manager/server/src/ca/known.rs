@@ -1,10 +1,10 @@
 //! Checks callers against the store, in addition to their certificate. Pure.
 
-use control::store::Tables;
 use model::identity::NodeCertificate;
 use model::limits::RECOVERY_GRACE;
 use model::object::{NodeId, NodeRole};
 use model::time::Timestamp;
+use store::Tables;
 
 /// Returns the role of a node whose certificate has expired or belongs to an earlier root CA, so that the node can
 /// still connect and renew the certificate. Returns `None` if the node was removed, if the newest certificate of the
@@ -38,12 +38,12 @@ pub fn is_not_manager(tables: &Tables, node: NodeId) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
     use model::object::cluster::Authority;
     use model::object::node::IssuedNodeCertificate;
     use model::object::sensitive::Sensitive;
     use model::object::{Cluster, ClusterId, Node, NodeAvailability, NodeDescription};
     use std::time::Duration;
+    use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
     const UNTIL: Timestamp = Timestamp(1_795_161_600_000_000_000);
 

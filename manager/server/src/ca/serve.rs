@@ -4,7 +4,6 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::error_chain::Report;
 use model::limits::{FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX, JOIN_FRAME_BYTES_MAX};
 use model::object::node::IssuedNodeCertificate;
@@ -13,6 +12,7 @@ use model::random::SystemRandom;
 use model::wire::join::{
     CertificateRequest, IssuedCertificate, NodeJoinRequest, NodeJoinResponse, RenewRequest,
 };
+use store::{ObjectWrite, ProposedChange};
 use system::frame::{MessageError, expect_message, write_message};
 use tracing::{debug, info, warn};
 use transport::{PeerIdentity, TransportStream};

@@ -1,6 +1,6 @@
 //! Signs certificates: with the key of the root CA, if the cluster has it, or through an external CA.
 
-use control::root_ca::signs_for;
+use control::root_ca::authority::signs_for;
 use model::error_chain::Report;
 use model::identity::certificate::certificates_from_pem;
 use model::identity::{AuthorityError, CertificateError, NodeCertificate, NodeIdentity, RootAuthority};

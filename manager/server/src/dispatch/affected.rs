@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::{AppliedChange, Tables};
 use model::object::{Attachment, Cluster, Node, NodeId, Task, TaskId, VolumeCopy};
+use store::{AppliedChange, Tables};
 
 use super::assignments::is_plain;
 use super::{attached, mesh, payloads};

@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use control::boundary::sandbox_of;
-use control::decide::place;
-use control::store::Tables;
+use control::placement;
 use model::limits::{ASSIGNMENT_TASKS_MAX, SESSION_CHANGED_TASKS_MAX};
 use model::object::sensitive::SensitiveBytes;
 use model::object::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState};
@@ -24,6 +23,7 @@ use model::wire::assignment::{
     AssignedPayload, AssignedSpec, AssignedTask, AssignmentUpdate, PayloadKey, payload_digest, task_digest,
 };
 use model::wire::mesh::MeshUpdate;
+use store::Tables;
 
 use super::affected::AffectedPart;
 use super::payloads::{self, ProviderQuery};
@@ -331,7 +331,7 @@ fn assigned(tables: &Tables, task: &Arc<Task>) -> Option<(TaskId, AssignedTask)>
         group: task.group.clone(),
         sandbox: sandbox_of(tables, service).map(Box::new),
         data: if task.should_run() || task.is_suspected {
-            place::assigned_data(tables, task)
+            placement::assigned_data(tables, task)
         } else {
             Vec::new()
         },

@@ -3,14 +3,14 @@
 //!
 //! Not here: what nodes receive (`attached`), and the later life cycle of attachments (`decide::attachment`).
 
-use control::decide::allocate::free_address;
-use control::store::{ObjectWrite, ProposedChange, Rejection, Tables};
+use control::services::start::allocate::free_address;
 use model::limits::{ATTACH_WAIT, FRAME_BYTES_MAX, ISSUE_ATTEMPTS_MAX};
 use model::object::attachment::AttachedNetwork;
 use model::object::{AccessRole, Attachment, Node, NodeAvailability, NodeId, NodeRole, TaskId};
 use model::random::SystemRandom;
 use model::wire::attach::{AttachRequest, AttachResponse};
 use model::wire::codec::encoded_bytes;
+use store::{ObjectWrite, ProposedChange, Rejection, Tables};
 use system::frame::{MessageError, expect_message, write_message};
 use transport::TransportStream;
 

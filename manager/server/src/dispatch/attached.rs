@@ -6,13 +6,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::store::Tables;
 use model::object::container::DnsConfig;
 use model::object::ports::EndpointMode;
 use model::object::service::{NetworkAttachment, RuntimeKind};
 use model::object::{Attachment, NetworkId, ServiceId, TaskId, TaskSlot, TaskSpec, TaskState};
 use model::wire::assignment::{AssignedSpec, AssignedTask};
 use model::wire::mesh::{EndpointState, MeshPolicy, RoutedEndpoint, RoutedService, ServiceTrust};
+use store::Tables;
 
 use super::mesh::{assigned_networks, routed_network};
 

@@ -1,7 +1,7 @@
 //! Wakes the sessions of all nodes that a change affects. This runs in parallel to the control loop, so that a decision
 //! reaches its node while the next decision is still being written.
 
-use control::store::{ClusterStore, FeedError};
+use store::{ClusterStore, FeedError};
 
 use super::{Sessions, affected, mesh};
 
@@ -17,7 +17,7 @@ pub async fn wake_sessions(store: ClusterStore, sessions: Sessions) {
             Ok((changes, next)) => {
                 version = next;
                 let tables = store.snapshot();
-                if changes.iter().any(|change| control::http::is_affected(&tables, change)) {
+                if changes.iter().any(|change| control::domains::is_affected(&tables, change)) {
                     sessions.recheck_routes();
                 }
                 let mut look = mesh::DirtyMesh::default();

@@ -13,8 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use control::http;
-use control::store::Tables;
+use control::domains;
 use model::object::ports::{PortConfig, PublishMode};
 use model::object::template::{TemplateValues, expand_hostname};
 use model::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
@@ -23,6 +22,7 @@ use model::wire::mesh::{
     EndpointState, MeshPolicy, MeshUpdate, RoutedEndpoint, RoutedService, RoutedServiceNetwork, ServiceTrust,
     endpoint_digest, service_digest,
 };
+use store::Tables;
 
 use super::attached;
 
@@ -211,7 +211,7 @@ fn service_for(tables: &Tables, service: &Service, networks: &BTreeSet<NetworkId
             there.extend(routed_network(tables, id, vip, aliases));
         }
     }
-    (!ports.is_empty() || !there.is_empty() || http::is_routed(tables, service)).then(|| RoutedService {
+    (!ports.is_empty() || !there.is_empty() || domains::is_routed(tables, service)).then(|| RoutedService {
         id: service.id,
         name: service.name().into(),
         force_update: service.spec().task.force_update,
@@ -260,7 +260,7 @@ fn mesh_policy(service: &Service) -> MeshPolicy {
         split,
         trust,
         is_updating,
-        moved_ports: http::moved_ports(service),
+        moved_ports: domains::moved_ports(service),
         ..service.spec().policy().into()
     }
 }
@@ -337,7 +337,7 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
     let seen = |service: &Service| {
         let spec = service.spec();
         let networks = spec.task.networks.clone();
-        let routes = http::has_labels(service).then(|| http::routing_labels(service));
+        let routes = domains::has_labels(service).then(|| domains::routing_labels(service));
         let is_known = !networks.is_empty() || !published(service).is_empty() || routes.is_some();
         is_known.then(|| {
             let (name, mode) = (service.name().to_owned(), spec.endpoint_mode());
@@ -362,7 +362,7 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
 pub fn is_in_mesh(tables: &Tables, service: ServiceId) -> bool {
     let is_known = |service: &Service| {
         let mut networks = service.spec().task.cluster_networks();
-        networks.next().is_some() || !published(service).is_empty() || http::is_routed(tables, service)
+        networks.next().is_some() || !published(service).is_empty() || domains::is_routed(tables, service)
     };
     tables.services.get(service).is_some_and(|service| is_known(service))
 }

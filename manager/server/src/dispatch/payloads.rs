@@ -13,7 +13,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use control::boundary::{ObjectReference, may_use};
-use control::store::Tables;
 use model::engine_api::convert::{SecretRequestContext, secret_request};
 use model::engine_api::secret_provider::SecretRequest;
 use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
@@ -24,6 +23,7 @@ use model::object::service::RuntimeKind;
 use model::object::stack_access::SharedKind;
 use model::object::{NodeId, PayloadId, PayloadKind, ServiceId, ServiceSpec, Task, TaskId, TaskState};
 use model::wire::assignment::{AssignedPayload, PayloadKey};
+use store::Tables;
 
 /// A secret from a secret provider, and the task that uses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

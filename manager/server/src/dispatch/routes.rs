@@ -2,10 +2,10 @@
 
 use std::sync::{Arc, Mutex};
 
-use control::store::ClusterStore;
 use model::object::sensitive::SensitiveBytes;
 use model::wire::codec::encode;
 use model::wire::http::HttpTable;
+use store::ClusterStore;
 
 /// The encoded table, and `true` while it is up to date. Clones share their state.
 #[derive(Clone, Default)]
@@ -22,7 +22,7 @@ impl RouteCache {
         let (table, is_current) = &mut *self.0.lock().expect("no holder panics");
         if !std::mem::replace(is_current, true) {
             let next =
-                Some(control::http::table(&store.snapshot())).filter(|next| *next != HttpTable::default());
+                Some(control::domains::table(&store.snapshot())).filter(|next| *next != HttpTable::default());
             let next = next.map(|next| SensitiveBytes::new(encode(&next)));
             if table.as_deref() != next.as_ref() {
                 *table = next.map(Arc::new);

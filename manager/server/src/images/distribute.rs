@@ -11,7 +11,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use control::store::Tables;
 use futures_util::future::BoxFuture;
 use model::error_chain::Report;
 use model::limits::{
@@ -23,6 +22,7 @@ use model::object::image::ImageDigest;
 use model::rate_limit::RateLimiter;
 use model::time::Clock;
 use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
+use store::Tables;
 use system::clock::SystemClock;
 use system::frame::{MessageError, expect_message, read_message, write_message};
 use system::permits::PermitPool;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use control::images::kept_image;
-use control::store::Tables;
 use model::limits::IMAGE_SENDS_PER_NODE_MAX;
 use model::object::image::digest_of;
 use model::object::node::image_architecture;
 use model::object::{Node, NodeId, NodeRole, NodeState, Service, TaskSpec, TaskState};
+use store::Tables;
 
 /// A node that has the image, as far as the manager knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,7 @@
 //! Translates the reports of gossip for the control loop. Pure.
 
+use control::topic::{ControlEvent, GossipSighting};
 use gossip::{GossipEvent, GossipNode, GossipUpdate};
-
-use super::{ControlEvent, GossipSighting};
 
 pub fn sighting(node: GossipNode) -> GossipSighting {
     GossipSighting { state: node.state, addr: node.id.addr, is_manager: node.id.manager }

@@ -1,11 +1,10 @@
 //! Logs the reasons of the decisions of the control loop.
 
-use control::decide::rotate_root::RotationStep;
-use control::decide::volume_jobs::StoredJob;
+use control::root_ca::rotation::RotationStep;
+use control::topic::ControlReason;
+use control::volumes::StoredJob;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use tracing::{debug, info, warn};
-
-use super::ControlReason;
 
 pub fn log(reason: ControlReason) {
     match reason {

@@ -4,12 +4,17 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use control::store::{ProposedChange, Tables};
+use control::machine::ControlMachine;
+use control::topic::{
+    ControlDecision, ControlEvent, ControlSettings, ControlTopic, ControlView, SessionEvent,
+};
+use effects::EffectRunner;
 use futures_util::stream::{self, StreamExt};
 use gossip::{GossipHandle, GossipSubscription, GossipUpdate};
 use model::error_chain::Report;
 use model::object::Version;
 use model::random::SystemRandom;
+use store::{ProposedChange, Tables};
 use system::shutdown::BackgroundTasks;
 use system::traces::TRACED;
 use tokio::sync::mpsc;
@@ -18,14 +23,10 @@ use tracing::{Instrument, Span, debug, info_span};
 
 use super::from_gossip;
 use super::reasons::log;
-use super::steps::RoleStepRunner;
+use super::role_steps::RoleStepRunner;
 use super::traffic_probes::TrafficProbes;
 use super::writer::TermWriter;
-use super::{
-    ControlDecision, ControlEvent, ControlMachine, ControlSettings, ControlTopic, ControlView, SessionEvent,
-};
 use crate::dispatch::Sessions;
-use crate::effects::EffectRunner;
 use crate::forward::Forward;
 use crate::metrics;
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use control::topic::ControlEvent;
 use gossip::{GossipEvent, GossipHandle, GossipUpdate};
 use model::identity::{NodeIdentity, TrafficIdentity};
 use model::limits::DAEMONLESS_NODE_WAIT;
@@ -17,7 +18,6 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use transport::traffic_tls::{LinkPurpose, TrafficTls};
 
-use super::ControlEvent;
 use crate::dispatch::Sessions;
 
 /// Pause between two checks of a node.

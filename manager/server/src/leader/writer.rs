@@ -1,7 +1,7 @@
 //! The only way in which the control loop writes to the store.
 
-use control::store::{ProposedChange, RaftLeaderTerm};
 use model::object::Version;
+use store::{ProposedChange, RaftLeaderTerm};
 
 use crate::forward::{Forward, ForwardError, ProposalRoute};
 

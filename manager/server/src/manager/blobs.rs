@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use api::{BlobCopies, ClusterControl, needed_blobs};
 use bytes::Bytes;
-use control::store::{AppliedChange, FeedError};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use model::object::project_blobs::{BlobDigest, sha256};
 use model::object::{NodeId, NodeRole, Version};
 use model::wire::blobs::{BLOB_DIGESTS_MAX, BlobRequest};
+use store::{AppliedChange, FeedError};
 use system::frame::MessageError;
 use tracing::warn;
 use transport::blob_client::{BlobAccessError, fetch_blob, request_blobs};

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use api::audit::select::AuditFilter;
 use api::{ApiError, BlobCopies, ClusterControl, ControlError, LogsError};
 use bytes::Bytes;
-use control::decide::liveness;
 use control::load::LoadQuery;
-use control::store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
+use control::nodes::liveness;
+use effects::{acme, webhook};
 use futures_util::future::BoxFuture;
 use gossip::GossipNode;
 use model::engine_api::access::AuditAnswer;
@@ -26,15 +26,15 @@ use model::object::{FeatureLevel, Node, NodeId, NodeState, Version};
 use model::random::SystemRandom;
 use model::time::Timestamp;
 use model::wire::logs::LogRequest;
+use store::{ClusterStore, ProposedChange, RaftLeaderTerm, Tables};
 use system::frame::write_message;
 use transport::blob_client::BlobAccessError;
 use transport::external_ca::SigningFailure;
 use transport::{OpenStreamError, StreamKind, TransportStream};
-use volumes::VolumeNodes;
+use volume_io::VolumeNodes;
 
 use super::ManagerHandle;
 use crate::ca::sign::{self, CertificateSubject};
-use crate::effects::{acme, webhook};
 use crate::forward::{ForwardError, ProposalRoute};
 
 impl VolumeNodes for ManagerHandle {
@@ -285,7 +285,7 @@ fn to_control(error: ForwardError) -> ControlError {
     }
 }
 
-impl crate::effects::EffectHost for ManagerHandle {
+impl effects::EffectHost for ManagerHandle {
     fn local_tables(&self) -> Tables {
         self.forward.store.snapshot()
     }

@@ -2,10 +2,10 @@
 
 use std::net::SocketAddr;
 
-use control::store::Tables;
 use futures_util::future::BoxFuture;
 use model::engine_api::access::{AuditObject, AuditRecord, AuditWho};
 use model::object::NodeId;
+use store::Tables;
 use system::frame::MessageError;
 use system::shutdown::BackgroundTasks;
 use transport::{OpenStreamError, StreamKind, TransportStream};

@@ -1,6 +1,6 @@
 //! Answers the requests of nodes for leases. `decide::leases` contains the rules.
 
-use control::decide::leases::LeaseRefusal;
+use control::volumes::leases::LeaseRefusal;
 use model::object::NodeId;
 use model::wire::lease::{LEASE_MESSAGE_BYTES_MAX, LEASE_REQUEST_WAIT, LeaseRequest, LeaseResponse};
 use system::frame::{MessageError, expect_message, write_message};

@@ -6,18 +6,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::ClusterControl;
-use control::notify::quorum::{QuorumAlarm, QuorumView};
-use control::store::Tables;
+use control::notifications::quorum::{QuorumAlarm, QuorumView};
+use effects::webhook;
 use futures_util::future::join_all;
 use model::error_chain::Report;
 use model::object::NotificationTargetId;
 use model::object::notification::Notification;
 use model::wire::codec;
+use store::Tables;
 use system::disk;
 use tracing::warn;
 
 use super::ManagerHandle;
-use crate::effects::webhook;
 
 const CHECK_PERIOD: Duration = Duration::from_secs(5);
 const FILE_KIND: &str = "alarm";

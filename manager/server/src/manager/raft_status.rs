@@ -6,9 +6,9 @@ use std::time::Duration;
 use model::engine_api::system as api_system;
 use model::object::NodeId;
 use model::time::Timestamp;
+use raft::{RaftGroupStatus, RaftRole};
 
 use super::ManagerHandle;
-use crate::raft::{RaftGroupStatus, RaftRole};
 
 impl ManagerHandle {
     pub(super) fn report(&self) -> api_system::RaftStatus {

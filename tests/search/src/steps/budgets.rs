@@ -119,7 +119,7 @@ impl ScenarioRun {
 
     fn counts(&self) -> anyhow::Result<Counts> {
         let memory = ALLOCATOR.stats();
-        let log_bytes = server::raft::metrics::LOG_WRITTEN_BYTES.get();
+        let log_bytes = raft::metrics::LOG_WRITTEN_BYTES.get();
         let allocations = (memory.allocations + memory.reallocations) as u64;
         let wake_ups = self.machines.wake_ups(0).context("budgets need simulated machines")?;
         let counts =

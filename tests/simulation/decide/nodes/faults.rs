@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::Node;
 use model::random::Random;
 use model::wire::session::GoodbyeReason;
+use store::{ObjectWrite, ProposedChange};
 
 use super::{NodeSimulation, NodeSimulationEvent};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use control::decide::liveness::MOST_ARE_SILENT;
+use control::nodes::liveness::MOST_ARE_SILENT;
 use model::limits::STOPPED_NODE_WAIT;
 use model::random::Random;
 

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use control::decide::liveness::SessionActivity;
+use control::nodes::liveness::SessionActivity;
+use control::topic::{ControlEvent, SessionEvent};
 use model::limits::SESSION_CONNECT_WAIT;
 use model::object::NodeDescription;
 use model::time::Monotonic;
-use server::leader::{ControlEvent, SessionEvent};
 
 use super::{IDLE, NodeSimulation, NodeSimulationEvent, PROBE};
 use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};

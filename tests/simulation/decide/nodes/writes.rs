@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use control::store::{ObjectWrite, ProposedChange};
+use control::machine::ControlMachine;
+use control::topic::{ControlEvent, ControlSettings, ControlView};
 use model::limits::LEADER_WAIT;
 use model::object::{Node, NodeId, NodeState};
 use model::random::Random;
 use model::time::Monotonic;
 use server::leader::from_gossip;
-use server::leader::{ControlEvent, ControlMachine, ControlSettings, ControlView};
+use store::{ObjectWrite, ProposedChange};
 
 use super::talk::SimulatedLeaderSession;
 use super::{NodeSimulation, NodeSimulationEvent, NodeStateChange};

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use api::cluster_rules;
-use control::store::{ObjectWrite, ProposedChange};
 use model::object::{Node, NodeId, NodeRole, NodeSpec};
 use model::random::Random;
+use store::{ObjectWrite, ProposedChange};
 
 use super::{RoleMachine, RoleSimulation, RoleSimulationEvent};
 use crate::simulator::ms;

@@ -4,7 +4,7 @@
 //!   volumes their new content together. `inspect`: which data this node has.
 //! - `backup`, `restore`: the orders for backups. `stage`: a consistent local copy. `backup_folder`: a target on this node.
 //!
-//! Not here: access to the files (`folder`), which volumes are copied, and when tasks stop (`manager/control/src/decide/volume_jobs`).
+//! Not here: access to the files (`folder`), which volumes are copied, and when tasks stop (`manager/control/src/volumes`).
 
 mod backup;
 mod backup_folder;

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use control::store::{ClusterStore, Proposal};
 use model::object::attachment::AttachedNetwork;
 use model::object::ports::{EndpointSpec, PortConfig};
 use model::object::service::NetworkAttachment;
@@ -11,6 +10,7 @@ use model::object::{
     TaskState,
 };
 use model::time::Timestamp;
+use store::{ClusterStore, Proposal};
 
 use super::*;
 

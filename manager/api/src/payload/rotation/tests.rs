@@ -1,11 +1,11 @@
 //! Tests of rotations of secrets and configs: which services are updated, which versions are kept, and which errors
 //! occur.
 
-use control::store::{ClusterStore, Proposal};
 use model::object::container::{DriverConfig, FileReference};
 use model::object::payload::PayloadSpec;
 use model::object::service::JobStatus;
 use model::object::{PayloadKind, ServiceMode, Task, TaskId, TaskSlot, TaskState};
+use store::{ClusterStore, Proposal};
 
 use super::*;
 

@@ -1,9 +1,9 @@
 //! Tests of secrets and configs: which requests to create, update or remove them are rejected, and with which error.
 
-use control::store::{ClusterStore, Proposal};
 use model::object::container::FileReference;
 use model::object::service::{UpdateState, UpdateStatus};
 use model::object::{ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState};
+use store::{ClusterStore, Proposal};
 
 use super::*;
 use PayloadKind::{Config, Secret};

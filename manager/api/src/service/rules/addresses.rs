@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-use control::store::Tables;
-use control::store::addresses::AddressHolder;
 use model::object::{NetworkId, ServiceId, ServiceSpec};
 use model::policy::fixed_address::{check_fixed_address, fixed_address_on};
+use store::Tables;
+use store::addresses::AddressHolder;
 
 use crate::http::error::ApiError;
 

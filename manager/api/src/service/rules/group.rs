@@ -2,13 +2,13 @@
 //!
 //! Not here: settings that no member can have (`policy::conflicts`), and privileges (`store::groups`).
 
-use control::store::{ProposedChange, Tables};
 use model::object::service::UpdateState;
 use model::object::volume::{has_single_writer, local_data};
 use model::object::{Service, ServiceSpec};
 use model::policy::group::{can_be_in_group, main_service_name};
 use model::policy::rollout::RolloutPolicy;
 use model::time::Timestamp;
+use store::{ProposedChange, Tables};
 
 use super::RequestedSpec;
 use crate::http::error::ApiError;
@@ -76,10 +76,10 @@ fn check_pair(main: &ServiceSpec, member: &ServiceSpec) -> Result<(), ApiError> 
 mod tests {
     use std::sync::Arc;
 
-    use control::store::ObjectWrite;
     use model::object::ServiceId;
     use model::object::service::UpdateStatus;
     use model::policy::group::WITH_LABEL;
+    use store::ObjectWrite;
 
     use super::*;
 

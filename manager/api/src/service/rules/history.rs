@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::decide::commit_of_image;
-use control::store::Tables;
+use control::services::commit_of_image;
 use model::engine_api::convert::service_spec_to_api;
 use model::engine_api::service::{SpecDifference, SpecVersion as Row};
 use model::object::release::GitCommit;
@@ -11,6 +10,7 @@ use model::object::service::ServiceSpecVersion;
 use model::object::stack::DeployedSpec;
 use model::object::{AccessRole, Service, ServiceSpec};
 use serde_json::Value;
+use store::Tables;
 
 use crate::access::redact;
 use crate::http::request::shortened;

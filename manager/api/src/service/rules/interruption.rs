@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use control::http::{moved_ports, routed_ports};
-use control::store::{ProposedChange, Tables};
+use control::domains::{moved_ports, routed_ports};
 use model::object::Service;
 use model::wire::mesh::MovedPort;
+use store::{ProposedChange, Tables};
 
 /// Returns a warning if a change replaces a port of the tasks or a network by another one.
 pub fn interruption_warning(tables: &Tables, change: &ProposedChange) -> Option<String> {

@@ -30,10 +30,8 @@ pub(crate) mod writers;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use control::decide::{
-    OrderReason, has_same_program, has_same_tasks, is_up_to_date, keep_rotated_secrets, schedule,
-};
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::services::start::schedule;
+use control::services::{OrderReason, has_same_program, has_same_tasks, is_up_to_date, keep_rotated_secrets};
 use model::limits::SERVICE_BYTES_MAX;
 use model::object::replica_data::{scale_up_warning, unmount_warning};
 use model::object::scaling::{replicas, set_scaled_replicas};
@@ -44,6 +42,7 @@ use model::policy::rollout::RolloutPolicy;
 use model::policy::scaling::ReplicaRange;
 use model::time::Timestamp;
 use model::wire::codec::encoded_bytes;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::access::redact;
 use crate::http::error::ApiError;

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use control::store::Tables;
 use model::object::ports::{EndpointMode, EndpointSpec, PortConfig, PortProtocol, PublishMode};
 use model::object::{Service, ServiceId, ServiceSpec};
+use store::Tables;
 
 use crate::http::error::{ApiError, ApiErrorKind};
 
@@ -41,7 +41,7 @@ pub fn check_free(tables: &Tables, spec: &ServiceSpec, except: Option<ServiceId>
         return Ok(());
     }
     let mut tcp = wanted.keys().filter(|(protocol, _)| *protocol == PortProtocol::Tcp);
-    if let Some((_, port)) = tcp.find(|(_, port)| control::http::uses_port(tables, *port, except)) {
+    if let Some((_, port)) = tcp.find(|(_, port)| control::domains::uses_port(tables, *port, except)) {
         let message = format!("port '{port}' is already in use by the routes that `swarm http ls` shows");
         return Err(ApiError::invalid(message).with_kind(ApiErrorKind::PortInUse));
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use control::store::Tables;
 use model::object::container::{FileReference, target_variable};
 use model::object::network::INGRESS_NETWORK;
 use model::object::{Payload, PayloadKind, TaskSpec, similar_name};
+use store::Tables;
 
 use crate::http::error::ApiError;
 use crate::http::request::shortened;

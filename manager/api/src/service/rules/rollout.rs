@@ -3,11 +3,11 @@
 //! The planner finishes the slots that it is replacing, and replaces no further slots until the update is resumed
 //! (`decide::update`).
 
-use control::decide::is_up_to_date;
-use control::store::{ObjectWrite, ProposedChange, Tables};
+use control::services::is_up_to_date;
 use model::object::Service;
 use model::object::service::{UpdateState, UpdateStatus};
 use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::ApiError;
 
@@ -56,7 +56,7 @@ pub fn promote(service: &Service, user: &str, now: Timestamp) -> Result<Proposed
     let mut value = Service { is_halted: false, ..service.clone() };
     let update = value.update.as_mut().filter(|update| !update.state.is_rollback());
     let is_forward = update.map(|update| update.resume(user, now)).is_some();
-    if is_forward && control::rollout::promote(&mut value, &format!("promoted by {user}"), now) {
+    if is_forward && control::rollouts::promote(&mut value, &format!("promoted by {user}"), now) {
         return Ok(ProposedChange::Service(ObjectWrite::update(value)));
     }
     let name = service.name();

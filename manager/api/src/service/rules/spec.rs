@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::limits::SERVICE_SPEC_BYTES_MAX;
 use model::object::container::{ContainerSpec, Mount, MountKind};
 use model::object::placement::{Constraint, LabelKey};
@@ -16,6 +15,7 @@ use model::policy::conflicts::check_spec;
 use model::policy::ineffective::ineffective_labels;
 use model::policy::slot_order::SlotOrder;
 use model::wire::codec::encoded_bytes;
+use store::Tables;
 
 use super::{image, name, ports, references};
 use crate::http::error::ApiError;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use control::store::Tables;
 use model::object::ServiceSpec;
 use model::policy::group::main_service_name;
+use store::Tables;
 
 use crate::http::error::ApiError;
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use control::store::{ClusterStore, ObjectWrite};
 use model::engine_api::convert::service_spec_from_api;
 use model::engine_api::service::ServiceSpec as ApiServiceSpec;
 use model::limits::{SERVICE_BYTES_MAX, SERVICE_SPEC_BYTES_MAX};
@@ -11,6 +10,7 @@ use model::object::service::UpdateCause;
 use model::object::{Service, ServiceId, ServiceSpec, Task, TaskId, TaskSlot, TaskState, Version};
 use model::time::Timestamp;
 use serde_json::{Value, json};
+use store::{ClusterStore, ObjectWrite};
 
 use super::*;
 use crate::error::ApiError;
@@ -172,7 +172,7 @@ fn the_number_of_placement_preferences_is_limited() {
 }
 
 fn put(store: &ClusterStore, index: u64, change: ProposedChange) {
-    let proposal = control::store::Proposal { id: index, at: NOW, changes: vec![change] };
+    let proposal = store::Proposal { id: index, at: NOW, changes: vec![change] };
     store.apply(index, proposal).expect("the proposal is valid");
 }
 

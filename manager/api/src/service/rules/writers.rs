@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use control::store::{ObjectWrite, ProposedChange, Tables};
 use model::object::mount_groups::paths_overlap;
 use model::object::writers::{is_same_server, may_share, written_data};
 use model::object::{LocalData, Service, ServiceSpec};
 use model::policy::data::WRITERS_LABEL;
+use store::{ObjectWrite, ProposedChange, Tables};
 
 use crate::http::error::ApiError;
 

@@ -15,8 +15,7 @@ mod writers;
 
 use std::sync::Arc;
 
-use control::decide::open_revisions;
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
+use control::services::open_revisions;
 use model::engine_api::stack::{StackDeployRequest, StackResult, StackRollbackRequest};
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
@@ -25,6 +24,7 @@ use model::object::{AccessRole, Cluster, ClusterId, ObjectKind, Service, Task, T
 use model::random::SeededRandom;
 use model::time::Timestamp;
 use serde_json::{Value, json};
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Rejection, Tables};
 
 use super::content::StackContent;
 use super::draft::PlanContext;

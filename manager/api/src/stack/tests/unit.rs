@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use control::decide::{Ctx, Planner};
+use control::services::{Ctx, Planner};
 use model::object::route_check::{RouteCheck, RouteResponse};
 use model::object::service::UpdateState;
 use model::object::{Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};

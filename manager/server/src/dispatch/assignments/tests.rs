@@ -1,7 +1,6 @@
 //! Rules of assignments: after applying every update, a node has exactly the assignments in the tables, and its digest
 //! matches.
 
-use control::store::AppliedChange;
 use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
 use model::object::cluster::Authority;
 use model::object::container::{DriverConfig, FileReference};
@@ -14,6 +13,7 @@ use model::object::{
 use model::time::Timestamp;
 use model::wire::assignment::digest;
 use proptest::prelude::*;
+use store::AppliedChange;
 
 use super::super::affected::for_each_affected_node;
 use super::*;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use control::store::{ObjectWrite, Proposal, ProposedChange};
 use model::object::{NodeAvailability, NodeRole};
 use model::wire::session::GoodbyeReason;
+use store::{ObjectWrite, Proposal, ProposedChange};
 use system::clock::SystemClock;
 use system::frame::read_message;
 

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use control::store::Tables;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use model::engine_api::image::EngineImage;
@@ -17,6 +16,7 @@ use model::object::{
 };
 use model::time::Timestamp;
 use model::wire::images::{ImageRequest, ImageResponse, ImageSendOrder, ImageSendResult};
+use store::Tables;
 use system::frame::{expect_message, read_message, write_message};
 use system::shutdown::BackgroundTasks;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};

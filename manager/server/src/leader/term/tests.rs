@@ -4,20 +4,20 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use control::store::{ClusterStore, ObjectWrite, Proposal};
 use model::identity::{DataKey, DataKeys};
 use model::manual_clock::ManualClock;
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeId, NodeRole, Service, ServiceId, ServiceMode, ServiceSpec};
 use model::time::{Clock, Timestamp};
+use raft::{RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
+use store::{ClusterStore, ObjectWrite, Proposal};
 use system::clock::SystemClock;
 use tokio::time::timeout;
 use transport::memory::MemoryNetwork;
 use transport::{Peer, PeerIdentity};
 
 use super::*;
-use crate::raft::{RaftHandle, RaftSettings, RaftTiming, SnapshotPolicy};
 
 const REPLICAS: usize = 10;
 const CLUSTER: ClusterId = ClusterId(1);

@@ -1,11 +1,11 @@
 //! Tests of the secrets and configs in a task spec: which version each reference gets, and which references are
 //! rejected.
 
-use control::store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 use model::object::PayloadId;
 use model::object::payload::{PayloadSpec, PayloadVersion};
 use model::object::sensitive::SensitiveBytes;
 use model::time::Timestamp;
+use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
 use super::*;
 

@@ -1,0 +1,173 @@
+//! The part of the control loop for notifications: when the problems are observed, and when each target gets a request.
+//!
+//! Pure. A message is stored before it is sent, and removed after the target has accepted it. It is therefore only repeated
+//! if the leader fails in between. Not here: which messages exist (`notify` of the state).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::backoff::Backoff;
+use model::engine_api::problem::Problem;
+use model::object::NotificationTargetId;
+use model::object::id::{random_bits, to_base36};
+use model::object::notification::{DeliveryFailure, NotificationTarget};
+use model::random::Random;
+use model::time::Monotonic;
+use store::{ObjectWrite, ProposedChange, Tables};
+
+use super::notices::Notice;
+use super::queue::{NotificationView, enqueue};
+use super::watch::ProblemWatch;
+use crate::topic::{ControlDecision, ControlEffect, ControlView, DeliveryError};
+
+/// Problems depend on nearly all objects and on the time, so they are observed at this interval.
+const OBSERVE_PERIOD: Duration = Duration::from_secs(5);
+const HEARTBEAT_PERIOD: Duration = Duration::from_secs(60);
+const RETRY_PAUSES: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(60));
+
+#[derive(Default)]
+pub struct NotificationControl {
+    /// `None` without targets.
+    check_at: Option<Monotonic>,
+    /// `None` before the first observation.
+    observe_at: Option<Monotonic>,
+    is_observing: bool,
+    observation: Option<(Vec<Problem>, Vec<Notice>)>,
+    watch: ProblemWatch,
+    deliveries: BTreeMap<NotificationTargetId, TargetDelivery>,
+}
+
+/// The requests of this leader to one target.
+#[derive(Default)]
+struct TargetDelivery {
+    state: DeliveryState,
+    failures: u32,
+    /// Result of the last request. It is applied to the target in each decision, because a write can fail.
+    last: Option<DeliveryResult>,
+}
+
+#[derive(Default)]
+enum DeliveryState {
+    #[default]
+    Ready,
+    Sending,
+    /// The request has ended, and the next decision determines the pause.
+    Ended,
+    PausedUntil(Monotonic),
+}
+
+/// The ID of the message, which a heartbeat lacks, and whether the target has accepted it.
+type DeliveryResult = (Option<String>, Result<(), DeliveryError>);
+
+impl NotificationControl {
+    /// Makes a decision due immediately, if the cluster has targets.
+    pub fn check(&mut self, tables: &Tables) {
+        if !tables.notification_targets.is_empty() {
+            self.check_at = Some(Monotonic::default());
+        }
+    }
+
+    pub fn observed(&mut self, problems: Vec<Problem>, notices: Vec<Notice>) {
+        self.is_observing = false;
+        self.observation = Some((problems, notices));
+        self.check_at = Some(Monotonic::default());
+    }
+
+    pub fn delivery_ended(&mut self, target: NotificationTargetId, result: DeliveryResult) {
+        if let Some(delivery) = self.deliveries.get_mut(&target) {
+            delivery.failures = if result.1.is_ok() { 0 } else { delivery.failures.saturating_add(1) };
+            (delivery.state, delivery.last) = (DeliveryState::Ended, Some(result));
+            self.check_at = Some(Monotonic::default());
+        }
+    }
+
+    pub fn next_at(&self) -> Option<Monotonic> {
+        self.check_at
+    }
+
+    /// After a failed write, the next check decides again.
+    pub fn decide(
+        &mut self,
+        tables: &Tables,
+        view: &ControlView<'_>,
+        random: &mut dyn Random,
+    ) -> ControlDecision {
+        let mut decision = ControlDecision::default();
+        if tables.notification_targets.is_empty() {
+            *self = Self::default();
+            return decision;
+        }
+        self.check_at = Some(view.now.plus(OBSERVE_PERIOD));
+        self.deliveries.retain(|id, _| tables.notification_targets.get(*id).is_some());
+        let observation = self.observation.take();
+        // Without a majority, another leader may already send the same messages, and a heartbeat would hide the failure.
+        if !view.has_majority {
+            return decision;
+        }
+        let (is_settled, notices) = match observation {
+            Some((problems, notices)) => (self.watch.observe(problems, view.now), notices),
+            None => (false, Vec::new()),
+        };
+        let problems = is_settled.then_some(&self.watch);
+        let observed =
+            NotificationView { tables, problems, notices: &notices, now: view.now, wall: view.wall };
+        for stored in tables.notification_targets.iter() {
+            let delivery = self.deliveries.entry(stored.id).or_default();
+            let mut next = NotificationTarget::clone(stored);
+            delivery.record_result(&mut next, view);
+            enqueue(&mut next, &observed, to_base36(random_bits(random)));
+            if next != **stored {
+                decision.proposals.push(vec![ProposedChange::NotificationTarget(ObjectWrite::update(next))]);
+            } else {
+                decision.effects.extend(delivery.start(stored, view.now));
+            }
+        }
+        if !self.is_observing && self.observe_at.is_none_or(|at| at <= view.now) {
+            (self.is_observing, self.observe_at) = (true, Some(view.now.plus(OBSERVE_PERIOD)));
+            decision.effects.push(ControlEffect::ObserveProblems);
+        }
+        let pauses = self.deliveries.values().filter_map(|delivery| match delivery.state {
+            DeliveryState::PausedUntil(at) => Some(at),
+            DeliveryState::Ready | DeliveryState::Sending | DeliveryState::Ended => None,
+        });
+        self.check_at = pauses.chain(self.observe_at).chain(self.check_at).filter(|at| *at > view.now).min();
+        decision
+    }
+}
+
+impl TargetDelivery {
+    fn record_result(&mut self, target: &mut NotificationTarget, view: &ControlView<'_>) {
+        let Some((message, result)) = &self.last else { return };
+        if matches!(self.state, DeliveryState::Ended) {
+            self.state = match self.failures.checked_sub(1) {
+                Some(earlier) => DeliveryState::PausedUntil(view.now.plus(RETRY_PAUSES.pause_after(earlier))),
+                None if target.gets_messages() => DeliveryState::Ready,
+                None => DeliveryState::PausedUntil(view.now.plus(HEARTBEAT_PERIOD)),
+            };
+        }
+        match result {
+            Ok(()) => {
+                target.queue.retain(|waiting| Some(&waiting.id) != message.as_ref());
+                target.failure = None;
+            }
+            Err(error) => {
+                let since = target.failure.as_ref().map_or(view.wall, |failure| failure.since);
+                target.failure = Some(DeliveryFailure { since, reason: error.to_string() });
+            }
+        }
+    }
+
+    fn start(&mut self, target: &Arc<NotificationTarget>, now: Monotonic) -> Option<ControlEffect> {
+        let is_ready = match self.state {
+            DeliveryState::Ready => true,
+            DeliveryState::PausedUntil(at) => at <= now,
+            DeliveryState::Sending | DeliveryState::Ended => false,
+        };
+        if !is_ready || (target.gets_messages() && target.queue.is_empty()) {
+            return None;
+        }
+        self.state = DeliveryState::Sending;
+        Some(ControlEffect::Notify(target.clone()))
+    }
+}

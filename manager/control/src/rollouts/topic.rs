@@ -1,0 +1,107 @@
+//! The part of the control loop for the gates of rollouts: when to compare the versions, and which checks to send.
+//!
+//! Pure. Only runs while a rollout is in one of its steps.
+//!
+//! Not here: the verdicts (`rollout` of the state), and the tasks of a rollout (`decide::rollout`).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::object::{Service, ServiceId};
+use model::time::Monotonic;
+use store::Tables;
+
+use super::{
+    PathCheck, RolloutWatch, current_step, path_checks, query_checks, record_query, services_in_steps,
+};
+use crate::topic::paced::PacedCheck;
+use crate::topic::{ControlDecision, ControlEffect, ControlView};
+
+/// Pause between two checks. It is shorter than `LOAD_REPORT_PAUSE_MIN`, so that each report of a node is counted.
+const CHECK_PAUSE: Duration = Duration::from_secs(2);
+
+pub struct RolloutControl {
+    watch: RolloutWatch,
+    check: PacedCheck,
+    /// Time up to which the reports of the nodes are counted. `None` while no rollout is in a step.
+    counted_until: Option<Monotonic>,
+    /// Number of checks so far, which selects the task for the gate `path`.
+    round: usize,
+    /// Services whose request for a path, or whose query, has not ended.
+    requesting: BTreeSet<ServiceId>,
+    querying: BTreeSet<ServiceId>,
+    /// Results since the last check.
+    paths: Vec<(PathCheck, bool)>,
+    queries: Vec<(ServiceId, Option<(f64, f64)>)>,
+}
+
+impl RolloutControl {
+    pub fn new() -> Self {
+        Self {
+            watch: RolloutWatch::default(),
+            check: PacedCheck::new(CHECK_PAUSE),
+            counted_until: None,
+            round: 0,
+            requesting: BTreeSet::new(),
+            querying: BTreeSet::new(),
+            paths: Vec::new(),
+            queries: Vec::new(),
+        }
+    }
+
+    pub fn check(&mut self) {
+        self.check.request();
+    }
+
+    pub fn record_change(&mut self, after: Option<&Service>) {
+        if after.and_then(current_step).is_some() {
+            self.check();
+        }
+    }
+
+    pub fn path_checked(&mut self, check: PathCheck, is_good: bool) {
+        self.requesting.remove(&check.task.service);
+        self.paths.push((check, is_good));
+    }
+
+    pub fn query_ended(&mut self, service: ServiceId, results: Option<(f64, f64)>) {
+        self.querying.remove(&service);
+        self.queries.push((service, results));
+    }
+
+    pub fn next_at(&self) -> Option<Monotonic> {
+        self.check.next_at()
+    }
+
+    /// After a failed write, the next check makes the same decision.
+    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+        if !self.check.take_if_due(view.now) {
+            return ControlDecision::default();
+        }
+        let (paths, queries) = (std::mem::take(&mut self.paths), std::mem::take(&mut self.queries));
+        let mut traffic = view.load.rollout_traffic(tables, self.counted_until.unwrap_or(view.now));
+        // Results that have arrived after the last rollout do not belong to the next one.
+        if self.counted_until.is_some() {
+            paths.iter().for_each(|(check, is_good)| check.record(*is_good, &mut traffic));
+            queries.into_iter().for_each(|(service, results)| record_query(service, results, &mut traffic));
+        }
+        let changes = self.watch.decide(tables, &traffic, view.now, view.wall);
+        self.counted_until = services_in_steps(tables).next().map(|_| view.now);
+        if self.counted_until.is_some() {
+            self.check.request();
+        }
+        ControlDecision {
+            proposals: changes.into_iter().map(|change| vec![change]).collect(),
+            effects: self.next_checks(tables),
+            ..ControlDecision::default()
+        }
+    }
+
+    fn next_checks(&mut self, tables: &Tables) -> Vec<ControlEffect> {
+        self.round = self.round.wrapping_add(1);
+        let paths = path_checks(tables, self.round).into_iter();
+        let paths = paths.filter(|check| self.requesting.insert(check.task.service));
+        let queries = query_checks(tables).into_iter().filter(|check| self.querying.insert(check.service));
+        paths.map(ControlEffect::CheckPath).chain(queries.map(ControlEffect::QueryGate)).collect()
+    }
+}

@@ -1,0 +1,5 @@
+//! Replaces the root CA. `authority` checks and starts a request, and `rotation` lets the nodes renew their certificates.
+
+pub mod authority;
+pub mod rotation;
+pub(crate) mod topic;

@@ -1,0 +1,16 @@
+//! Explains why a service does not work.
+//!
+//! `verdict` judges one service, and `lasting` lists the problems of all. Both use `causes`, of which most other files are
+//! parts. `advice` selects the command that helps.
+
+pub(crate) mod advice;
+pub(crate) mod causes;
+mod faults;
+mod jobs;
+pub(crate) mod lasting;
+pub(crate) mod listeners;
+pub(crate) mod ports;
+pub mod slots;
+mod updates;
+pub(crate) mod verdict;
+pub(crate) mod words;

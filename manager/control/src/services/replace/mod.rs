@@ -1,0 +1,8 @@
+//! The steps within one slot: restarts a task, stops it in favour of its successor, and finally deletes it.
+
+pub(crate) mod canary;
+pub(crate) mod handover;
+pub(crate) mod reap;
+pub(crate) mod restart;
+pub(crate) mod slot;
+pub(crate) mod suspicion;

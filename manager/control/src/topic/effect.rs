@@ -1,0 +1,119 @@
+//! The I/O that decisions request, and the events with which it reports back.
+//!
+//! Pure. Not here: the code that carries out the effects (`effects`).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::engine_api::problem::Problem;
+use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
+use model::object::node_replacement::NodeReplacement;
+use model::object::{NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
+
+use crate::domains::orders::{OrderFailure, RenewalAdvice};
+use crate::notifications::notices::Notice;
+use crate::rollouts::{PathCheck, QueryCheck};
+use crate::scaling::QueryResult;
+use crate::volumes::{JobStep, StoredJob};
+
+/// Work in the background. An effect never writes to the store, and ends with the term of the leader.
+#[derive(Debug)]
+pub enum ControlEffect {
+    /// Reports `EffectEvent::ProblemsObserved`. This reads all objects, and would delay a failover in the loop itself.
+    ObserveProblems,
+    /// Sends the oldest message of the target, or a heartbeat. Reports `EffectEvent::Notified`.
+    Notify(Arc<NotificationTarget>),
+    /// Reports `EffectEvent::ScaleQueried`.
+    QueryScale { service: ServiceId, query: String },
+    /// Reports `EffectEvent::GateQueried`.
+    QueryGate(QueryCheck),
+    /// Reports `EffectEvent::PathChecked`.
+    CheckPath(PathCheck),
+    /// Reports each `EffectEvent::JobStep`, and then waits for `ContinueJob`.
+    StartJob(Box<StoredJob>),
+    /// The last step of the job is stored. If this step was `JobStep::Stop`, the tasks have also stopped.
+    ContinueJob(VolumeJobId),
+    /// Cancels the job if it still runs.
+    EndJob(VolumeJobId),
+    /// Can report `EffectEvent::ChallengeOffered`, and then waits for `ContinueOrder`. Ends with `EffectEvent::OrderEnded`.
+    StartOrder(CertificateRequest),
+    /// The challenge for this domain is stored, so all nodes receive it.
+    ContinueOrder(String),
+    /// Reports `EffectEvent::RenewalQueried`.
+    QueryRenewal { domain: String, account: AcmeAccount, issued: IssuedCertificate },
+    /// Reports `EffectEvent::ReplaceProgramEnded`.
+    ReplaceNode { program: String, replacement: NodeReplacement },
+    /// Reports `EffectEvent::EntryProgramEnded`.
+    PublishEntry { program: String, targets: Vec<String> },
+}
+
+#[derive(Debug)]
+pub struct CertificateRequest {
+    pub domain: String,
+    pub account: AcmeAccount,
+    pub challenge: ChallengeKind,
+    pub replaces: Option<IssuedCertificate>,
+}
+
+#[derive(Clone, Debug)]
+pub enum EffectEvent {
+    ProblemsObserved {
+        problems: Vec<Problem>,
+        notices: Vec<Notice>,
+    },
+    Notified {
+        target: NotificationTargetId,
+        /// ID of the message, or `None` for a heartbeat.
+        message: Option<String>,
+        result: Result<(), DeliveryError>,
+    },
+    ScaleQueried {
+        service: ServiceId,
+        result: QueryResult,
+    },
+    /// The results for the old and the new tasks, or `None` if a query has failed.
+    GateQueried {
+        service: ServiceId,
+        results: Option<(f64, f64)>,
+    },
+    PathChecked {
+        check: PathCheck,
+        is_good: bool,
+    },
+    JobStep {
+        id: VolumeJobId,
+        step: JobStep,
+    },
+    ChallengeOffered {
+        domain: String,
+        challenge: DomainChallenge,
+    },
+    RenewalQueried {
+        domain: String,
+        advice: RenewalAdvice,
+    },
+    OrderEnded {
+        domain: String,
+        result: Result<IssuedCertificate, OrderFailure>,
+    },
+    ReplaceProgramEnded(Result<(), AdminProgramError>),
+    EntryProgramEnded(Result<(), AdminProgramError>),
+}
+
+model::message_error! {
+    /// Why a target has not accepted a notification.
+    pub struct DeliveryError;
+}
+
+/// Why a program of the admin has not succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdminProgramError {
+    #[error("cannot run the program on the leader: {0}")]
+    Run(String),
+    #[error("the program has exited with code {0}")]
+    Exited(i32),
+    #[error("the program was killed by a signal")]
+    Killed,
+    #[error("the program has not ended within {} s", .0.as_secs())]
+    TimedOut(Duration),
+}

@@ -1,0 +1,5 @@
+//! Raises the feature level of the cluster after all managers have been upgraded.
+//!
+//! Not here: replacing the program of a node (the crate `install`).
+
+pub mod level;

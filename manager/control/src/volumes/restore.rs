@@ -1,0 +1,172 @@
+//! Restores: which backup is the default, which copies it replaces, and where their content is kept.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use model::object::backup_name::BackupName;
+use model::object::volume::REPLACED_INFIX;
+use model::object::volume_job::{RestoreJob, VolumeJob, VolumeJobKind, VolumeJobPhase};
+use model::object::{LocalData, VolumeCopy, VolumeCopyId, VolumeJobId};
+use model::random::Random;
+use model::time::Timestamp;
+use store::{ObjectWrite, ProposedChange, Tables};
+
+use super::backup::{self, uses_command};
+use super::group::{group, users};
+use super::rules::check;
+use super::steps::{JobRequest, check_idle, create_job, new_job};
+use super::{JobRefusal, StoredJob};
+
+/// Returns the newest backup of a copy. Fails if it could be a backup of other data with the same name: of another replica,
+/// or of the empty volume with which a service has started in a new cluster.
+pub fn newest<'a>(
+    tables: &Tables,
+    copy: &VolumeCopy,
+    stored: impl Iterator<Item = &'a BackupName>,
+) -> Result<&'a BackupName, JobRefusal> {
+    let name = copy.data.name();
+    let candidates: Vec<_> =
+        stored.filter(|backup| backup.volumes.iter().any(|volume| volume == name)).collect();
+    let newest = candidates.iter().copied().max().ok_or("the target has no backup of it")?;
+    let has_replicas =
+        tables.copies_of(&copy.data).any(|other| !other.is_outdated && other.node != copy.node);
+    if has_replicas || candidates.iter().any(|other| other.history != newest.history) {
+        return Err(format!(
+            "several replicas or clusters have a volume with this name. Select one of `swarm volume backups {name}`"
+        ).into());
+    }
+    Ok(newest)
+}
+
+/// Returns the changes that start a restore of `copy`, which may be a new record. A backup of a single volume can be
+/// restored into any volume. A backup of several volumes restores all of them, on the node of `copy`.
+pub fn start(
+    tables: &Tables,
+    copy: Arc<VolumeCopy>,
+    job: RestoreJob,
+    now: Timestamp,
+    random: &mut dyn Random,
+) -> Result<(Vec<ProposedChange>, VolumeJobId), JobRefusal> {
+    let name = BackupName::parse(&job.backup).ok_or("invalid name of a backup")?;
+    let request = JobRequest {
+        id: VolumeJobId::generate(random),
+        copy: copy.clone(),
+        kind: VolumeJobKind::Restore(job),
+        target: None,
+    };
+    let mut stored = new_job(tables, &request, now);
+    if name.is_dump && copy.users.is_empty() {
+        return Err(format!(
+            "the backup is the output of a command, which only a running service can read. Deploy the service, and then \
+             run `swarm volume restore {} {name}` without --node",
+            copy.data.name()
+        ).into());
+    } else if name.is_dump {
+        // The command can change all of these volumes, so all of them are kept.
+        stored.copies = backup::volumes_together(tables, &copy);
+        stored.copies.iter().try_for_each(|copy| check_nothing_is_hidden(tables, copy))?;
+    } else if name.volumes.len() > 1 {
+        if !name.volumes.is_sorted_by(|one, other| one < other)
+            || !name.volumes.iter().any(|volume| volume == copy.data.name())
+        {
+            return Err(format!("the backup contains other volumes: {}", name.volumes.join(", ")).into());
+        }
+        let together = group(tables, &copy);
+        stored.copies.clear();
+        for data in name.volumes.into_iter().map(LocalData::Volume) {
+            let is_unused = |other: &&Arc<VolumeCopy>| other.node == copy.node && other.users.is_empty();
+            let found = together
+                .iter()
+                .find(|other| other.data == data)
+                .or_else(|| tables.copies_of(&data).find(is_unused));
+            stored.copies.push(match found {
+                Some(found) => found.clone(),
+                None if tables.copies_of(&data).next().is_some() => {
+                    return Err(
+                        format!("the backup also contains the {data}, which other tasks use now").into()
+                    );
+                }
+                None => Arc::new(VolumeCopy {
+                    hostname: copy.hostname.clone(),
+                    ..VolumeCopy::new(VolumeCopyId::generate(random), data, copy.node)
+                }),
+            });
+        }
+    }
+    check_idle(tables, &stored)?;
+    check(tables, &stored)?;
+    if backup::idle_service(tables, &stored).is_none() {
+        backup::command(tables, &stored)?;
+    }
+    Ok((create_job(tables, stored), request.id))
+}
+
+/// Returns an error if a task has an anonymous volume inside this one. Its previous content would not be kept.
+fn check_nothing_is_hidden(tables: &Tables, copy: &VolumeCopy) -> Result<(), JobRefusal> {
+    for user in users(tables, copy) {
+        let data = LocalData::anonymous(&user.spec.name, user.slot);
+        let anonymous = tables.copy_on(&data, copy.node);
+        let mounts =
+            user.spec.task.container.mounts.iter().filter(|mount| LocalData::of_mount(mount).is_some());
+        let is_hidden =
+            |path: &&String| mounts.clone().any(|mount| Path::new(path).starts_with(&mount.target));
+        let mut paths =
+            anonymous.iter().filter(|copy| !copy.is_outdated).flat_map(|copy| copy.anonymous.keys());
+        if let Some(path) = paths.find(is_hidden) {
+            return Err(format!(
+                "{} stores {path} in an anonymous volume, whose content could not be kept. Mount a named volume at this path",
+                user.name()
+            ).into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the name of the volume that keeps the content of `copy`, or `None` if no task has written to the copy.
+pub fn kept_name(copy: &VolumeCopy, began_at: Timestamp) -> Option<String> {
+    (!copy.users.is_empty()).then(|| format!("{}{REPLACED_INFIX}{}", copy.data.name(), began_at.to_compact()))
+}
+
+/// Adds the volumes with the previous content to the job, and returns the changes that record them as outdated copies.
+pub(super) fn keep(
+    tables: &Tables,
+    stored: &mut StoredJob,
+    began_at: Timestamp,
+    now: Timestamp,
+    random: &mut dyn Random,
+) -> Vec<ProposedChange> {
+    let VolumeJobKind::Restore(job) = &mut stored.job.kind else { return Vec::new() };
+    let mut changes = Vec::new();
+    for copy in &stored.copies {
+        let Some(name) = kept_name(copy, began_at) else { continue };
+        let data = LocalData::Volume(name.clone());
+        // The leader repeats a step whose outcome is unknown.
+        if tables.copy_on(&data, copy.node).is_none() {
+            job.kept.push(name);
+            changes.push(ProposedChange::VolumeCopy(ObjectWrite::create(VolumeCopy {
+                hostname: copy.hostname.clone(),
+                is_outdated: true,
+                inherited_history: Some(copy.history()),
+                copied_at: Some(now),
+                ..VolumeCopy::new(VolumeCopyId::generate(random), data, copy.node)
+            })));
+        }
+    }
+    changes
+}
+
+/// Returns `true` if the job is a restore whose node may have received the order to use the backup.
+pub(super) fn may_have_changed_data(job: &VolumeJob) -> bool {
+    matches!(job.kind, VolumeJobKind::Restore(_))
+        && matches!(job.phase, VolumeJobPhase::Stopped | VolumeJobPhase::Finishing)
+}
+
+/// Returns the end of the reason for a job that fails in its current phase.
+pub(super) fn state_after_failure(job: &VolumeJob) -> &'static str {
+    match may_have_changed_data(job) {
+        true if uses_command(&job.kind) => ". The command may have changed the data",
+        true => ". All volumes have either their old content or the complete backup",
+        false if matches!(job.kind, VolumeJobKind::Restore(_)) => ". The data is unchanged",
+        false => "",
+    }
+}

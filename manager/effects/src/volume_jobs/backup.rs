@@ -1,0 +1,156 @@
+//! Carries out backups and restores. The encrypted data passes through the leader, so that no worker needs the credentials
+//! of a target, or can read or delete the backups of other nodes.
+
+use control::volumes::{JobStep, StoredJob, backup, restore, restored_stamp};
+use model::object::backup_name::BackupName;
+use model::object::volume_job::RestoreJob;
+use model::policy::backup::BackupMode;
+use model::wire::backups::{BackupOrder, RestoredVolume};
+use model::wire::volumes::{VOLUME_STALL_MAX, VolumeOrder, VolumeReport};
+use tokio::time::Instant;
+use volume_io::{BACKUP_PART_BYTES, BackupStorage, NodeOrder, inspect_data};
+
+use super::{JobRunner, PROGRESS_PERIOD, VolumeJobFailure};
+
+/// Maximum number of old backups that are deleted after one backup. The next backup deletes further ones.
+const DELETIONS_MAX: usize = 100;
+
+impl JobRunner {
+    pub(super) async fn back_up(
+        &self,
+        stored: &StoredJob,
+        target: &str,
+        mode: BackupMode,
+        is_scheduled: bool,
+    ) -> Result<JobStep, VolumeJobFailure> {
+        let tables = self.host.local_tables();
+        let (target, name) = (backup::target(&tables, target)?, backup::name(stored, stored.job.since)?);
+        let (storage, folder) =
+            (BackupStorage::open(&*self.host, &target.location).await?, format!("{}/", name.folder()));
+        // The service is not interrupted for a target that is unavailable.
+        storage.list(&folder).await?;
+        // Backups of the wrong data would displace the good ones.
+        for copy in &stored.copies {
+            let found = inspect_data(&*self.host, copy.node, copy.data.clone(), false).await?;
+            copy.expected.check(found).map_err(|fault| format!("the {} {fault}", copy.data))?;
+        }
+
+        let (public_key, command) = (target.public_key.clone(), backup::command(&tables, stored)?);
+        let create = BackupOrder::Create { backup: name.to_string(), public_key, mode, command };
+        let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(create)).await?;
+        if mode == BackupMode::Stop {
+            self.follow(&mut node, VolumeReport::Ready, stored).await?;
+            self.stop_tasks().await?;
+            node.proceed().await?;
+        }
+        self.follow(&mut node, VolumeReport::Ready, stored).await?;
+        // Stopped tasks start again while the node compresses its copy.
+        self.record(JobStep::Finishing { total_bytes: 0 }).await;
+        let VolumeReport::Size(Some(total_bytes)) = self.next_result(&mut node, stored).await? else {
+            return Err("unexpected response from the source".into());
+        };
+        self.record(JobStep::Finishing { total_bytes }).await;
+
+        let mut upload = storage.upload(&name, total_bytes).await?;
+        let (mut rest, mut recorded_at) = (Vec::new(), Instant::now());
+        for offset in (0..total_bytes).step_by(upload.part_bytes as usize) {
+            self.record_progress(offset, total_bytes, &mut recorded_at).await;
+            let length = upload.part_bytes.min(total_bytes - offset);
+            upload.write(node.receive_bytes(length as usize, &mut rest).await?).await?;
+        }
+        upload.finish().await?;
+        let backups = storage.list(&folder).await?;
+        if !backups.contains(&(name.clone(), total_bytes)) {
+            return Err("the target does not list the new backup with its size".into());
+        }
+        if is_scheduled {
+            let pruned = self
+                .prune(&storage, stored, &name, backups.into_iter().map(|(name, _)| name).collect())
+                .await;
+            // Credentials that cannot delete protect the backups, so this is no failure.
+            pruned
+                .unwrap_or_else(|reason| tracing::warn!(backup = %name, %reason, "old backups not deleted"));
+        }
+        Ok(JobStep::Finish { copied_at: stored.job.since })
+    }
+
+    async fn prune(
+        &self,
+        storage: &BackupStorage<'_>,
+        stored: &StoredJob,
+        newest: &BackupName,
+        backups: Vec<BackupName>,
+    ) -> Result<(), VolumeJobFailure> {
+        // The labels can have changed since the start. Without them, nothing is deleted.
+        let tables = self.host.local_tables();
+        let policy = stored.copies.first().map(|copy| backup::policy_or_default(&tables, copy));
+        let policy = policy.filter(|policy| {
+            policy.schedule.is_some() && Some(&*policy.target) == stored.job.kind.backup_target()
+        });
+        let Some(policy) = policy else { return Ok(()) };
+        let expired =
+            policy.keep.expired(newest, backups, backup::target(&tables, &policy.target)?.keep_days);
+        for name in expired.iter().take(DELETIONS_MAX) {
+            storage.delete(name).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn restore(
+        &self,
+        stored: &StoredJob,
+        job: &RestoreJob,
+    ) -> Result<JobStep, VolumeJobFailure> {
+        let tables = self.host.local_tables();
+        let storage =
+            BackupStorage::open(&*self.host, &backup::target(&tables, &job.target)?.location).await?;
+        let command = backup::command(&tables, stored)?;
+        let began_at = stored.job.since;
+        let volumes = stored
+            .copies
+            .iter()
+            .map(|copy| RestoredVolume {
+                name: copy.data.name().into(),
+                kept_as: restore::kept_name(copy, began_at),
+                stamp: restored_stamp(&stored.job, copy),
+            })
+            .collect();
+        let (is_dump, restore) =
+            (command.is_some(), BackupOrder::Restore { job: job.clone(), volumes, command });
+        let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(restore)).await?;
+        node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
+        let mut recorded_at = Instant::now();
+        for offset in (0..job.size_bytes).step_by(BACKUP_PART_BYTES as usize) {
+            self.record_progress(offset, job.size_bytes, &mut recorded_at).await;
+            let part =
+                storage.read(&job.backup, offset, BACKUP_PART_BYTES.min(job.size_bytes - offset)).await?;
+            node.send_bytes(&part).await?;
+        }
+        if is_dump {
+            match self.next_result(&mut node, stored).await? {
+                VolumeReport::Kept => {
+                    self.record(JobStep::Keep { began_at }).await;
+                    self.follow(&mut node, VolumeReport::Ready, stored).await?;
+                }
+                VolumeReport::Ready => {}
+                _ => return Err("unexpected response from the source".into()),
+            }
+            self.record(JobStep::Finishing { total_bytes: 0 }).await;
+        } else {
+            self.follow(&mut node, VolumeReport::Ready, stored).await?;
+            self.stop_tasks().await?;
+            // The record comes first, because the node can also complete the replacement after this job has failed.
+            self.record(JobStep::Keep { began_at }).await;
+        }
+        node.proceed().await?;
+        self.follow(&mut node, VolumeReport::Done, stored).await?;
+        Ok(JobStep::Finish { copied_at: self.host.now() })
+    }
+
+    async fn record_progress(&self, sent_bytes: u64, total_bytes: u64, recorded_at: &mut Instant) {
+        if recorded_at.elapsed() >= PROGRESS_PERIOD {
+            self.record(JobStep::Progress { sent_bytes, total_bytes }).await;
+            *recorded_at = Instant::now();
+        }
+    }
+}
