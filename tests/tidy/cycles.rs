@@ -1,4 +1,4 @@
-//! Rule: the modules of the manager's API and of the worker have no circular imports.
+//! Rule: the modules of the API, of the agent and of the decisions about services have no circular imports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,9 +7,7 @@ use tidy::{identifiers, without_comments_and_strings, without_tests};
 use super::{SourceFile, Violations, rust};
 
 /// Folders whose modules are checked: their subfolders and files. Each of them can only import modules of lower levels.
-const FOLDERS: [&str; 2] = ["manager/api/src/", "worker/agent/src/"];
-/// Prefix of the imports of these modules.
-const IMPORT: &str = "crate::";
+const FOLDERS: [&str; 3] = ["manager/api/src/", "worker/agent/src/", "manager/control/src/services/"];
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
@@ -28,17 +26,25 @@ fn circular_imports(files: &[SourceFile], folder: &str) -> Violations {
     complaints
 }
 
-/// Returns the modules that each module imports. `lib.rs` of the folder itself is not a module of a level.
+/// Returns the modules that each module imports. The root file of the folder is not a module of a level.
 fn imports(files: &[SourceFile], folder: &str) -> Imports {
     let mut imports = Imports::new();
+    let absolute = format!("crate::{}", folder.split_once("src/").unwrap_or_default().1.replace('/', "::"));
     for file in rust(files).filter(|file| !file.path.ends_with("/tests.rs") && !file.path.contains("/tests/"))
     {
-        let Some(inside) = file.path.strip_prefix(folder).filter(|path| *path != "lib.rs") else { continue };
+        let Some(inside) = file.path.strip_prefix(folder).filter(|path| !["lib.rs", "mod.rs"].contains(path))
+        else {
+            continue;
+        };
         let module = inside.split('/').next().unwrap_or_default().trim_end_matches(".rs");
         let code = without_comments_and_strings(&file.text);
         let code = without_tests(&code);
         // Files directly in the folder can also import their neighbours with `super::`.
-        let prefixes = if inside.contains('/') { &[IMPORT][..] } else { &[IMPORT, "use super::"] };
+        let prefixes = if inside.trim_end_matches("/mod.rs").contains('/') {
+            &[&*absolute][..]
+        } else {
+            &[&*absolute, "use super::"]
+        };
         let parts = prefixes.iter().flat_map(|prefix| code.split(prefix).skip(1));
         let imported = parts.filter_map(|rest| Some(identifiers(rest).next()?.1.to_owned()));
         imports.entry(module.into()).or_default().extend(imported.filter(|name| name != module));

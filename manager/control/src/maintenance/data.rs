@@ -1,11 +1,10 @@
 //! Decides whether the disk of a node may be erased without losing data of tasks.
 
 use model::object::{LocalData, Node, VolumeCopy};
-use model::policy::data::{LostDataPolicy, discards_anonymous_volumes};
 use store::Tables;
 
 use super::safety::NodeObstacle;
-use crate::placement::policy_of;
+use crate::placement::task_data::is_cache;
 use crate::volumes::active_jobs;
 
 /// Returns an error if the node has data that no other node has. This includes the data of removed services.
@@ -44,16 +43,4 @@ fn is_lost(tables: &Tables, copy: &VolumeCopy) -> bool {
             inventory.stamp_of(&copy.data).map(|stamp| stamp.identity) != copy.expected.identity
         });
     (tables.is_lost(copy.node) || is_deleted) && !is_cache(tables, copy)
-}
-
-/// Returns `true` if the labels of all services that use the data permit its loss. Anonymous volumes need such a label,
-/// too: a drain leaves them behind by default, but no user has requested this drain.
-pub(crate) fn is_cache(tables: &Tables, copy: &VolumeCopy) -> bool {
-    let permits_loss = |name: &String| {
-        tables.service_by_name(name).is_some_and(|service| match copy.data.is_anonymous() {
-            true => discards_anonymous_volumes(&service.spec().labels),
-            false => policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty,
-        })
-    };
-    !copy.users.is_empty() && copy.users.keys().all(permits_loss)
 }

@@ -4,7 +4,7 @@
 //! - `overdue`: which nodes have reached the maximum age. `replacement`: the steps that replace such a node.
 //! - `reboot`: the steps of `swarm node reboot`.
 
-pub(crate) mod data;
+mod data;
 pub(crate) mod node_age;
 mod overdue;
 pub(crate) mod problems;

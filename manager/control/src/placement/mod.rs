@@ -44,7 +44,7 @@ mod shortage;
 mod spare;
 mod spread;
 mod state;
-mod task_data;
+pub(crate) mod task_data;
 mod turn;
 mod victims;
 mod without_node;

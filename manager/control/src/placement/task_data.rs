@@ -16,7 +16,6 @@ use model::time::Timestamp;
 use store::Tables;
 
 use super::data::{DataLocation, DataUsers};
-use crate::maintenance::data::is_cache;
 
 /// How long a node can be down before its tasks start elsewhere without their anonymous volumes. The time covers an
 /// interruption or a reboot. It is limited, because many images only declare volumes for caches.
@@ -193,4 +192,16 @@ pub fn awaited_data(tables: &Tables, task: &Task) -> Option<(LocalData, NodeId)>
             }
         }
     }
+}
+
+/// Returns `true` if the labels of all services that use the data permit its loss. Anonymous volumes need such a label,
+/// too: a drain leaves them behind by default, but no user has requested this drain.
+pub(crate) fn is_cache(tables: &Tables, copy: &VolumeCopy) -> bool {
+    let permits_loss = |name: &String| {
+        tables.service_by_name(name).is_some_and(|service| match copy.data.is_anonymous() {
+            true => discards_anonymous_volumes(&service.spec().labels),
+            false => policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty,
+        })
+    };
+    !copy.users.is_empty() && copy.users.keys().all(permits_loss)
 }

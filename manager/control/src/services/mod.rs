@@ -26,7 +26,6 @@ pub mod start;
 mod update;
 
 pub use data::newer_copies::unconfirm_copies;
-pub use modes::may_run_global_task;
 pub use pass::{Ctx, ServiceReason};
 pub use planner::{Decision, Planner};
 pub use progress::proof::{is_other_version, lacks_listener};
@@ -38,4 +37,5 @@ pub use spec::revisions::{
 };
 pub use spec::up_to_date::{has_same_program, has_same_tasks, is_up_to_date};
 pub use spec::update_order::OrderReason;
+pub use start::eligibility::may_run_global_task;
 pub use start::hold::TaskHold;

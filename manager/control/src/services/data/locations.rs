@@ -3,22 +3,19 @@
 //! Pure. The records outlive tasks and services, so that a service that is deployed again finds its data. Until a record is
 //! written, `place` derives the location of the data from the tasks on nodes.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::object::data_stamp::{DataRequirement, DataStamp, ExpectedData};
+use model::object::data_stamp::{DataStamp, ExpectedData};
 use model::object::volume::local_data;
 use model::object::{
-    LocalData, NodeId, Service, ServiceId, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
+    LocalData, NodeId, Service, ServiceMode, Task, TaskSlot, TaskState, VolumeCopy, VolumeCopyId,
 };
 use model::policy::data::LostDataPolicy;
 use store::Tables;
 
-use super::{project_changes, stop_for_job};
+use super::project_changes;
 use crate::placement;
 use crate::services::pass::PlanningPass;
-use crate::services::pass::context::ServiceContext;
-use crate::services::replace::restart::{self, RestartCause};
 
 /// Records the data of all tasks that have started since the last pass, or of all started tasks if `all` is `true`.
 pub(crate) fn record(pass: &mut PlanningPass, all: bool) {
@@ -34,30 +31,7 @@ pub(crate) fn record(pass: &mut PlanningPass, all: bool) {
     }
 }
 
-/// Replaces the tasks whose data is no longer on their node, and adds their slots to `slots`. Such a task waits for data
-/// that a user has recovered elsewhere, or it runs on a copy that has turned out to be outdated.
-pub(crate) fn replace_misplaced_tasks(pass: &mut PlanningPass, slots: &mut BTreeSet<(ServiceId, TaskSlot)>) {
-    let is_misplaced = |task: &&Arc<Task>| {
-        // The module `slot` replaces the tasks of lost nodes.
-        task.should_run()
-            && !pass.node_state(task).is_lost()
-            && placement::assigned_data(pass.tables(), task)
-                .iter()
-                .any(|data| data.requirement == DataRequirement::Elsewhere)
-    };
-    let misplaced: Vec<_> = tasks_with_data(pass.tables()).filter(is_misplaced).cloned().collect();
-    for task in misplaced {
-        let Some(service) = pass.tables().services.get(task.service).cloned() else { continue };
-        if service.job.is_some() {
-            restart::restart(pass, &mut ServiceContext::new(service), &task, RestartCause::Lost);
-        } else {
-            stop_for_job::replace_task(pass, &task, "task stops because its copy of the data is outdated");
-        }
-        slots.insert((task.service, task.slot));
-    }
-}
-
-fn tasks_with_data(tables: &Tables) -> impl Iterator<Item = &Arc<Task>> {
+pub(crate) fn tasks_with_data(tables: &Tables) -> impl Iterator<Item = &Arc<Task>> {
     let tasks = tables.services.iter().flat_map(|service| {
         let has_mounts = !local_data(&service.spec().task.container).is_empty();
         tables.tasks_of_service(service.id).filter(move |task| has_mounts || task.status.data.is_some())

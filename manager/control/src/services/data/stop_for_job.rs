@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use model::object::volume_job::{VolumeJob, VolumeJobPhase};
 use model::object::{Service, ServiceId, ServiceMode, Task, TaskSlot};
 
+use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass, StartCondition};
+use crate::services::start::new_task::{self, NewTask, StartCondition};
 use crate::volumes::StoredJob;
 use crate::volumes::group::{main_tasks_using, tasks_using};
 
@@ -59,6 +60,6 @@ pub(crate) fn replace_task(pass: &mut PlanningPass, task: &Task, reason: &str) {
     pass.stop(task.id);
     if !pass.tables().tasks_of_slot(task.service, task.slot).any(|other| other.should_run()) {
         let next = NewTask { spec: task.spec, start: StartCondition::AfterPredecessor, restarts: None };
-        pass.create(&ServiceContext::new(service), task.slot, next);
+        new_task::create(pass, &ServiceContext::new(service), task.slot, next);
     }
 }

@@ -6,23 +6,17 @@ use std::sync::Arc;
 
 use model::object::{NodeId, Task, TaskSlot, TaskState};
 
+use super::ModeRules;
 use super::replicated_job::{of_current_run, stop_earlier_runs};
-use super::{ModeRules, NodeEligibility, node_eligibility};
+use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass};
-use crate::services::replace::{restart, slot};
+use crate::services::replace::{restart_policy, slot};
+use crate::services::start::eligibility::{NodeEligibility, node_eligibility};
+use crate::services::start::new_task::{self, NewTask};
 
 pub(super) struct GlobalJob;
 
 impl ModeRules for GlobalJob {
-    fn runs_to_completion(&self) -> bool {
-        true
-    }
-
-    fn has_slot_per_node(&self) -> bool {
-        true
-    }
-
     fn reconcile_slot(&self, pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
         if let TaskSlot::Node(node) = slot {
             reconcile_node(pass, context, node);
@@ -58,10 +52,11 @@ fn reconcile_node(pass: &mut PlanningPass, context: &mut ServiceContext, node: N
                 TaskState::Shutdown | TaskState::Orphaned => true,
                 state => !state.is_final(),
             };
-            let again =
-                tasks.first().is_none_or(|last| stopped(last) || !restart::is_over(context, last, pass.now));
+            let again = tasks
+                .first()
+                .is_none_or(|last| stopped(last) || !restart_policy::is_over(context, last, pass.now));
             if ready && !done && !wanted && again && !context.service.is_halted {
-                pass.create(context, slot, NewTask::current(context, alive));
+                new_task::create(pass, context, slot, NewTask::current(context, alive));
             }
         }
     }

@@ -13,12 +13,14 @@ use model::object::{Task, TaskSlot, TaskState};
 
 use super::{ModeProgress, ModeRules};
 use crate::placement::TaskPlacement;
+use crate::services::modes;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass, StartCondition, WakeTarget, mark_assigned};
-use crate::services::replace::restart::{RestartCause, successor};
+use crate::services::pass::{PlanningPass, WakeTarget, mark_assigned};
+use crate::services::replace::restart_policy::{RestartCause, successor};
 use crate::services::replace::{canary, reap, slot};
 use crate::services::rollback::failure;
 use crate::services::start::group;
+use crate::services::start::new_task::{self, NewTask, StartCondition};
 
 pub(super) struct Member;
 
@@ -42,7 +44,7 @@ impl ModeRules for Member {
             if pass.defer_if_full(context.service.id) {
                 break;
             }
-            slot::reconcile(pass, context, slot);
+            modes::check_slot(pass, context, slot);
         }
         None
     }
@@ -85,7 +87,7 @@ fn create_missing(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskS
 }
 
 fn create(pass: &mut PlanningPass, context: &ServiceContext, main: &Task, beginning: NewTask) {
-    let id = pass.create_in_run(context, main.slot, beginning, None);
+    let id = new_task::create_in_run(pass, context, main.slot, beginning, None);
     pass.draft.edit_task(id, |task| task.group = Some(Box::new(GroupRole::Member { main: main.id })));
 }
 

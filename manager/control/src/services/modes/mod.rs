@@ -1,8 +1,7 @@
 //! Service modes. Each mode defines which slots a service has, in which order they get tasks, and which task replaces
 //! which.
 //!
-//! Pure. The planner and the steps that all modes share (`slot`, `restart`, `update`) use a mode only through
-//! `ModeRules`. A new mode is a file in this folder and a line in `rules`.
+//! Pure. A new mode is a file in this folder, and a variant of `SlotMode`.
 
 mod global;
 mod global_job;
@@ -13,34 +12,18 @@ mod scheduled_job;
 
 use std::collections::BTreeSet;
 
-use model::object::{Service, ServiceMode, TaskSlot, TaskState};
+use model::object::TaskSlot;
 
 use super::pass::PlanningPass;
 use super::pass::context::ServiceContext;
 use super::replace::slot;
-pub use global::may_run_global_task;
-pub(crate) use global::{NodeEligibility, node_eligibility};
+use super::spec::mode::SlotMode;
+use crate::services::progress::proof;
+use crate::services::replace::{reap, suspicion};
 pub(crate) use scheduled_job::follow_policy;
 
 /// Rules of one service mode.
 pub(crate) trait ModeRules: Sync {
-    /// Returns `true` for jobs, whose tasks run to completion. Jobs have no rolling updates, and their tasks leave a
-    /// draining node immediately.
-    fn runs_to_completion(&self) -> bool {
-        false
-    }
-
-    /// Returns `true` if the service has one slot per node. The slot of a node is then checked whenever the node
-    /// changes.
-    fn has_slot_per_node(&self) -> bool {
-        false
-    }
-
-    /// Returns `true` if running tasks can move to other nodes gradually, for a drain or a rebalance.
-    fn moves_tasks(&self) -> bool {
-        false
-    }
-
     /// Checks all slots of a service. If the mode starts its tasks step by step, returns the progress object with which
     /// the planner starts the next tasks later.
     fn reconcile(
@@ -49,7 +32,7 @@ pub(crate) trait ModeRules: Sync {
         context: &mut ServiceContext,
     ) -> Option<Box<dyn ModeProgress>> {
         for slot in slots(pass, context) {
-            slot::reconcile(pass, context, slot);
+            check_slot(pass, context, slot);
         }
         None
     }
@@ -57,11 +40,6 @@ pub(crate) trait ModeRules: Sync {
     /// Creates, replaces or stops tasks of one slot if necessary. Each implementation calls `slot::advance` for the
     /// steps that all modes share.
     fn reconcile_slot(&self, pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot);
-
-    /// Returns the desired state of tasks that may run: `Running`, or `Complete` for jobs.
-    fn desired_state(&self) -> TaskState {
-        if self.runs_to_completion() { TaskState::Complete } else { TaskState::Running }
-    }
 }
 
 /// Progress of one service in a mode that starts its tasks step by step. It is derived from the tasks, so a new leader
@@ -74,14 +52,14 @@ pub(crate) trait ModeProgress: Send + Sync {
     fn advance(&mut self, pass: &mut PlanningPass, context: &ServiceContext);
 }
 
-pub(crate) fn rules(service: &Service) -> &'static dyn ModeRules {
-    match service.spec().mode {
-        _ if service.spec().policy().group.is_member() => &member::Member,
-        _ if service.schedule.is_some() => &scheduled_job::ScheduledJob,
-        ServiceMode::Replicated { .. } => &replicated::Replicated,
-        ServiceMode::Global => &global::Global,
-        ServiceMode::ReplicatedJob { .. } => &replicated_job::ReplicatedJob,
-        ServiceMode::GlobalJob => &global_job::GlobalJob,
+pub(crate) fn rules(mode: SlotMode) -> &'static dyn ModeRules {
+    match mode {
+        SlotMode::Replicated => &replicated::Replicated,
+        SlotMode::Global => &global::Global,
+        SlotMode::ReplicatedJob => &replicated_job::ReplicatedJob,
+        SlotMode::GlobalJob => &global_job::GlobalJob,
+        SlotMode::ScheduledJob => &scheduled_job::ScheduledJob,
+        SlotMode::Member => &member::Member,
     }
 }
 
@@ -94,4 +72,20 @@ pub(crate) fn slots(pass: &PlanningPass, context: &ServiceContext) -> BTreeSet<T
         slots.extend(tables.nodes.iter().map(|node| TaskSlot::Node(node.id)));
     }
     slots
+}
+
+/// Starts, restarts, stops and deletes tasks of one slot as necessary. A second call without new events changes
+/// nothing.
+pub(crate) fn check_slot(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
+    slot::end_tasks_on_removed_nodes(pass, context, slot);
+    if context.service.removed {
+        for task in pass.tasks_of_slot(context.service.id, slot) {
+            pass.stop_and_delete(task.id);
+        }
+        reap::slot(pass, context, slot);
+        return;
+    }
+    suspicion::resolve(pass, context, slot);
+    rules(context.mode()).reconcile_slot(pass, context, slot);
+    proof::adopt_exposed_port(pass, context, slot);
 }

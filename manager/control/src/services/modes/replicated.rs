@@ -13,18 +13,16 @@ use model::object::{NodeId, ServiceId, ServiceMode, Task, TaskSlot};
 
 use super::{ModeProgress, ModeRules};
 use crate::placement;
+use crate::services::modes;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass, newest_first};
-use crate::services::replace::handover::{TaskUsefulness, most_useful};
+use crate::services::pass::{PlanningPass, newest_first};
+use crate::services::progress::usefulness::{TaskUsefulness, most_useful};
 use crate::services::replace::{canary, reap, slot};
+use crate::services::start::new_task::{self, NewTask};
 
 pub(super) struct Replicated;
 
 impl ModeRules for Replicated {
-    fn moves_tasks(&self) -> bool {
-        true
-    }
-
     fn reconcile(
         &self,
         pass: &mut PlanningPass,
@@ -62,11 +60,11 @@ fn fill_slots(pass: &mut PlanningPass, context: &mut ServiceContext, replicas: u
             if pass.defer_if_full(service) {
                 return;
             }
-            slot::reconcile(pass, context, tasks[0].slot);
+            modes::check_slot(pass, context, tasks[0].slot);
             looked = true;
         }
     }
-    // `slot::reconcile` can request a check of the whole service. This function already performs it, so remove the
+    // `slot::check_slot` can request a check of the whole service. This function already performs it, so remove the
     // request.
     pass.whole_services.remove(&service);
     if looked {
@@ -117,7 +115,7 @@ fn begin(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot, 
     let alive =
         used_before && pass.tasks_of_slot(context.service.id, slot).iter().any(|task| pass.is_alive(task));
     let spec = canary::old_spec(context).unwrap_or(context.service.current.number);
-    pass.create(context, slot, NewTask { spec, ..NewTask::current(context, alive) });
+    new_task::create(pass, context, slot, NewTask { spec, ..NewTask::current(context, alive) });
 }
 
 /// Stops and deletes all tasks of a slot.

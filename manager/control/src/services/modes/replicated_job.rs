@@ -11,17 +11,15 @@ use model::object::{ServiceMode, Task, TaskSlot, TaskState};
 
 use super::replicated::{by_slot, slots};
 use super::{ModeProgress, ModeRules};
+use crate::services::modes;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass, WakeTarget};
+use crate::services::pass::{PlanningPass, WakeTarget};
 use crate::services::replace::slot;
+use crate::services::start::new_task::{self, NewTask};
 
 pub(super) struct ReplicatedJob;
 
 impl ModeRules for ReplicatedJob {
-    fn runs_to_completion(&self) -> bool {
-        true
-    }
-
     fn reconcile(
         &self,
         pass: &mut PlanningPass,
@@ -32,7 +30,7 @@ impl ModeRules for ReplicatedJob {
         for tasks in slots(&tasks) {
             let slot = tasks[0].slot;
             if !slot::is_quiet(pass, context, tasks) {
-                slot::reconcile(pass, context, slot);
+                modes::check_slot(pass, context, slot);
             }
             progress.sync(pass, context, slot);
         }
@@ -91,7 +89,7 @@ impl ModeProgress for JobProgress {
             }
             let slot = TaskSlot::Number(number);
             let alive = pass.tasks_of_slot(context.service.id, slot).iter().any(|task| pass.is_alive(task));
-            pass.create(context, slot, NewTask::current(context, alive));
+            new_task::create(pass, context, slot, NewTask::current(context, alive));
             self.put(number, Some(JobSlotState::Active));
         }
     }

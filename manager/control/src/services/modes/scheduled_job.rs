@@ -13,12 +13,14 @@ use model::object::job_run::{JobRun, JobRunState};
 use model::object::{ClusterSpec, Service, ServiceMode, Task, TaskSlot, TaskState};
 use model::policy::job::{JobPolicy, OverlapPolicy};
 
-use super::{ModeProgress, ModeRules, NodeEligibility, node_eligibility};
+use super::{ModeProgress, ModeRules};
 use crate::placement;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget, newest_first};
-use crate::services::replace::restart::{self, RestartCause};
+use crate::services::pass::{PlanningPass, TaskNodeState, WakeTarget, newest_first};
+use crate::services::replace::restart_policy::{self, RestartCause};
 use crate::services::replace::slot;
+use crate::services::start::eligibility::{NodeEligibility, node_eligibility};
+use crate::services::start::new_task::{self, NewTask, StartCondition};
 use crate::services::start::schedule;
 
 /// Length to which the error of a task is cut in the history, because each write of the service contains the history.
@@ -27,10 +29,6 @@ const REASON_CHARS_MAX: usize = 200;
 pub(super) struct ScheduledJob;
 
 impl ModeRules for ScheduledJob {
-    fn runs_to_completion(&self) -> bool {
-        true
-    }
-
     fn reconcile(
         &self,
         pass: &mut PlanningPass,
@@ -229,13 +227,13 @@ fn retry(pass: &PlanningPass, context: &ServiceContext, task: &Task) -> Option<N
         (_, TaskSlot::Number(_)) => RestartCause::Lost,
         (_, TaskSlot::Node(_)) => return None,
     };
-    let next = restart::successor(policy, true, task, cause, pass.run_time(task), pass.now)?;
+    let next = restart_policy::successor(policy, true, task, cause, pass.run_time(task), pass.now)?;
     let start = StartCondition::NotBefore(next.start_at);
     Some(NewTask { spec: context.service.current.number, start, restarts: next.restarts })
 }
 
 fn create(pass: &mut PlanningPass, context: &mut ServiceContext, run: u64, slot: TaskSlot, task: NewTask) {
-    pass.create_in_run(context, slot, task, Some(run));
+    new_task::create_in_run(pass, context, slot, task, Some(run));
     context.edit(pass, |service| {
         schedule::edit_run(service, run, |run| run.tasks = run.tasks.saturating_add(1))
     });

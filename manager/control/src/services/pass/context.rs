@@ -10,7 +10,7 @@ use model::object::{Node, Service, Task};
 use model::policy::slot_order::SlotOrder;
 
 use super::PlanningPass;
-use crate::services::modes::{self, ModeRules};
+use crate::services::spec::mode::SlotMode;
 use crate::services::spec::phase::ServicePhase;
 use crate::services::spec::up_to_date::{SpecComparison, likeness_of, matches_current_spec};
 use crate::services::spec::update_order::configured;
@@ -37,8 +37,8 @@ impl ServiceContext {
         ServicePhase::of(&self.service)
     }
 
-    pub fn mode(&self) -> &'static dyn ModeRules {
-        modes::rules(&self.service)
+    pub fn mode(&self) -> SlotMode {
+        SlotMode::of(&self.service)
     }
 
     /// Returns the configuration that applies to the replacement of tasks.

@@ -10,18 +10,13 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::task::RestartHistory;
 use model::object::task_error::TaskError;
 use model::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskId, TaskSlot, TaskState};
 use model::random::Random;
 use model::time::Timestamp;
 use store::Tables;
 
-use self::context::ServiceContext;
 use self::draft::Draft;
-use super::rollback::failed_deployment::spec_of_new_slot;
-use super::start::group::role_of_new_task;
-use super::start::start_order::waiting_error;
 use crate::placement::TaskPlacement;
 
 /// One service can use at most 1/`DECISION_SHARE` of the task changes that a scheduling decision allows. It can use
@@ -110,34 +105,6 @@ impl TaskNodeState {
     }
 }
 
-/// Initial properties of a new task.
-pub(crate) struct NewTask {
-    pub spec: u64,
-    pub start: StartCondition,
-    pub restarts: Option<Box<RestartHistory>>,
-}
-
-impl NewTask {
-    /// Returns the properties of a task with the service's current spec. With `has_predecessor`, the task only starts
-    /// after the earlier tasks of its slot have stopped.
-    pub fn current(context: &ServiceContext, has_predecessor: bool) -> Self {
-        let start =
-            if has_predecessor { StartCondition::AfterPredecessor } else { StartCondition::Immediately };
-        Self { spec: context.service.current.number, start, restarts: None }
-    }
-}
-
-/// Condition under which a new task may start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StartCondition {
-    Immediately,
-    /// The task starts when the earlier tasks of its slot have stopped, or after `PREDECESSOR_WAIT`.
-    AfterPredecessor,
-    /// The task starts at this time, or later if the earlier tasks of its slot are still running. It waits for them for
-    /// at most `PREDECESSOR_WAIT`.
-    NotBefore(Timestamp),
-}
-
 pub(crate) struct PlanningPass<'a> {
     pub draft: Draft,
     pub now: Timestamp,
@@ -182,12 +149,12 @@ impl<'a> PlanningPass<'a> {
         self.share = (tasks / DECISION_SHARE).max(1);
     }
 
-    /// Limits the number of tasks that `look` can create or change for one service, so that a large service does not
+    /// Limits the number of tasks that `check` can create or change for one service, so that a large service does not
     /// use up the whole pass.
-    pub fn with_service_limit(&mut self, look: impl FnOnce(&mut Self)) {
+    pub fn with_service_limit(&mut self, check: impl FnOnce(&mut Self)) {
         let enough = self.enough;
         self.enough = enough.min(self.draft.tasks_touched().saturating_add(self.share));
-        look(self);
+        check(self);
         self.enough = enough;
     }
 
@@ -221,62 +188,6 @@ impl<'a> PlanningPass<'a> {
 
     pub fn is_alive(&self, task: &Task) -> bool {
         is_alive(self.tables(), task)
-    }
-
-    pub fn create(&mut self, context: &ServiceContext, slot: TaskSlot, beginning: NewTask) {
-        let spec = spec_of_new_slot(self.tables(), &context.service, slot).unwrap_or(beginning.spec);
-        self.create_in_run(
-            context,
-            slot,
-            NewTask { spec, ..beginning },
-            context.service.job.map(|job| job.iteration),
-        );
-    }
-
-    /// Creates a task that belongs to this run of a job.
-    pub fn create_in_run(
-        &mut self,
-        context: &ServiceContext,
-        slot: TaskSlot,
-        beginning: NewTask,
-        run: Option<u64>,
-    ) -> TaskId {
-        let goal = context.mode().desired_state();
-        let (desired, start_at) = match beginning.start {
-            // In a service with an order, `slot::release` starts each task when it is its turn.
-            StartCondition::Immediately if context.slot_order().is_none() => (goal, None),
-            StartCondition::Immediately | StartCondition::AfterPredecessor => {
-                (TaskState::Ready, Some(self.now))
-            }
-            StartCondition::NotBefore(at) => (TaskState::Ready, Some(at)),
-        };
-        let id = TaskId::generate(self.random);
-        let mut task = Task::new(id, context.service.id, slot, beginning.spec, desired);
-        // The store replaces this time when it writes the task. Until then, this pass needs it to find the newest task
-        // of a slot.
-        task.meta.created_at = self.now;
-        let spec = context.service.spec_at(beginning.spec);
-        // A task stays in state `New` until its service may start and the task has all addresses. Only `Pending` tasks
-        // are assigned to a node.
-        let ingress = self.tables().ingress();
-        let is_addressed = spec.is_some_and(|spec| spec.address_networks(ingress).next().is_some());
-        let is_current = beginning.spec == context.service.current.number;
-        let waiting = context.service.waiting.as_deref().filter(|_| is_current);
-        let is_held = is_addressed || waiting.is_some();
-        task.status.state = if is_held { TaskState::New } else { TaskState::Pending };
-        task.status.error = waiting_error(waiting);
-        self.unaddressed.extend(is_addressed.then_some(id));
-        task.status.at = self.now;
-        task.status.applied_at = self.now;
-        task.start_at = start_at;
-        task.restarts = beginning.restarts;
-        task.job_iteration = run;
-        task.group = role_of_new_task(self.tables(), &context.service, slot, beginning.spec);
-        if let Some(at) = start_at {
-            self.wake(at.max(self.now), WakeTarget::Slot(context.service.id, slot));
-        }
-        self.draft.set_task(task);
-        id
     }
 
     /// Requests that a task stops. A task that is not assigned to a node yet ends immediately.

@@ -17,7 +17,7 @@ impl Planner {
                 let labels =
                     |cluster: &Option<Arc<Cluster>>| cluster.as_ref().map(|cluster| cluster.job_labels);
                 self.dirty.all |= labels(before).unwrap_or_default() != labels(after).unwrap_or_default();
-                self.dirty.placement.anew |=
+                self.dirty.placement.needs_rebuild |=
                     default_strategy(before.as_deref()) != default_strategy(after.as_deref());
                 let turn = |cluster: &Option<Arc<Cluster>>| {
                     let reboot = cluster.as_ref()?.reboot.as_ref()?;

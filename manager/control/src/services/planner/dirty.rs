@@ -32,7 +32,7 @@ pub(crate) struct DirtyObjects {
 
 #[derive(Debug, Default)]
 pub(crate) struct DirtyPlacement {
-    pub anew: bool,
+    pub needs_rebuild: bool,
     pub tasks: BTreeSet<TaskId>,
     pub nodes: BTreeSet<NodeId>,
     pub services: BTreeSet<ServiceId>,
@@ -42,7 +42,7 @@ pub(crate) struct DirtyPlacement {
 
 impl DirtyPlacement {
     pub fn is_empty(&self) -> bool {
-        !self.anew
+        !self.needs_rebuild
             && !self.copies
             && self.tasks.is_empty()
             && self.nodes.is_empty()
@@ -64,7 +64,7 @@ impl DirtyObjects {
             && self.placement.is_empty()
     }
 
-    pub fn has_looks(&self) -> bool {
+    pub fn has_objects_to_check(&self) -> bool {
         !self.services.is_empty()
             || !self.slots.is_empty()
             || !self.progress.is_empty()

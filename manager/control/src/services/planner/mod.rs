@@ -25,11 +25,11 @@ use super::modes::{self, ModeProgress};
 use super::pass::context::ServiceContext;
 use super::pass::{Ctx, PlanningPass, ServiceReason, WakeTarget};
 use super::progress::slots::{self, PendingMoves, ReplacementProgress, SlotProgress, slot_progress};
-use super::replace::{canary, handover, reap, restart, slot};
+use super::replace::{canary, misplaced, reap, restart};
 use super::rollback::failed_deployment;
 use super::spec::phase::ServicePhase;
 use super::start::allocate::{self, AddressAllocator};
-use super::start::{group, start_order};
+use super::start::{group, overlap, start_order};
 use super::update::{evict, rebalance, rolling};
 use crate::placement::{self, PlacementState};
 
@@ -146,10 +146,10 @@ impl Planner {
             self.dirty.nodes.extend(tables.attachments.iter().map(|attachment| attachment.node));
         }
         self.dirty.include_groups(tables);
-        self.sync_board(tables);
+        self.update_placement_state(tables);
         let mut pass = PlanningPass::new(tables, now, ctx.random);
-        let rolls = (&self.replacements, &self.mode_progress);
-        let is_followed = |service| rolls.0.contains_key(&service) || rolls.1.contains_key(&service);
+        let is_followed =
+            |service| self.replacements.contains_key(&service) || self.mode_progress.contains_key(&service);
         let reported = self.reports.write(&mut pass, is_followed);
         self.dirty.slots.extend(reported);
         let all_copies = std::mem::take(&mut self.dirty.copies);
@@ -157,15 +157,15 @@ impl Planner {
         newer_copies::check_nodes(&mut pass, &self.dirty.nodes);
         newer_copies::confirm_copies(&mut pass, all_copies || self.dirty.placement.copies);
         if all_copies {
-            locations::replace_misplaced_tasks(&mut pass, &mut self.dirty.slots);
+            misplaced::replace_misplaced_tasks(&mut pass, &mut self.dirty.slots);
         }
         if all_copies || self.has_stopping_moves {
             self.has_stopping_moves = stop_for_job::stop_tasks(&mut pass, &mut self.dirty.slots);
         }
         pass.limit(ctx.tasks_max);
         for _ in 0..DECIDE_ROUNDS_MAX {
-            self.look(&mut pass);
-            if !self.dirty.has_looks() || pass.is_full() {
+            self.check_marked_objects(&mut pass);
+            if !self.dirty.has_objects_to_check() || pass.is_full() {
                 break;
             }
         }
@@ -191,12 +191,12 @@ impl Planner {
     }
 
     /// Checks the marked objects once, until the pass is full: nodes first, unfinished services last.
-    fn look(&mut self, pass: &mut PlanningPass) {
+    fn check_marked_objects(&mut self, pass: &mut PlanningPass) {
         while let Some(node) = next(pass, &mut self.dirty.nodes) {
-            self.look_at_node(pass, node);
+            self.check_node(pass, node);
         }
         while let Some(service) = next(pass, &mut self.dirty.services) {
-            pass.with_service_limit(|pass| self.look_at_service(pass, service));
+            pass.with_service_limit(|pass| self.check_service(pass, service));
         }
         let mut context: Option<ServiceContext> = None;
         while let Some((service, slot)) = next(pass, &mut self.dirty.slots) {
@@ -204,20 +204,20 @@ impl Planner {
                 context = pass.tables().services.get(service).cloned().map(ServiceContext::new);
             }
             if let Some(context) = &mut context {
-                self.look_at_slot(pass, context, slot);
+                self.check_slot(pass, context, slot);
             }
         }
         while let Some(service) = next(pass, &mut self.dirty.progress) {
             self.advance(pass, service);
         }
         while let Some(service) = next(pass, &mut self.dirty.unfinished) {
-            self.look_at_service(pass, service);
+            self.check_service(pass, service);
         }
         self.dirty.services.append(&mut pass.whole_services);
         self.dirty.unfinished.append(&mut pass.unfinished);
     }
 
-    fn look_at_node(&mut self, pass: &mut PlanningPass, node: NodeId) {
+    fn check_node(&mut self, pass: &mut PlanningPass, node: NodeId) {
         attachment::check_node(pass, node);
         let returned = self.dirty.returned.remove(&node);
         let concerned = evict::node(pass, node, returned, &mut self.pending_moves);
@@ -235,15 +235,15 @@ impl Planner {
         self.dirty.services.extend(services.filter(|service| self.with_dependent_slots.contains(service)));
     }
 
-    fn look_at_slot(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
+    fn check_slot(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
         let service = context.service.id;
-        slot::reconcile(pass, context, slot);
+        modes::check_slot(pass, context, slot);
         if let Some(progress) = self.mode_progress.get_mut(&service) {
             progress.sync(pass, context, slot);
             self.dirty.progress.insert(service);
         }
-        if let Some(roll) = self.replacements.get_mut(&service) {
-            roll.put(slot, slot_progress(pass, context, slot, &self.pending_moves));
+        if let Some(replacement) = self.replacements.get_mut(&service) {
+            replacement.put(slot, slot_progress(pass, context, slot, &self.pending_moves));
             self.dirty.progress.insert(service);
         } else if let TaskSlot::Node(_) = slot
             && !context.mode().runs_to_completion()
@@ -257,7 +257,7 @@ impl Planner {
         }
     }
 
-    fn look_at_service(&mut self, pass: &mut PlanningPass, id: ServiceId) {
+    fn check_service(&mut self, pass: &mut PlanningPass, id: ServiceId) {
         self.dirty.unfinished.remove(&id);
         self.replacements.remove(&id);
         self.mode_progress.remove(&id);
@@ -286,7 +286,7 @@ impl Planner {
             self.waiting.entry(id).or_default();
         }
         self.addresses.virtual_ips(pass, &mut context);
-        if let Some(progress) = context.mode().reconcile(pass, &mut context) {
+        if let Some(progress) = modes::rules(context.mode()).reconcile(pass, &mut context) {
             self.mode_progress.insert(id, progress);
             self.dirty.progress.insert(id);
         }
@@ -327,17 +327,18 @@ impl Planner {
         if !follows && !slots::may_need_replacement(pass, context, &self.pending_moves) {
             return;
         }
-        let mut roll = ReplacementProgress::default();
+        let mut replacement = ReplacementProgress::default();
         let wakes = std::mem::take(&mut pass.wakes);
         for slot in modes::slots(pass, context) {
             let class = slot_progress(pass, context, slot, &self.pending_moves);
-            roll.put(slot, class);
+            replacement.put(slot, class);
         }
-        let replaces =
-            !roll.outdated.is_empty() || !roll.misplaced.is_empty() || !roll.with_predecessor.is_empty();
+        let replaces = !replacement.outdated.is_empty()
+            || !replacement.misplaced.is_empty()
+            || !replacement.with_predecessor.is_empty();
         if replaces || follows {
             pass.wakes.extend(wakes);
-            self.replacements.insert(id, roll);
+            self.replacements.insert(id, replacement);
             self.dirty.progress.insert(id);
         } else {
             pass.wakes = wakes; // discard wake-ups for slots that are not tracked
@@ -353,9 +354,9 @@ impl Planner {
         if !context.mode().moves_tasks() || context.phase().is_updating() {
             return;
         }
-        let has_returned_node = self.rebalance_soon.remove(&id) && handover::may_move_back(pass, context);
+        let has_returned_node = self.rebalance_soon.remove(&id) && overlap::may_move_back(pass, context);
         if is_requested || has_returned_node {
-            self.sync_touched(pass);
+            self.update_placement_from_draft(pass);
             // Tasks with data stay on their nodes.
             if !placement::has_data(pass.tables(), &context.service) {
                 self.pending_moves.rebalance.extend(rebalance::crowded(pass, context, &self.placement));
@@ -371,15 +372,15 @@ impl Planner {
         if let Some(progress) = self.mode_progress.get_mut(&id) {
             progress.advance(pass, &context);
         }
-        let Some(mut roll) = self.replacements.remove(&id) else { return };
-        rolling::advance(pass, &mut context, &mut roll, &self.pending_moves);
-        if roll.is_idle()
+        let Some(mut replacement) = self.replacements.remove(&id) else { return };
+        rolling::advance(pass, &mut context, &mut replacement, &self.pending_moves);
+        if replacement.is_idle()
             && let Some(request) = self.rebalancing.remove(&id)
         {
             context.edit(pass, |service| service.rebalance_completed = request);
         }
-        if context.phase().is_updating() || !roll.is_idle() || self.rebalancing.contains_key(&id) {
-            self.replacements.insert(id, roll);
+        if context.phase().is_updating() || !replacement.is_idle() || self.rebalancing.contains_key(&id) {
+            self.replacements.insert(id, replacement);
         }
     }
 
@@ -400,7 +401,7 @@ impl Planner {
     }
 
     fn place(&mut self, pass: &mut PlanningPass) {
-        self.sync_touched(pass);
+        self.update_placement_from_draft(pass);
         let placed = placement::place(pass.tables(), &mut self.placement, pass.now);
         let now = pass.now;
         for assigned in placed.assigned {
@@ -419,15 +420,15 @@ impl Planner {
     }
 
     /// Updates the resource usage per node with the tasks that have changed in the draft.
-    fn sync_touched(&mut self, pass: &mut PlanningPass) {
+    fn update_placement_from_draft(&mut self, pass: &mut PlanningPass) {
         for task in pass.draft.take_unsynced() {
             self.placement.sync_task(pass.tables(), task);
         }
     }
 
-    fn sync_board(&mut self, tables: &Tables) {
+    fn update_placement_state(&mut self, tables: &Tables) {
         let dirty = std::mem::take(&mut self.dirty.placement);
-        if dirty.anew {
+        if dirty.needs_rebuild {
             self.placement = PlacementState::new(tables);
             return;
         }
@@ -453,7 +454,7 @@ fn remove(pass: &mut PlanningPass, context: &mut ServiceContext) {
         if pass.defer_if_full(context.service.id) {
             return;
         }
-        slot::reconcile(pass, context, slot);
+        modes::check_slot(pass, context, slot);
     }
     reap::service(pass, context);
 }

@@ -21,7 +21,7 @@ use super::slots::{ServiceSlot, has_failed, may_be_meant_as_job};
 use super::{jobs, updates, words};
 use crate::placement::{self, FreeResources};
 use crate::problems::PortWarnings;
-use crate::services::modes::may_run_global_task;
+use crate::services::start::eligibility::may_run_global_task;
 use crate::volumes::problems::data;
 
 /// How long a service may wait for the services in its label `swarm.after`. They may have to pull large images and

@@ -3,3 +3,4 @@
 pub(crate) mod proof;
 pub(crate) mod slot_order;
 pub(crate) mod slots;
+pub(crate) mod usefulness;

@@ -15,10 +15,11 @@ use model::object::{NodeState, Task, TaskSlot, TaskState};
 use model::policy::slot_order::SlotOrder;
 use model::time::Timestamp;
 
-use super::slots::{Disruption, ReplacementProgress, is_restart};
+use super::slots::{Disruption, ReplacementProgress};
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, WakeTarget};
 use crate::services::spec::phase::ServicePhase;
+use crate::services::start::hold::is_restart;
 
 /// State of the task in one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +39,13 @@ pub(crate) fn next_replacement(
     pass: &mut PlanningPass,
     context: &mut ServiceContext,
     order: SlotOrder,
-    roll: &ReplacementProgress,
+    replacement: &ReplacementProgress,
     is_busy: bool,
 ) -> Option<TaskSlot> {
-    let outdated = roll.outdated.iter().filter(|_| !context.phase().is_held());
-    let candidates: BTreeSet<TaskSlot> = outdated.chain(&roll.misplaced).map(|(_, slot)| *slot).collect();
-    let members = roll.slots().map(|slot| (slot, member_state(pass, context, order, slot)));
+    let outdated = replacement.outdated.iter().filter(|_| !context.phase().is_held());
+    let candidates: BTreeSet<TaskSlot> =
+        outdated.chain(&replacement.misplaced).map(|(_, slot)| *slot).collect();
+    let members = replacement.slots().map(|slot| (slot, member_state(pass, context, order, slot)));
     let not_ready: Vec<_> = members.filter(|(_, state)| *state != MemberState::Ready).collect();
     let mut repairable = not_ready.iter().rev().filter(|(slot, _)| candidates.contains(slot));
     let repair = repairable.find(|(_, state)| match state {
@@ -57,7 +59,7 @@ pub(crate) fn next_replacement(
     let next = match not_ready.is_empty() {
         true if !is_busy => candidates.last().copied(),
         // Replacing an unfinished replacement again stops no further task.
-        true => roll
+        true => replacement
             .outdated
             .first()
             .filter(|(disruption, slot)| {

@@ -9,14 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::object::{Task, TaskId, TaskSlot, TaskState};
 use model::time::Timestamp;
 
-use crate::services::modes::{self, NodeEligibility};
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, TaskNodeState, WakeTarget};
-use crate::services::replace::handover;
 use crate::services::spec::phase::ServicePhase;
 use crate::services::spec::up_to_date::SpecComparison;
-use crate::services::start::group;
-use crate::services::start::hold::is_blocked;
+use crate::services::start::eligibility::{self, NodeEligibility};
+use crate::services::start::hold::{is_blocked, is_restart};
+use crate::services::start::{group, overlap};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlotProgress {
@@ -154,7 +153,7 @@ pub(crate) fn slot_progress(
     marks: &PendingMoves,
 ) -> Option<SlotProgress> {
     let TaskSlot::Node(node) = slot else { return progress_from_tasks(pass, context, slot, marks) };
-    match modes::node_eligibility(pass, context, node) {
+    match eligibility::node_eligibility(pass, context, node) {
         NodeEligibility::Eligible => progress_from_tasks(pass, context, slot, marks),
         // A paused node gets no new tasks, but a replacement that has already started there is still in progress.
         NodeEligibility::Paused => match progress_from_tasks(pass, context, slot, marks)? {
@@ -251,10 +250,6 @@ fn is_ignored_restart(context: &ServiceContext, task: &Task) -> bool {
     is_restart(task) && !is_retry
 }
 
-pub(crate) fn is_restart(task: &Task) -> bool {
-    task.restarts.as_ref().is_some_and(|restarts| restarts.count > 0)
-}
-
 /// Returns `true` if the task is starting normally: it is not a restart, and nothing blocks it.
 fn is_starting(task: &Task) -> bool {
     task.status.state < TaskState::Running && !is_restart(task) && !is_blocked(task)
@@ -301,6 +296,6 @@ pub(crate) fn is_misplaced(pass: &PlanningPass, task: &Task, marks: &PendingMove
     let marked = current && (marks.unsuitable_node.contains(&task.id) || marks.rebalance.contains(&task.id));
     movable
         && (marked
-            || handover::leaves_dead_engine(pass, task)
+            || overlap::leaves_dead_engine(pass, task)
             || pass.node_state(task) == TaskNodeState::Draining)
 }

@@ -15,16 +15,18 @@ use model::object::{Task, TaskId, TaskSlot, TaskState};
 use model::policy::rollout::{RolloutGate, RolloutPolicy};
 use store::Tables;
 
-use super::{handover, restart};
+use super::restart_policy;
 use crate::placement::FreeResources;
 use crate::rollouts::phase;
 use crate::services::pass::context::ServiceContext;
-use crate::services::pass::{NewTask, PlanningPass, StartCondition, TaskNodeState, WakeTarget};
+use crate::services::pass::{PlanningPass, TaskNodeState, WakeTarget};
 use crate::services::progress::proof::lacks_listener;
 use crate::services::progress::slots;
 use crate::services::rollback::failure;
 use crate::services::spec::up_to_date::SpecComparison;
-use crate::services::start::hold::is_blocked;
+use crate::services::start::hold::{self, is_blocked};
+use crate::services::start::new_task::{self, NewTask, StartCondition};
+use crate::services::start::overlap;
 
 /// Time in which new tasks must become ready, unless the service has a progress deadline.
 const START_TIME_MAX: Duration = Duration::from_secs(600);
@@ -238,7 +240,7 @@ fn add_new_tasks(pass: &mut PlanningPass, context: &ServiceContext, split: Traff
         if pass.defer_if_full(context.service.id) {
             return;
         }
-        pass.create(context, *slot, NewTask::current(context, false));
+        new_task::create(pass, context, *slot, NewTask::current(context, false));
     }
 }
 
@@ -275,7 +277,7 @@ fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext, sp
     let wanted = || pass.tables().tasks_of_service(context.service.id).filter(|task| task.should_run());
     let is_drained = |task: &Task| pass.node_state(task) == TaskNodeState::Draining;
     let is_starting =
-        |task: &Task| !task.is_serving() && task.status.error.is_empty() && !slots::is_restart(task);
+        |task: &Task| !task.is_serving() && task.status.error.is_empty() && !hold::is_restart(task);
     let is_busy = wanted().any(|task| is_starting(task) && !is_drained(task));
     let has_successor = |task: &Task| {
         let mut others =
@@ -287,12 +289,12 @@ fn move_from_drained_nodes(pass: &mut PlanningPass, context: &ServiceContext, sp
         return;
     };
     let restarts = !context.service.spec().never_restarts();
-    if !restarts || !handover::starts_first(pass, context) {
+    if !restarts || !overlap::starts_first(pass, context) {
         pass.stop(task.id);
     }
     if restarts {
         let start = StartCondition::AfterPredecessor;
-        pass.create(context, task.slot, NewTask { spec: task.spec, start, restarts: None });
+        new_task::create(pass, context, task.slot, NewTask { spec: task.spec, start, restarts: None });
     }
 }
 
@@ -313,7 +315,7 @@ pub(crate) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, ta
     let new_tasks =
         pairs(pass.tables(), context, split).values().filter(|pair| pair.new.is_some()).count() as u64;
     let is_worse = new > limit && new.saturating_mul(policy.replicas) > old.saturating_mul(2 * new_tasks);
-    if is_worse || restart::is_over(context, task, pass.now) {
+    if is_worse || restart_policy::is_over(context, task, pass.now) {
         let ended = UpdateCause::FailedTask { task: task.id, error: task.status.error.clone() };
         let gate = RolloutGate::Restarts(limit);
         fail(pass, context, format!("the gate {gate} failed (new: {new}, old: {old}) after the {ended}"));

@@ -6,40 +6,21 @@
 //!
 //! Not here: which order a service has (`update_order`), and which slots are replaced (`update`).
 
-use std::cmp::Reverse;
-use std::sync::Arc;
-
 use model::object::lifecycle::UpdateOrder;
-use model::object::writers::mounted_for_writing;
-use model::object::{Service, Task, TaskSlot, TaskState};
-use model::policy::slot_order::SlotOrder;
-use store::Tables;
+use model::object::{Task, TaskSlot, TaskState};
 
 use super::canary;
 use crate::placement;
-use crate::services::modes;
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_assigned};
 use crate::services::progress::slots::is_current;
+use crate::services::progress::usefulness::most_useful;
 use crate::services::progress::{proof, slot_order};
-use crate::services::rollback::failed_deployment::keeps_old_tasks;
-use crate::services::spec::phase::ServicePhase;
+use crate::services::spec::halted::keeps_old_tasks;
 use crate::services::spec::update_order::OrderReason;
 use crate::services::start::group;
 use crate::services::start::hold::is_blocked;
-
-/// How well a running task serves clients. A greater value is better.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TaskUsefulness {
-    pub is_ready: bool,
-    pub open_ports: u16,
-}
-
-impl TaskUsefulness {
-    pub fn of(task: &Task) -> Self {
-        Self { is_ready: task.status.ready, open_ports: task.status.open_ports }
-    }
-}
+use crate::services::start::overlap::{starts_first, waits_for_stop};
 
 /// Stops the older tasks of a slot, except for one running task whose successor cannot take over yet.
 pub(crate) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
@@ -82,60 +63,6 @@ pub(crate) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext, slo
         let now = pass.now;
         pass.draft.edit_task(new.id, |task| task.start_at = task.start_at.map(|at| at.max(now)));
     }
-}
-
-/// Returns the running task that serves clients best, and the first one among equals. A successor that runs but does not
-/// work must never displace the task before it.
-pub(crate) fn most_useful<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Option<&'a Arc<Task>> {
-    let running =
-        tasks.into_iter().filter(|task| task.should_run() && task.status.state == TaskState::Running);
-    running.min_by_key(|task| Reverse(TaskUsefulness::of(task)))
-}
-
-/// Returns `true` if the task must not start while an older task of its slot should run.
-pub(crate) fn waits_for_stop(tables: &Tables, service: &Service, task: &Task) -> bool {
-    task.desired <= TaskState::Ready
-        && !modes::rules(service).runs_to_completion()
-        && !ServicePhase::of(service).is_canary()
-        && (task.takes_place_of_predecessor
-            || OrderReason::of(tables, service).order() != UpdateOrder::StartFirst)
-}
-
-/// Returns `true` if a successor on another node replaces the task, because the engine of its node is dead. Nothing can stop
-/// the task, so both must be allowed to run at the same time.
-pub(crate) fn leaves_dead_engine(pass: &PlanningPass, task: &Task) -> bool {
-    let service = pass.tables().services.get(task.service).filter(|_| task.status.is_impaired);
-    service.is_some_and(|service| {
-        let spec = service.spec();
-        !placement::has_data(pass.tables(), service)
-            && SlotOrder::of(spec).is_none()
-            && !spec.never_restarts()
-    })
-}
-
-pub(crate) fn starts_first(pass: &PlanningPass, context: &ServiceContext) -> bool {
-    OrderReason::of(pass.tables(), &context.service).order() == UpdateOrder::StartFirst
-}
-
-/// Returns `true` if tasks may move back to a node that has returned. No command has requested this move, so the new task
-/// must start first, unless the user has configured the order (G16).
-pub(crate) fn may_move_back(pass: &PlanningPass, context: &ServiceContext) -> bool {
-    let is_configured =
-        matches!(OrderReason::of(pass.tables(), &context.service), OrderReason::Configured(_));
-    !context.service.spec().never_restarts()
-        && (is_configured || starts_first(pass, context) || can_overlap(pass, context))
-}
-
-/// Returns `true` if nothing but the default order keeps two tasks of a slot from running on different nodes at the same time.
-pub(crate) fn can_overlap(pass: &PlanningPass, context: &ServiceContext) -> bool {
-    // Shared storage does not count as data.
-    let writes = |service: &Service| !mounted_for_writing(service.spec(), service.id, 1).is_empty();
-    !writes(&context.service)
-        && !pass.tables().others_in_group(&context.service).any(|member| writes(member))
-        && matches!(
-            OrderReason::of(pass.tables(), &context.service),
-            OrderReason::NoClients | OrderReason::NetworkOfNode
-        )
 }
 
 fn takes_over(pass: &mut PlanningPass, context: &mut ServiceContext, new: &Task, old: &Task) -> bool {

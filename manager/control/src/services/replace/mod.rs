@@ -2,7 +2,9 @@
 
 pub(crate) mod canary;
 pub(crate) mod handover;
+pub(crate) mod misplaced;
 pub(crate) mod reap;
 pub(crate) mod restart;
+pub(crate) mod restart_policy;
 pub(crate) mod slot;
 pub(crate) mod suspicion;

@@ -11,32 +11,15 @@ use std::time::Duration;
 
 use model::object::{Task, TaskSlot, TaskState};
 
-use super::restart::{self, RestartCause};
-use super::{handover, reap, suspicion};
+use super::restart_policy::{self, RestartCause};
+use super::{handover, reap, restart};
 use crate::placement;
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, TaskNodeState, WakeTarget, mark_ended};
-use crate::services::progress::proof;
 use crate::services::start::hold::TaskHold;
 
 /// How long the node of a job can be down before a task that cannot be replaced counts as lost.
 const JOB_NODE_WAIT: Duration = Duration::from_secs(30);
-
-/// Starts, restarts, stops and deletes tasks of one slot as necessary. A second call without new events changes
-/// nothing.
-pub(crate) fn reconcile(pass: &mut PlanningPass, context: &mut ServiceContext, slot: TaskSlot) {
-    end_tasks_on_removed_nodes(pass, context, slot);
-    if context.service.removed {
-        for task in pass.tasks_of_slot(context.service.id, slot) {
-            pass.stop_and_delete(task.id);
-        }
-        reap::slot(pass, context, slot);
-        return;
-    }
-    suspicion::resolve(pass, context, slot);
-    context.mode().reconcile_slot(pass, context, slot);
-    proof::adopt_exposed_port(pass, context, slot);
-}
 
 /// Takes the steps for one slot that are the same in all service modes: restarts ended tasks, stops replaced tasks,
 /// starts tasks that were waiting, and deletes old tasks.
@@ -79,7 +62,7 @@ pub(crate) fn counts(pass: &PlanningPass, context: &mut ServiceContext, tasks: &
     let rolling_back = context.service.update.as_ref().is_some_and(|update| update.state.is_rollback())
         && context.phase().is_updating()
         && !context.is_up_to_date(newest, None);
-    !rolling_back && restart::is_over(context, newest, pass.now)
+    !rolling_back && restart_policy::is_over(context, newest, pass.now)
 }
 
 /// Marks tasks as ended if their node was removed from the cluster, because no worker will report their end.

@@ -11,12 +11,12 @@ use model::object::data_stamp::DataRequirement;
 use model::object::{Task, TaskSlot, TaskState};
 use store::Tables;
 
-use super::handover::TaskUsefulness;
 use crate::placement;
 use crate::services::data::locations;
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, TaskNodeState, WakeTarget};
 use crate::services::progress::proof::lacks_listener;
+use crate::services::progress::usefulness::TaskUsefulness;
 
 /// Time in which a returning node reports the tasks that have ended during its absence, for example in a reboot.
 const REPORT_WAIT: Duration = Duration::from_secs(3);

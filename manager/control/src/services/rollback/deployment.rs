@@ -16,15 +16,17 @@ use model::object::volume::local_data;
 use model::object::{LocalData, Service, ServiceSpec, StackRevision, Task, TaskState};
 use model::policy::data::{LostDataPolicy, lost_data_policy};
 use store::Tables;
+use store::privileged::check_spec;
 
-use super::failure;
+use crate::boundary::forbidden_references;
 use crate::placement;
 use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
+use crate::services::spec::retired_secrets::keep_rotated_secrets;
 use crate::services::spec::revisions::{
     RestoredRevision, has_program, is_version, open_revisions, undone_revisions,
 };
-use crate::services::spec::up_to_date::has_same_program;
+use crate::services::spec::up_to_date::{has_same_program, has_same_tasks};
 
 /// Returns the services that prevent a rollback of a deployed service to the spec `target`. This includes the services of
 /// earlier deployments that the rollback would also undo.
@@ -151,9 +153,7 @@ pub(crate) fn is_irreversible(tables: &Tables, service: &Service) -> bool {
     if service.job.is_some() {
         return may_have_run(tables, service);
     }
-    let Some(target) =
-        failure::rollback_target(tables, service).and_then(|number| service.version_at(number))
-    else {
+    let Some(target) = rollback_target(tables, service).and_then(|number| service.version_at(number)) else {
         return false;
     };
     let writers = tables.tasks_of_service(service.id).filter(|task| may_have_written(tables, service, task));
@@ -210,4 +210,34 @@ fn may_have_started(task: &Task) -> bool {
     let has_started =
         task.reached_at(TaskMilestone::Started).is_some() || task.status.state == TaskState::Failed;
     has_started || (task.desired == TaskState::Running && task.is_on_node())
+}
+
+/// Returns the number of the spec for an automatic rollback: the last spec that worked before the deployment, or else the
+/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their objects. Only a failed
+/// rotation returns to the old value of a secret.
+pub(crate) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
+    let is_rotation = service.update.as_ref().is_some_and(|update| update.started_by_rotation);
+    let has_retired_secret = |version: &ServiceSpecVersion| {
+        !keep_rotated_secrets(tables, &mut version.spec.task.clone(), Some(&service.spec().task)).is_empty()
+    };
+    let is_allowed = |version: &ServiceSpecVersion| {
+        !version.rollback_forbidden
+            && (is_rotation || !has_retired_secret(version))
+            && check_spec(tables, service, version).is_ok()
+            && forbidden_references(tables, service, &version.spec).is_empty()
+    };
+    let before_deployment = first_undone_spec(tables, service).and_then(|first| {
+        let is_candidate = |version: &ServiceSpecVersion| version.number < first && is_allowed(version);
+        let working = service.last_working_version_if(is_candidate);
+        // A spec that has replaced no task had no update that could mark it as working.
+        let is_alike = |version: &ServiceSpecVersion| {
+            working.is_none_or(|working| has_same_tasks(&version.spec, &working.spec))
+        };
+        let candidates =
+            service.earlier.values().filter(|version| is_candidate(version) && is_alike(version));
+        candidates.max_by_key(|version| version.at)
+    });
+    let previous = || service.earlier.get(&service.previous?).filter(|version| is_allowed(version));
+    let working = before_deployment.or_else(|| service.last_working_version_if(is_allowed));
+    working.or_else(previous).map(|version| version.number)
 }

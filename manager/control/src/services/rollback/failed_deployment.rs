@@ -4,15 +4,15 @@
 
 use model::object::lifecycle::FailureAction;
 use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
-use model::object::{Service, StackRevision, Task, TaskSlot, TaskState};
+use model::object::{Service, StackRevision, TaskState};
 use model::time::Timestamp;
 use store::Tables;
 
 use super::{deployment, failure, obstacle};
 use crate::services::pass::PlanningPass;
 use crate::services::pass::context::ServiceContext;
+use crate::services::spec::halted::outdated_task;
 use crate::services::spec::revisions::last_working_revision;
-use crate::services::spec::up_to_date::{SpecComparison, likeness_of};
 use crate::services::start::start_order::has_completed;
 
 pub struct FailedDeployment<'a> {
@@ -45,7 +45,7 @@ impl FailedDeployment<'_> {
         let returning: Vec<_> = members
             .iter()
             .filter_map(|member| {
-                Some((&***member, member.version_at(failure::rollback_target(tables, member)?)?))
+                Some((&***member, member.version_at(deployment::rollback_target(tables, member)?)?))
             })
             .collect();
         match members.iter().any(|member| member.id == service.id) {
@@ -73,7 +73,7 @@ impl FailedDeployment<'_> {
             if is_cause { self.cause.clone() } else { UpdateCause::OtherService(self.service.name().into()) };
         // A scheduled job and an idle service have no old tasks that could continue, so they need their old spec.
         let starts_later = member.schedule.is_some() || deployment::was_idle(member);
-        let target = failure::rollback_target(tables, member).and_then(|number| member.version_at(number));
+        let target = deployment::rollback_target(tables, member).and_then(|number| member.version_at(number));
         let sees_newer_files = (member.job.is_none() || member.schedule.is_some())
             && target.is_some_and(|old| deployment::sees_newer_files(tables, member, &old.spec));
         // Only new tasks with the old spec restore the code that a failed job has replaced. After a successful job, other
@@ -123,21 +123,4 @@ pub(crate) fn stop_waiting_attempts(pass: &mut PlanningPass, context: &ServiceCo
             pass.stop_and_delete(task);
         }
     }
-}
-
-/// Returns `true` if no successor with another version may replace a task of the service or of its group.
-pub(crate) fn keeps_old_tasks(tables: &Tables, service: &Service) -> bool {
-    service.is_halted || tables.member_services(service.name()).any(|member| member.is_halted)
-}
-
-/// Returns the old spec if a halted service gets an additional slot, for example by scaling or on a new node.
-pub(crate) fn spec_of_new_slot(tables: &Tables, service: &Service, slot: TaskSlot) -> Option<u64> {
-    let applies =
-        service.is_halted && service.job.is_none() && tables.tasks_of_slot(service.id, slot).next().is_none();
-    applies.then(|| outdated_task(tables, service))?.map(|task| task.spec)
-}
-
-fn outdated_task<'a>(tables: &'a Tables, service: &Service) -> Option<&'a Task> {
-    let mut tasks = tables.tasks_of_service(service.id).map(|task| &**task);
-    tasks.find(|task| task.should_run() && likeness_of(service, task.spec) == SpecComparison::Different)
 }

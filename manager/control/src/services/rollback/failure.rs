@@ -3,19 +3,15 @@
 //! Not here: the gates of rollouts (`rollout`), and the other services of a stack (`failed_deployment`).
 
 use model::object::lifecycle::FailureAction;
-use model::object::service::{ServiceSpecVersion, UpdateCause, UpdateState, UpdateStatus};
+use model::object::service::{UpdateCause, UpdateState, UpdateStatus};
 use model::object::{Service, Task};
 use model::time::Timestamp;
-use store::Tables;
-use store::privileged::check_spec;
 
 use super::{deployment, obstacle};
-use crate::boundary::forbidden_references;
 use crate::services::pass::context::ServiceContext;
 use crate::services::pass::{PlanningPass, WakeTarget};
 use crate::services::progress::slots::{ReplacementProgress, is_current};
-use crate::services::spec::retired_secrets::keep_rotated_secrets;
-use crate::services::spec::up_to_date::has_same_tasks;
+use crate::services::rollback::deployment::rollback_target;
 use crate::services::spec::update_order::is_rolling_back;
 
 /// Counts an ended task with the new spec as a failure of the update in progress, unless the task had run longer than
@@ -44,15 +40,15 @@ pub(crate) fn note_failure(pass: &mut PlanningPass, context: &mut ServiceContext
 pub(crate) fn check_deadline(
     pass: &mut PlanningPass,
     context: &mut ServiceContext,
-    roll: &ReplacementProgress,
+    replacement: &ReplacementProgress,
 ) {
     let config = context.update_config();
     let (Some(deadline), Some(update)) = (config.progress_deadline, &context.service.update) else { return };
-    let is_waiting = !roll.outdated.is_empty() || !roll.in_progress.is_empty();
+    let is_waiting = !replacement.outdated.is_empty() || !replacement.in_progress.is_empty();
     if !context.phase().is_updating() || !is_waiting || failure_action(context) == FailureAction::Continue {
         return;
     }
-    let last_done = roll.stable.last().map(|(since, _)| since.plus(config.healthy_min()));
+    let last_done = replacement.stable.last().map(|(since, _)| since.plus(config.healthy_min()));
     let progress = update.progress_at.max(last_done.unwrap_or_default());
     let due = progress.plus(config.delay).plus(deadline);
     if pass.now < due {
@@ -146,39 +142,10 @@ fn pause_update(
     });
 }
 
-/// Returns the number of the spec for an automatic rollback: the last spec that worked before the deployment, or else the
-/// previous one. Skips specs with `rollback_forbidden`, and specs that may no longer use one of their objects. Only a failed
-/// rotation returns to the old value of a secret.
-pub(crate) fn rollback_target(tables: &Tables, service: &Service) -> Option<u64> {
-    let is_rotation = service.update.as_ref().is_some_and(|update| update.started_by_rotation);
-    let has_retired_secret = |version: &ServiceSpecVersion| {
-        !keep_rotated_secrets(tables, &mut version.spec.task.clone(), Some(&service.spec().task)).is_empty()
-    };
-    let is_allowed = |version: &ServiceSpecVersion| {
-        !version.rollback_forbidden
-            && (is_rotation || !has_retired_secret(version))
-            && check_spec(tables, service, version).is_ok()
-            && forbidden_references(tables, service, &version.spec).is_empty()
-    };
-    let before_deployment = deployment::first_undone_spec(tables, service).and_then(|first| {
-        let is_candidate = |version: &ServiceSpecVersion| version.number < first && is_allowed(version);
-        let working = service.last_working_version_if(is_candidate);
-        // A spec that has replaced no task had no update that could mark it as working.
-        let is_alike = |version: &ServiceSpecVersion| {
-            working.is_none_or(|working| has_same_tasks(&version.spec, &working.spec))
-        };
-        let candidates =
-            service.earlier.values().filter(|version| is_candidate(version) && is_alike(version));
-        candidates.max_by_key(|version| version.at)
-    });
-    let previous = || service.earlier.get(&service.previous?).filter(|version| is_allowed(version));
-    let working = before_deployment.or_else(|| service.last_working_version_if(is_allowed));
-    working.or_else(previous).map(|version| version.number)
-}
-
 #[cfg(test)]
 mod tests {
     use model::object::ServiceId;
+    use store::Tables;
 
     use super::*;
     use model::object::ServiceSpec;

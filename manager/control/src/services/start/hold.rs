@@ -12,9 +12,8 @@ use model::policy::slot_order::SlotOrder;
 use model::time::Timestamp;
 use store::Tables;
 
+use super::overlap;
 use crate::services::pass::{TaskNodeState, age, is_alive};
-use crate::services::progress::slots::is_restart;
-use crate::services::replace::handover;
 
 /// How long a new task waits until the task that it replaces has stopped. After that, the new task starts anyway.
 const PREDECESSOR_WAIT: Duration = Duration::from_secs(60);
@@ -76,7 +75,7 @@ impl TaskHold {
         let has_stopping = others().any(|other| !other.should_run() && is_alive(tables, other));
         if now < start_at {
             Some(Self::RestartDelay { until: start_at })
-        } else if has_wanted && handover::waits_for_stop(tables, service, task)
+        } else if has_wanted && overlap::waits_for_stop(tables, service, task)
             || has_stopping && task.takes_place_of_predecessor
             || main.is_some_and(|main| main.desired != TaskState::Running || !main.is_on_node())
         {
@@ -123,4 +122,8 @@ fn previous_slot(tables: &Tables, order: SlotOrder, task: &Task, now: Timestamp)
     let until =
         (previous.status.state >= TaskState::Starting).then(|| previous.status.applied_at.plus(order.wait));
     until.is_none_or(|until| now < until).then_some(TaskHold::PreviousSlot { until })
+}
+
+pub(crate) fn is_restart(task: &Task) -> bool {
+    task.restarts.as_ref().is_some_and(|restarts| restarts.count > 0)
 }

@@ -10,9 +10,9 @@ use model::limits::NODE_ORPHANED_AFTER;
 use model::object::{NodeAvailability, NodeId, NodeState, ServiceId, Task, TaskSlot, TaskState};
 
 use crate::placement;
-use crate::services::modes;
 use crate::services::pass::{PlanningPass, WakeTarget, mark_ended};
 use crate::services::progress::slots::PendingMoves;
+use crate::services::spec::mode::SlotMode;
 
 /// Slots and services that must be checked because a node has changed.
 #[derive(Debug, Default)]
@@ -82,7 +82,7 @@ fn move_away(pass: &PlanningPass, task: &Task, concerned: &mut AffectedByNode) {
 
 fn can_move(pass: &PlanningPass, task: &Task) -> bool {
     let service = pass.tables().services.get(task.service);
-    service.is_some_and(|service| modes::rules(service).moves_tasks())
+    service.is_some_and(|service| SlotMode::of(service).moves_tasks())
 }
 
 /// Marks the tasks of a node as orphaned if the node has been down for `NODE_ORPHANED_AFTER`. From then on, nothing
