@@ -33,3 +33,22 @@ pub mod volumes;
 
 /// Lets effects read snapshots without depending on the rest of the store.
 pub use store::Tables;
+
+// Each pass of the control loop decides in this order. Nodes come first, so that the tasks of a lost node are replaced in the
+// same pass. Topics that can wait come after the services.
+topic::topics! {
+    Nodes: nodes::topic::NodeControl,
+    Entry: entry::topic::EntryControl,
+    Roles: roles::topic::RoleControl,
+    RootCa: root_ca::topic::RootCaControl,
+    Upgrades: upgrades::topic::UpgradeControl,
+    Services: services::topic::ServiceControl,
+    Deployments: deployments::topic::DeploymentControl,
+    Scaling: scaling::topic::ScalingControl,
+    Rollouts: rollouts::topic::RolloutControl,
+    Volumes: volumes::topic::VolumeJobControl,
+    Domains: domains::topic::CertificateControl,
+    NodeAge: maintenance::node_age::NodeAgeControl,
+    Reboot: maintenance::topic::RebootControl,
+    Notifications: notifications::topic::NotificationControl,
+}

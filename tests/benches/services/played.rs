@@ -6,8 +6,9 @@
 
 use std::sync::Arc;
 
+use control::ControlTopic;
+use control::machine::ControlSettings;
 use control::nodes::liveness::LivenessTimeouts;
-use control::topic::{ControlSettings, ControlTopic};
 use futures_util::future::try_join_all;
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::{LivenessPreset, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState};

@@ -9,11 +9,10 @@ mod people;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use control::machine::ControlMachine;
+use control::ControlTopic;
+use control::machine::{ControlMachine, ControlSettings};
 use control::roles::steps::RoleStep;
-use control::topic::{
-    ControlEvent, ControlSettings, ControlTopic, ControlView, GossipSighting, PlannedRoleStep,
-};
+use control::topic::{ControlEvent, ControlView, GossipSighting, PlannedRoleStep};
 use model::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;

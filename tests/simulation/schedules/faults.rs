@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::machine::ControlMachine;
-use control::topic::{ControlEvent, ControlSettings, ControlTopic, ControlView, SessionEvent, SessionId};
+use control::ControlTopic;
+use control::machine::{ControlMachine, ControlSettings};
+use control::topic::{ControlEvent, ControlView, SessionEvent, SessionId};
 use harness::sample;
 use model::object::job_run::JobTrigger;
 use model::object::{NodeId, Service, Task, TaskId};

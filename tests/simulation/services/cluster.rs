@@ -5,12 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use control::ControlTopic;
 use control::load::LeaderLoad;
-use control::machine::ControlMachine;
-use control::topic::{
-    ControlEffect, ControlEvent, ControlSettings, ControlTopic, ControlView, EffectEvent, SessionEvent,
-    SessionId,
-};
+use control::machine::{ControlMachine, ControlSettings};
+use control::topic::{ControlEffect, ControlEvent, ControlView, EffectEvent, SessionEvent, SessionId};
 use model::object::group::is_member_ready;
 use model::object::{NodeId, NodeState, Service, ServiceId, Task, TaskState, Version};
 use model::policy::rollout::CANARY_LABEL;
@@ -88,7 +86,7 @@ impl ServiceWorld {
     pub fn with_all_features(seed: u64) -> Self {
         use ControlTopic::*;
         let mut world = Self::new(seed);
-        world.settings.topics = &[Services, Scaling, Rollouts, VolumeJobs, Certificates];
+        world.settings.topics = &[Services, Scaling, Rollouts, Volumes, Domains];
         world.new_leader();
         world
     }

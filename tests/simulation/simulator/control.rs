@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use control::ControlTopic;
 use control::machine::ControlMachine;
-use control::topic::{ControlDecision, ControlTopic, ControlView, GossipSighting};
+use control::topic::{ControlDecision, ControlView, GossipSighting};
 use model::member_state::MemberState;
 use model::object::NodeId;
 use model::random::Random;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use control::machine::ControlMachine;
+use control::ControlTopic;
+use control::machine::{ControlMachine, ControlSettings};
 use control::nodes::liveness::SessionActivity;
-use control::topic::{ControlEvent, ControlSettings, ControlTopic, ControlView, SessionEvent};
+use control::topic::{ControlEvent, ControlView, SessionEvent};
 use model::limits::FULL_PASS_PERIOD;
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
@@ -216,7 +217,7 @@ impl VersionedCluster {
         if id.0 <= MANAGERS {
             self.replicate(id)?;
             if self.leader.is_none() && self.has_quorum() {
-                let topics = &[ControlTopic::Nodes, ControlTopic::Cluster, ControlTopic::Services];
+                let topics = &[ControlTopic::Nodes, ControlTopic::Upgrades, ControlTopic::Services];
                 let settings = ControlSettings { topics, ..ControlSettings::new(peer(id)) };
                 let tables = self.nodes[&id].store.snapshot();
                 self.leader = Some((id, ControlMachine::new(settings, &tables, Monotonic(self.now))));

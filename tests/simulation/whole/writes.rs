@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use control::machine::ControlMachine;
+use control::machine::{ControlMachine, ControlSettings};
 use control::nodes::liveness::SessionActivity;
-use control::topic::{ControlEvent, ControlReason, ControlSettings, ControlView, SessionEvent, SessionId};
+use control::topic::{ControlEvent, ControlReason, ControlView, SessionEvent, SessionId};
 use model::object::NodeId;
 use model::time::Monotonic;
 use model::wire::assignment::TaskReport;

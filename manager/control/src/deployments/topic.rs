@@ -1,4 +1,4 @@
-//! The part of the control loop that stores the results of deployments: when to judge them.
+//! The topic for the results of deployments: when to judge them.
 //!
 //! Pure. Only runs while a deployment has no final result.
 //!
@@ -6,12 +6,13 @@
 
 use std::time::Duration;
 
-use model::time::Monotonic;
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
 use store::{AppliedChange, Tables};
 
 use crate::deployments;
 use crate::services::spec::revisions::open_revisions;
-use crate::topic::{ControlDecision, ControlView};
+use crate::topic::{ControlDecision, ControlView, TermStart, Topic};
 
 /// The pause between two checks is this fraction of the age of the newest deployment, because a rollout can wait for days.
 const AGE_PER_PAUSE: u32 = 50;
@@ -23,13 +24,17 @@ pub struct DeploymentControl {
     next_at: Option<Monotonic>,
 }
 
-impl DeploymentControl {
-    pub fn check(&mut self) {
-        self.next_at = Some(Monotonic::default());
+impl Topic for DeploymentControl {
+    fn start(_: &TermStart<'_>) -> Self {
+        Self::default()
+    }
+
+    fn check_all(&mut self, _: &Tables) {
+        self.check();
     }
 
     /// An update that has failed or ended is judged at once, before the other services of its deployment continue.
-    pub fn record_change(&mut self, change: &AppliedChange) {
+    fn record_change(&mut self, change: &AppliedChange) {
         if let AppliedChange::Service { before: Some(before), after: Some(after) } = change {
             let [before, after] =
                 [before, after].map(|service| service.update.as_ref().map(|update| update.state));
@@ -41,17 +46,23 @@ impl DeploymentControl {
         }
     }
 
-    pub fn next_at(&self) -> Option<Monotonic> {
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
         self.next_at
     }
 
     /// After a failed write, the next check makes the same decision.
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
         if self.next_at.is_none_or(|at| view.now < at) {
             return ControlDecision::default();
         }
         let age = open_revisions(tables).map(|revision| view.wall.since(revision.meta.created_at)).min();
         self.next_at = age.map(|age| view.now.plus((age / AGE_PER_PAUSE).clamp(PAUSE_MIN, PAUSE_MAX)));
         ControlDecision { proposals: deployments::decide(tables, view.wall), ..ControlDecision::default() }
+    }
+}
+
+impl DeploymentControl {
+    fn check(&mut self) {
+        self.next_at = Some(Monotonic::default());
     }
 }

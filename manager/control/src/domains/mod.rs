@@ -10,7 +10,7 @@ mod claims;
 mod labels;
 pub mod moved_ports;
 pub mod orders;
-pub(crate) mod problems;
+mod problems;
 pub mod table;
 #[cfg(test)]
 mod tests;

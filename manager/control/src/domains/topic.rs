@@ -1,4 +1,4 @@
-//! The part of the control loop for domains: stores their owners, starts the orders of certificates, and stores the results.
+//! The topic for domains: stores their owners, starts the orders of certificates, and stores the results.
 //!
 //! Pure. A new leader repeats an interrupted order.
 //!
@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::engine_api::problem::Problem;
 use model::limits::CONTROL_RETRY;
 use model::object::http::{ChallengeKind, DomainChallenge, IssuedCertificate};
 use model::object::{CertificateId, Cluster, ManagedCertificate};
@@ -17,8 +18,12 @@ use store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 use super::DomainClaims;
 use super::orders::{self, OrderFailure, RenewalAdvice};
 use crate::domains;
+use crate::problems::ProblemView;
 use crate::topic::paced::PacedCheck;
-use crate::topic::{CertificateRequest, ControlDecision, ControlEffect, ControlReason, ControlView};
+use crate::topic::{
+    CertificateRequest, ControlDecision, ControlEffect, ControlEvent, ControlReason, ControlView,
+    EffectEvent, TermStart, Topic,
+};
 
 /// Minimum time between two checks of all routes.
 const CHECK_PAUSE: Duration = Duration::from_millis(500);
@@ -42,7 +47,7 @@ pub struct CertificateControl {
 }
 
 /// A step of an order that must be stored before the order continues.
-pub enum OrderStep {
+enum OrderStep {
     /// The attempt is stored first, so that new leaders also respect the limits of the certificate authority.
     Begin(ChallengeKind),
     Challenge(DomainChallenge),
@@ -51,8 +56,8 @@ pub enum OrderStep {
     Advice(RenewalAdvice),
 }
 
-impl CertificateControl {
-    pub fn new() -> Self {
+impl Topic for CertificateControl {
+    fn start(_: &TermStart<'_>) -> Self {
         Self {
             orders: BTreeMap::new(),
             are_steps_written: false,
@@ -64,34 +69,37 @@ impl CertificateControl {
         }
     }
 
-    pub fn check(&mut self) {
-        self.check.request();
+    fn check_all(&mut self, _: &Tables) {
+        self.check();
     }
 
-    pub fn record_change(&mut self, change: &AppliedChange) {
+    fn record_event(&mut self, event: &ControlEvent, _: Monotonic) {
+        let ControlEvent::Effect(event) = event else { return };
+        let (domain, step) = match event {
+            EffectEvent::ChallengeOffered { domain, challenge } => {
+                (domain, OrderStep::Challenge(challenge.clone()))
+            }
+            EffectEvent::RenewalQueried { domain, advice } => (domain, OrderStep::Advice(*advice)),
+            EffectEvent::OrderEnded { domain, result } => (domain, OrderStep::End(result.clone())),
+            _ => return,
+        };
+        self.reported.push((domain.clone(), step));
+    }
+
+    fn record_change(&mut self, change: &AppliedChange) {
         if domains::affects_domains(change) {
             self.check();
         }
     }
 
-    pub fn step_reported(&mut self, domain: String, step: OrderStep) {
-        self.reported.push((domain, step));
-    }
-
-    pub fn proposal_failed(&mut self) {
-        self.are_steps_written = false;
-        self.retry_at = self.decided_at.plus(CONTROL_RETRY);
-        self.check();
-    }
-
-    pub fn next_at(&self, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
+    fn next_at(&self, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
         let has_steps = !self.reported.is_empty() || self.orders.values().any(Option::is_some);
         let due = self.next_check.map(|at| now.plus(at.since(wall)));
         let times = [has_steps.then_some(now), self.check.next_at(), due];
         times.into_iter().flatten().min().map(|at| at.max(self.retry_at))
     }
 
-    pub fn decide(
+    fn decide(
         &mut self,
         tables: &Tables,
         view: &ControlView<'_>,
@@ -122,6 +130,22 @@ impl CertificateControl {
             decision.proposals.push(changes);
         }
         decision
+    }
+
+    fn proposal_failed(&mut self, _: &[ProposedChange]) {
+        self.are_steps_written = false;
+        self.retry_at = self.decided_at.plus(CONTROL_RETRY);
+        self.check();
+    }
+
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        super::problems::problems(view)
+    }
+}
+
+impl CertificateControl {
+    fn check(&mut self) {
+        self.check.request();
     }
 
     /// Lets the effects continue whose steps are stored.

@@ -6,7 +6,7 @@
 //! - `faults`: why clients may not reach the cluster.
 
 pub mod faults;
-pub(crate) mod problems;
+mod problems;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topic;

@@ -1,4 +1,4 @@
-//! The part of the control loop for the entry of the cluster: when to decide, and when to call the admin's program.
+//! The topic for the entry of the cluster: when to decide, and when to call the admin's program.
 //!
 //! Pure. Each new leader calls the program once, because a call of its predecessor may have been interrupted.
 //!
@@ -7,20 +7,27 @@
 use std::time::Duration;
 
 use model::backoff::Backoff;
+use model::engine_api::problem::Problem;
 use model::limits::CONTROL_RETRY;
 use model::object::entry::{ClusterEntry, EntryCall};
 use model::object::{Cluster, NodeId};
+use model::random::Random;
 use model::time::{Monotonic, Timestamp};
-use store::{ObjectWrite, ProposedChange, Tables};
+use store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
 use super::EntryDecision;
 use crate::entry;
-use crate::topic::{AdminProgramError, ControlDecision, ControlEffect, ControlReason, ControlView};
+use crate::problems::ProblemView;
+use crate::topic::{
+    AdminProgramError, ControlDecision, ControlEffect, ControlEvent, ControlReason, ControlView, EffectEvent,
+    TermStart, Topic,
+};
 
 const CALL_PAUSES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 #[derive(Default)]
 pub struct EntryControl {
+    me: NodeId,
     check_at: Option<Monotonic>,
     call: Option<ProgramCall>,
 }
@@ -36,24 +43,32 @@ struct ProgramCall {
     retry_at: Option<Monotonic>,
 }
 
-impl EntryControl {
-    pub fn check(&mut self) {
-        self.check_at = Some(Monotonic::default());
+impl Topic for EntryControl {
+    fn start(term: &TermStart<'_>) -> Self {
+        Self { me: term.me.node, ..Self::default() }
     }
 
-    pub fn program_ended(&mut self, result: Result<(), AdminProgramError>, now: Monotonic) {
-        if let Some(call) = &mut self.call {
-            call.retry_at = result.is_err().then(|| now.plus(CALL_PAUSES.pause_after(call.repetitions)));
-            call.result = Some(result);
-        }
+    fn check_all(&mut self, _: &Tables) {
         self.check();
     }
 
-    pub fn next_at(&self) -> Option<Monotonic> {
+    fn record_change(&mut self, change: &AppliedChange) {
+        if matches!(change, AppliedChange::Node { .. } | AppliedChange::Cluster { .. }) {
+            self.check();
+        }
+    }
+
+    fn record_event(&mut self, event: &ControlEvent, now: Monotonic) {
+        if let ControlEvent::Effect(EffectEvent::EntryProgramEnded(result)) = event {
+            self.program_ended(result.clone(), now);
+        }
+    }
+
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
         self.check_at
     }
 
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, me: NodeId) -> ControlDecision {
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
         let mut decision = ControlDecision::default();
         self.check_at = None;
         let cluster = tables.cluster().filter(|cluster| cluster.entry.is_configured());
@@ -66,7 +81,7 @@ impl EntryControl {
             self.check_at = Some(soon);
             return decision;
         }
-        let EntryDecision { holder, targets, wake_at } = entry::decide(tables, Some(me), view.wall);
+        let EntryDecision { holder, targets, wake_at } = entry::decide(tables, Some(self.me), view.wall);
         let mut next = ClusterEntry { holder, call: self.last_result(stored, view.wall), ..stored.clone() };
         if holder != stored.holder {
             next.changed_at = view.wall;
@@ -87,6 +102,24 @@ impl EntryControl {
         self.check_at =
             wake_at.map(|at| view.now.plus(at.since(view.wall))).into_iter().chain(retry_at).min();
         decision
+    }
+
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        super::problems::problems(view)
+    }
+}
+
+impl EntryControl {
+    fn check(&mut self) {
+        self.check_at = Some(Monotonic::default());
+    }
+
+    fn program_ended(&mut self, result: Result<(), AdminProgramError>, now: Monotonic) {
+        if let Some(call) = &mut self.call {
+            call.retry_at = result.is_err().then(|| now.plus(CALL_PAUSES.pause_after(call.repetitions)));
+            call.result = Some(result);
+        }
+        self.check();
     }
 
     fn last_result(&self, stored: &ClusterEntry, now: Timestamp) -> EntryCall {

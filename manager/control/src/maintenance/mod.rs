@@ -7,9 +7,9 @@
 mod data;
 pub(crate) mod node_age;
 mod overdue;
-pub(crate) mod problems;
+mod problems;
 pub mod reboot;
-pub(crate) mod reboot_problems;
+mod reboot_problems;
 pub(crate) mod replacement;
 mod safety;
 #[cfg(test)]

@@ -1,17 +1,23 @@
-//! The part of the control loop for the maximum age of nodes: when to decide, and whether the admin's program runs.
+//! The topic for the maximum age of nodes: when to decide, and whether the admin's program runs.
 //!
 //! Pure. Not here: the rules (`maintenance` of the state).
 
 use std::time::Duration;
 
+use model::engine_api::problem::Problem;
 use model::object::node_replacement::ReplacementPhase;
 use model::object::{Cluster, NodeId};
-use model::time::Monotonic;
-use store::Tables;
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
+use store::{AppliedChange, Tables};
 
 use super::replacement::{ReplacementStep, next_step};
 use super::safety::MaintenanceView;
-use crate::topic::{AdminProgramError, ControlDecision, ControlEffect, ControlReason, ControlView};
+use crate::problems::ProblemView;
+use crate::topic::{
+    AdminProgramError, ControlDecision, ControlEffect, ControlEvent, ControlReason, ControlView, EffectEvent,
+    TermStart, Topic,
+};
 
 /// The rules depend on nearly all objects, so they are checked at this interval instead of after each change. A shorter
 /// maximum age also shortens the interval.
@@ -19,35 +25,62 @@ const CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct NodeAgeControl {
+    me: NodeId,
     check_at: Option<Monotonic>,
     is_program_running: bool,
     /// The result of the program, until it is in the store.
     result: Option<Result<(), AdminProgramError>>,
 }
 
+impl Topic for NodeAgeControl {
+    fn start(term: &TermStart<'_>) -> Self {
+        Self { me: term.me.node, ..Self::default() }
+    }
+
+    fn check_all(&mut self, tables: &Tables) {
+        self.check(tables.cluster().map(|cluster| &**cluster));
+    }
+
+    fn record_change(&mut self, change: &AppliedChange) {
+        if let AppliedChange::Cluster { after, .. } = change {
+            self.check(after.as_deref());
+        }
+    }
+
+    fn record_event(&mut self, event: &ControlEvent, _: Monotonic) {
+        if let ControlEvent::Effect(EffectEvent::ReplaceProgramEnded(result)) = event {
+            self.program_ended(result.clone());
+        }
+    }
+
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
+        self.check_at.filter(|_| !self.is_program_running)
+    }
+
+    /// After a failed write, the next check decides again.
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
+        let period = tables.cluster().and_then(|cluster| check_period(cluster));
+        self.check_at = period.map(|period| view.now.plus(period));
+        self.take_step(tables, view, self.me).unwrap_or_default()
+    }
+
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        super::problems::problems(view)
+    }
+}
+
 impl NodeAgeControl {
     /// Makes a check due immediately, if the cluster uses the feature.
-    pub fn check(&mut self, cluster: Option<&Cluster>) {
+    fn check(&mut self, cluster: Option<&Cluster>) {
         if cluster.and_then(check_period).is_some() {
             self.check_at = Some(Monotonic::default());
         }
     }
 
-    pub fn program_ended(&mut self, result: Result<(), AdminProgramError>) {
+    fn program_ended(&mut self, result: Result<(), AdminProgramError>) {
         self.is_program_running = false;
         self.result = Some(result);
         self.check_at = Some(Monotonic::default());
-    }
-
-    pub fn next_at(&self) -> Option<Monotonic> {
-        self.check_at.filter(|_| !self.is_program_running)
-    }
-
-    /// After a failed write, the next check decides again.
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, me: NodeId) -> ControlDecision {
-        let period = tables.cluster().and_then(|cluster| check_period(cluster));
-        self.check_at = period.map(|period| view.now.plus(period));
-        self.take_step(tables, view, me).unwrap_or_default()
     }
 
     fn take_step(&mut self, tables: &Tables, view: &ControlView<'_>, me: NodeId) -> Option<ControlDecision> {

@@ -1,4 +1,4 @@
-//! The part of the control loop for node objects: keeps the observations that are not in the store, and passes them to
+//! The topic for node objects: keeps the observations that are not in the store, and passes them to
 //! `decide::nodes`.
 //!
 //! Pure. A new leader does not need this state: it checks every node again and receives new observations from the
@@ -6,23 +6,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::engine_api::problem::Problem;
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::member_state::MemberState;
-use model::object::{FeatureLevel, Node, NodeId, NodeState};
-use model::time::Monotonic;
+use model::object::{Node, NodeId, NodeState};
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
 use model::wire::session::GoodbyeReason;
-use store::Tables;
+use store::{AppliedChange, Tables};
 
 use super::health::{ManagerProgress, NodeMeasurements};
 use super::liveness::{GossipState, LivenessTimeouts, NodeSignals};
 use super::self_doubt::SelfDoubt;
 use super::wake::WakeSchedule;
 use super::writes::{NodesView, ReceivedDescription, RejectedCopy, decide_nodes};
-use crate::topic::{ControlDecision, ControlReason, ControlView, SessionEvent};
+use crate::problems::ProblemView;
+use crate::topic::{
+    ControlDecision, ControlEvent, ControlReason, ControlView, SessionEvent, TermStart, Topic,
+};
 
 #[derive(Default)]
 pub struct NodeControl {
-    pub wake: WakeSchedule,
+    wake: WakeSchedule,
+    /// `true` if the next decision must check every node.
+    are_all_due: bool,
     me: NodeId,
     /// Time at which this manager became the leader or regained its majority.
     leading_since: Monotonic,
@@ -33,8 +40,6 @@ pub struct NodeControl {
     lost_since: BTreeMap<NodeId, Monotonic>,
     /// Descriptions that nodes have sent and that are not in the store yet.
     described: BTreeMap<NodeId, ReceivedDescription>,
-    /// The highest feature level of each node, according to its current session.
-    levels_max: BTreeMap<NodeId, FeatureLevel>,
     /// The last rejected copy of each node.
     copies: BTreeMap<NodeId, RejectedCopy>,
     /// How far the other managers have replicated the Raft log, and since when a manager is behind.
@@ -47,75 +52,60 @@ pub struct NodeControl {
     self_doubt: SelfDoubt,
 }
 
-impl NodeControl {
-    pub fn new(me: NodeId, now: Monotonic) -> Self {
-        Self { me, leading_since: now, ..Self::default() }
+impl Topic for NodeControl {
+    fn start(term: &TermStart<'_>) -> Self {
+        Self { me: term.me.node, leading_since: term.now, ..Self::default() }
     }
 
-    /// Returns the highest feature level that a node supports, or `None` if the node has no session with this leader.
-    pub fn level_max(&self, node: NodeId) -> Option<FeatureLevel> {
-        self.levels_max.get(&node).copied()
+    fn check_all(&mut self, _: &Tables) {
+        self.are_all_due = true;
     }
 
-    pub fn handle_session_event(&mut self, event: SessionEvent, now: Monotonic) {
+    fn record_change(&mut self, change: &AppliedChange) {
+        match change {
+            AppliedChange::Node { before, after } => {
+                self.record_node_change(before.as_deref(), after.as_deref())
+            }
+            AppliedChange::Cluster { before, after } => {
+                // New timeouts invalidate the times of all scheduled checks.
+                let [before, after] = [before, after].map(|cluster| Some(cluster.as_ref()?.spec.liveness));
+                self.are_all_due |= before != after;
+            }
+            _ => {}
+        }
+    }
+
+    fn record_event(&mut self, event: &ControlEvent, now: Monotonic) {
         match event {
-            SessionEvent::Opened(node) => {
-                self.goodbyes.remove(&node);
-                self.lost_since.remove(&node);
-                self.wake.node(node);
-            }
-            SessionEvent::Closed(node) => {
-                self.levels_max.remove(&node);
-                self.lost_since.entry(node).or_insert(now);
-                self.wake.node(node);
-            }
-            SessionEvent::Described { node, description, addr } => {
-                self.levels_max.insert(node, description.level_max);
-                self.described.insert(node, ReceivedDescription { description: *description, addr });
-                self.wake.node(node);
-            }
-            // If the leader's own node is stopping, it also announces this to the leader. Ignore the announcement,
-            // because this manager is still running.
-            SessionEvent::Goodbye(node, _) if node == self.me => {}
-            SessionEvent::Goodbye(node, reason) => {
-                self.goodbyes.insert(node, reason);
-                self.wake.node(node);
-            }
-            SessionEvent::Copied { node, addr } => {
-                self.copies.insert(node, RejectedCopy { addr, at: now });
-                self.wake.node(node);
-            }
-            SessionEvent::Reports { .. } | SessionEvent::Wake(_) => {}
+            ControlEvent::Session(event) => self.handle_session_event(event, now),
+            ControlEvent::GossipChanged(node) => self.wake.node(*node),
+            ControlEvent::GossipMissed => self.are_all_due = true,
+            ControlEvent::Traffic { node, responds } => self.record_traffic(*node, *responds),
+            ControlEvent::RoleStepEnded { .. } | ControlEvent::Effect(_) => {}
         }
     }
 
-    pub fn record_traffic(&mut self, node: NodeId, responds: bool) {
-        match responds {
-            true => self.with_traffic.insert(node),
-            false => self.with_traffic.remove(&node),
-        };
-        self.wake.node(node);
+    fn next_at(&self, now: Monotonic, _: Timestamp) -> Option<Monotonic> {
+        if self.are_all_due { Some(now) } else { self.wake.next_at(now) }
     }
 
-    /// Checks a node again if its stored state has changed. This includes changes by a write that seemed to have
-    /// failed, but was applied later.
-    pub fn record_change(&mut self, before: Option<&Node>, after: Option<&Node>) {
-        let state = |node: &Node| node.status.state;
-        if let Some(node) = after.or(before).filter(|_| before.map(state) != after.map(state)) {
-            self.wake.node(node.id);
-        }
+    fn retries_at_once(&self) -> bool {
+        true
     }
 
     /// Decides about all nodes whose check is due.
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
         let now = view.now;
         self.decided = self.wake.take(now);
+        if std::mem::take(&mut self.are_all_due) {
+            self.decided.extend(tables.nodes.iter().map(|node| node.id));
+        }
         if !view.has_majority {
             // Without a majority, this manager cannot write any decision. When the majority returns, other nodes may
             // return, too. Give them the same time to reconnect as after a change of the leader.
             self.leading_since = now;
             self.progress = ManagerProgress::default();
-            return ControlDecision::default();
+            return ControlDecision { is_postponed: true, ..ControlDecision::default() };
         }
         let patience =
             LivenessTimeouts::of(tables.cluster().map(|cluster| cluster.spec.liveness).unwrap_or_default());
@@ -152,19 +142,76 @@ impl NodeControl {
         ControlDecision {
             proposals: decision.changes.chunks(PROPOSAL_CHANGES_MAX).map(<[_]>::to_vec).collect(),
             probes: [decision.probes, witnesses].concat(),
-            role_step: None,
-            effects: Vec::new(),
             reasons: decision.reasons.into_iter().map(ControlReason::NodeState).collect(),
+            ..ControlDecision::default()
         }
     }
 
     /// Checks all nodes of a failed decision again, because a single conflict rejects all changes of a proposal.
-    pub fn decision_ended(&mut self, has_failed: bool) {
+    fn decision_ended(&mut self, has_failed: bool) {
         for node in std::mem::take(&mut self.decided) {
             match has_failed {
                 true => self.wake.node(node),
-                false => drop(self.described.remove(&node)),
+                false => {
+                    self.described.remove(&node);
+                }
             }
+        }
+    }
+
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        super::problems::problems(view)
+    }
+}
+
+impl NodeControl {
+    fn handle_session_event(&mut self, event: &SessionEvent, now: Monotonic) {
+        match *event {
+            SessionEvent::Opened(node) => {
+                self.goodbyes.remove(&node);
+                self.lost_since.remove(&node);
+                self.wake.node(node);
+            }
+            SessionEvent::Closed(node) => {
+                self.lost_since.entry(node).or_insert(now);
+                self.wake.node(node);
+            }
+            SessionEvent::Described { node, ref description, ref addr } => {
+                self.described.insert(
+                    node,
+                    ReceivedDescription { description: *description.clone(), addr: addr.clone() },
+                );
+                self.wake.node(node);
+            }
+            // If the leader's own node is stopping, it also announces this to the leader. Ignore the announcement,
+            // because this manager is still running.
+            SessionEvent::Goodbye(node, _) if node == self.me => {}
+            SessionEvent::Goodbye(node, reason) => {
+                self.goodbyes.insert(node, reason);
+                self.wake.node(node);
+            }
+            SessionEvent::Copied { node, ref addr } => {
+                self.copies.insert(node, RejectedCopy { addr: addr.clone(), at: now });
+                self.wake.node(node);
+            }
+            SessionEvent::Reports { .. } | SessionEvent::Wake(_) => {}
+        }
+    }
+
+    fn record_traffic(&mut self, node: NodeId, responds: bool) {
+        match responds {
+            true => self.with_traffic.insert(node),
+            false => self.with_traffic.remove(&node),
+        };
+        self.wake.node(node);
+    }
+
+    /// Checks a node again if its stored state has changed. This includes changes by a write that seemed to have
+    /// failed, but was applied later.
+    fn record_node_change(&mut self, before: Option<&Node>, after: Option<&Node>) {
+        let state = |node: &Node| node.status.state;
+        if let Some(node) = after.or(before).filter(|_| before.map(state) != after.map(state)) {
+            self.wake.node(node.id);
         }
     }
 

@@ -7,7 +7,7 @@
 //! Not here: the times of the requests (`control::notifications` of the manager), and HTTP (`effects::webhook`).
 
 pub mod notices;
-pub(crate) mod problems;
+mod problems;
 mod queue;
 pub mod quorum;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The part of the control loop for notifications: when the problems are observed, and when each target gets a request.
+//! The topic for notifications: when the problems are observed, and when each target gets a request.
 //!
 //! Pure. A message is stored before it is sent, and removed after the target has accepted it. It is therefore only repeated
 //! if the leader fails in between. Not here: which messages exist (`notify` of the state).
@@ -13,13 +13,16 @@ use model::object::NotificationTargetId;
 use model::object::id::{random_bits, to_base36};
 use model::object::notification::{DeliveryFailure, NotificationTarget};
 use model::random::Random;
-use model::time::Monotonic;
-use store::{ObjectWrite, ProposedChange, Tables};
+use model::time::{Monotonic, Timestamp};
+use store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
 use super::notices::Notice;
 use super::queue::{NotificationView, enqueue};
 use super::watch::ProblemWatch;
-use crate::topic::{ControlDecision, ControlEffect, ControlView, DeliveryError};
+use crate::problems::ProblemView;
+use crate::topic::{
+    ControlDecision, ControlEffect, ControlEvent, ControlView, DeliveryError, EffectEvent, TermStart, Topic,
+};
 
 /// Problems depend on nearly all objects and on the time, so they are observed at this interval.
 const OBSERVE_PERIOD: Duration = Duration::from_secs(5);
@@ -60,34 +63,42 @@ enum DeliveryState {
 /// The ID of the message, which a heartbeat lacks, and whether the target has accepted it.
 type DeliveryResult = (Option<String>, Result<(), DeliveryError>);
 
-impl NotificationControl {
-    /// Makes a decision due immediately, if the cluster has targets.
-    pub fn check(&mut self, tables: &Tables) {
+impl Topic for NotificationControl {
+    fn start(_: &TermStart<'_>) -> Self {
+        Self::default()
+    }
+
+    fn check_all(&mut self, tables: &Tables) {
         if !tables.notification_targets.is_empty() {
             self.check_at = Some(Monotonic::default());
         }
     }
 
-    pub fn observed(&mut self, problems: Vec<Problem>, notices: Vec<Notice>) {
-        self.is_observing = false;
-        self.observation = Some((problems, notices));
-        self.check_at = Some(Monotonic::default());
-    }
-
-    pub fn delivery_ended(&mut self, target: NotificationTargetId, result: DeliveryResult) {
-        if let Some(delivery) = self.deliveries.get_mut(&target) {
-            delivery.failures = if result.1.is_ok() { 0 } else { delivery.failures.saturating_add(1) };
-            (delivery.state, delivery.last) = (DeliveryState::Ended, Some(result));
+    fn record_change(&mut self, change: &AppliedChange) {
+        if let AppliedChange::NotificationTarget { .. } = change {
             self.check_at = Some(Monotonic::default());
         }
     }
 
-    pub fn next_at(&self) -> Option<Monotonic> {
+    fn record_event(&mut self, event: &ControlEvent, _: Monotonic) {
+        let ControlEvent::Effect(event) = event else { return };
+        match event {
+            EffectEvent::ProblemsObserved { problems, notices } => {
+                self.observed(problems.clone(), notices.clone())
+            }
+            EffectEvent::Notified { target, message, result } => {
+                self.delivery_ended(*target, (message.clone(), result.clone()))
+            }
+            _ => {}
+        }
+    }
+
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
         self.check_at
     }
 
     /// After a failed write, the next check decides again.
-    pub fn decide(
+    fn decide(
         &mut self,
         tables: &Tables,
         view: &ControlView<'_>,
@@ -133,6 +144,26 @@ impl NotificationControl {
         });
         self.check_at = pauses.chain(self.observe_at).chain(self.check_at).filter(|at| *at > view.now).min();
         decision
+    }
+
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        super::problems::problems(view)
+    }
+}
+
+impl NotificationControl {
+    fn observed(&mut self, problems: Vec<Problem>, notices: Vec<Notice>) {
+        self.is_observing = false;
+        self.observation = Some((problems, notices));
+        self.check_at = Some(Monotonic::default());
+    }
+
+    fn delivery_ended(&mut self, target: NotificationTargetId, result: DeliveryResult) {
+        if let Some(delivery) = self.deliveries.get_mut(&target) {
+            delivery.failures = if result.1.is_ok() { 0 } else { delivery.failures.saturating_add(1) };
+            (delivery.state, delivery.last) = (DeliveryState::Ended, Some(result));
+            self.check_at = Some(Monotonic::default());
+        }
     }
 }
 

@@ -23,6 +23,8 @@ use model::object::NodeId;
 use model::time::Timestamp;
 use store::Tables;
 
+use crate::{ControlTopic, images};
+
 /// Maximum length of each text that describes a problem. The limit is necessary because nodes provide parts of these
 /// texts.
 const PROBLEM_TEXT_CHARS_MAX: usize = 1_200;
@@ -40,34 +42,10 @@ pub struct ProblemView<'a> {
 /// Returns all problems: the most severe first, then the newest. A lost quorum precedes all others, because most of them
 /// can only be solved with a quorum.
 pub fn find(view: &ProblemView<'_>) -> Vec<Problem> {
-    let parts = [
-        cluster::problems,
-        crate::nodes::problems::problems,
-        crate::maintenance::problems::problems,
-        crate::images::problems::single_copies,
-        crate::entry::problems::problems,
-        crate::maintenance::reboot_problems::problems,
-        crate::services::problems::lasting::problems,
-        crate::services::problems::listeners::problems,
-        crate::volumes::problems::copied_files::problems,
-        crate::volumes::problems::data::failed_standby_copies,
-        crate::volumes::problems::copies::lost_copies,
-        crate::volumes::problems::copies::unknown_copies,
-        crate::volumes::problems::copies::unconfirmed_copies,
-        crate::volumes::problems::copies::rejoined_nodes,
-        crate::volumes::problems::backups::problems,
-        crate::volumes::problems::labels::problems,
-        crate::placement::problems::problems,
-        crate::volumes::problems::writers::problems,
-        crate::volumes::problems::writers::foreign_servers,
-        crate::volumes::problems::anonymous_data::problems,
-        crate::scaling::problems::spare_capacity,
-        crate::scaling::problems::failed_queries,
-        clients::problems,
-        crate::domains::problems::problems,
-        crate::notifications::problems::problems,
-    ];
-    cleaned_and_sorted(parts.map(|part| part(view)).concat())
+    let without_topic =
+        [cluster::problems, clients::problems, images::problems::single_copies].map(|rule| rule(view));
+    let of_topics = ControlTopic::ALL.iter().map(|topic| topic.problems(view));
+    cleaned_and_sorted(without_topic.into_iter().chain(of_topics).flatten().collect())
 }
 
 /// Returns what the cluster lacks for production. These are no problems for a cluster that is only used for tests.

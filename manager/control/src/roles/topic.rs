@@ -1,4 +1,4 @@
-//! The part of the control loop for promotions and demotions: when to call `decide::roles`, and what each step writes
+//! The topic for promotions and demotions: when to call `decide::roles`, and what each step writes
 //! to the store.
 //!
 //! Pure. Only one step runs at a time, and its end causes the next check.
@@ -7,52 +7,67 @@ use model::limits::ROLES_CHECK_PERIOD;
 use model::object::node::ManagerRecord;
 use model::object::{Cluster, Node, NodeRole};
 use model::peer::Peer;
+use model::random::Random;
 use model::time::{Monotonic, Timestamp};
-use store::{ObjectWrite, ProposedChange, Tables};
+use store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
 use super::steps::{GroupMember, RaftMembership, RoleDecision, RoleStep, decide_roles};
 use crate::nodes::NodeReason;
-use crate::topic::{ControlDecision, ControlReason, ControlView, PlannedRoleStep};
+use crate::topic::{
+    ControlDecision, ControlEvent, ControlReason, ControlView, PlannedRoleStep, SessionEvent, TermStart,
+    Topic,
+};
 
-#[derive(Default)]
 pub struct RoleControl {
+    me: Peer,
     check_at: Option<Monotonic>,
     is_step_running: bool,
     /// Reasons why role changes are delayed, as last returned. They are only returned again if they change.
     waiting: Vec<NodeReason>,
 }
 
-impl RoleControl {
-    /// Makes a check due immediately.
-    pub fn check(&mut self) {
-        self.check_at = Some(Monotonic::default());
+impl Topic for RoleControl {
+    fn start(term: &TermStart<'_>) -> Self {
+        Self { me: term.me, check_at: None, is_step_running: false, waiting: Vec::new() }
     }
 
-    pub fn next_at(&self) -> Option<Monotonic> {
-        self.check_at.filter(|_| !self.is_step_running)
+    fn check_all(&mut self, _: &Tables) {
+        self.check();
     }
 
-    pub fn record_change(&mut self, before: Option<&Node>, after: Option<&Node>) {
-        let role = |node: &Node| {
-            let reverted = node.description.as_ref().and_then(|description| description.reverted_raft_id);
-            (node.spec.role, node.role, node.manager.clone(), reverted)
-        };
-        if before.map(role) != after.map(role) {
-            self.check();
+    fn record_change(&mut self, change: &AppliedChange) {
+        match change {
+            AppliedChange::Node { before, after } => {
+                self.record_node_change(before.as_deref(), after.as_deref())
+            }
+            // The leader steps down before its own machine is replaced.
+            AppliedChange::Cluster { after: Some(cluster), .. } if cluster.node_replacement.is_some() => {
+                self.check()
+            }
+            _ => {}
         }
     }
 
-    pub fn step_ended(&mut self, succeeded: bool, now: Monotonic) {
-        self.is_step_running = false;
-        self.check_at = Some(if succeeded { now } else { now.plus(ROLES_CHECK_PERIOD) });
+    fn record_event(&mut self, event: &ControlEvent, now: Monotonic) {
+        match event {
+            ControlEvent::Session(SessionEvent::Opened(_))
+            | ControlEvent::GossipChanged(_)
+            | ControlEvent::GossipMissed => self.check(),
+            ControlEvent::RoleStepEnded { succeeded } => self.step_ended(*succeeded, now),
+            _ => {}
+        }
     }
 
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, me: Peer) -> ControlDecision {
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
+        self.check_at.filter(|_| !self.is_step_running)
+    }
+
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
         self.check_at = None;
         let mut decision = ControlDecision::default();
-        let Some(group) = membership(view, me) else { return decision };
-        let address = |node| match node == me.node {
-            true => Some(me.addr),
+        let Some(group) = membership(view, self.me) else { return decision };
+        let address = |node| match node == self.me.node {
+            true => Some(self.me.addr),
             false => (view.gossip)(node).filter(|member| member.state.is_active()).map(|member| member.addr),
         };
         let RoleDecision { step, waiting } = decide_roles(tables, &group, &address);
@@ -68,6 +83,28 @@ impl RoleControl {
             self.check_at = Some(view.now.plus(ROLES_CHECK_PERIOD));
         }
         decision
+    }
+}
+
+impl RoleControl {
+    /// Makes a check due immediately.
+    fn check(&mut self) {
+        self.check_at = Some(Monotonic::default());
+    }
+
+    fn record_node_change(&mut self, before: Option<&Node>, after: Option<&Node>) {
+        let role = |node: &Node| {
+            let reverted = node.description.as_ref().and_then(|description| description.reverted_raft_id);
+            (node.spec.role, node.role, node.manager.clone(), reverted)
+        };
+        if before.map(role) != after.map(role) {
+            self.check();
+        }
+    }
+
+    fn step_ended(&mut self, succeeded: bool, now: Monotonic) {
+        self.is_step_running = false;
+        self.check_at = Some(if succeeded { now } else { now.plus(ROLES_CHECK_PERIOD) });
     }
 }
 
@@ -124,19 +161,27 @@ fn changes_of(step: &RoleStep, tables: &Tables, now: Timestamp) -> Option<Vec<Pr
 
 #[cfg(test)]
 mod tests {
+    use model::random::SeededRandom;
+
     use super::*;
     use store::ClusterStore;
 
     #[test]
     fn check_after_a_failed_step_waits_for_a_pause_or_an_event() {
-        let (mut roles, now) = (RoleControl::default(), Monotonic::default().plus(ROLES_CHECK_PERIOD));
+        let store = ClusterStore::new();
+        let me = Peer { node: Default::default(), addr: ([10, 0, 0, 1], 1).into() };
+        let now = Monotonic::default().plus(ROLES_CHECK_PERIOD);
+        let wall = Timestamp::default();
+        let mut roles = RoleControl::start(&TermStart { me, tables: &store.snapshot(), now, tasks_max: 1 });
         roles.step_ended(false, now);
-        assert_eq!(roles.next_at(), Some(now.plus(ROLES_CHECK_PERIOD)));
+        assert_eq!(roles.next_at(now, wall), Some(now.plus(ROLES_CHECK_PERIOD)));
         roles.check();
-        assert!(roles.next_at().is_some_and(|at| at <= now));
-        let (store, me) =
-            (ClusterStore::new(), Peer { node: Default::default(), addr: ([10, 0, 0, 1], 1).into() });
-        roles.decide(&store.snapshot(), &ControlView::new(&store, now, Timestamp::default()), me);
-        assert_eq!(roles.next_at(), None);
+        assert!(roles.next_at(now, wall).is_some_and(|at| at <= now));
+        roles.decide(
+            &store.snapshot(),
+            &ControlView::new(&store, now, wall),
+            &mut SeededRandom::new(1, "roles"),
+        );
+        assert_eq!(roles.next_at(now, wall), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The part of the control loop for the gates of rollouts: when to compare the versions, and which checks to send.
+//! The topic for the gates of rollouts: when to compare the versions, and which checks to send.
 //!
 //! Pure. Only runs while a rollout is in one of its steps.
 //!
@@ -7,15 +7,18 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use model::object::{Service, ServiceId};
-use model::time::Monotonic;
-use store::Tables;
+use model::object::ServiceId;
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
+use store::{AppliedChange, Tables};
 
 use super::{
     PathCheck, RolloutWatch, current_step, path_checks, query_checks, record_query, services_in_steps,
 };
 use crate::topic::paced::PacedCheck;
-use crate::topic::{ControlDecision, ControlEffect, ControlView};
+use crate::topic::{
+    ControlDecision, ControlEffect, ControlEvent, ControlView, EffectEvent, TermStart, Topic,
+};
 
 /// Pause between two checks. It is shorter than `LOAD_REPORT_PAUSE_MIN`, so that each report of a node is counted.
 const CHECK_PAUSE: Duration = Duration::from_secs(2);
@@ -35,8 +38,8 @@ pub struct RolloutControl {
     queries: Vec<(ServiceId, Option<(f64, f64)>)>,
 }
 
-impl RolloutControl {
-    pub fn new() -> Self {
+impl Topic for RolloutControl {
+    fn start(_: &TermStart<'_>) -> Self {
         Self {
             watch: RolloutWatch::default(),
             check: PacedCheck::new(CHECK_PAUSE),
@@ -49,32 +52,38 @@ impl RolloutControl {
         }
     }
 
-    pub fn check(&mut self) {
+    fn check_all(&mut self, _: &Tables) {
         self.check.request();
     }
 
-    pub fn record_change(&mut self, after: Option<&Service>) {
-        if after.and_then(current_step).is_some() {
-            self.check();
+    fn record_change(&mut self, change: &AppliedChange) {
+        if matches!(change, AppliedChange::Service { after: Some(service), .. } if current_step(service).is_some())
+        {
+            self.check.request();
         }
     }
 
-    pub fn path_checked(&mut self, check: PathCheck, is_good: bool) {
-        self.requesting.remove(&check.task.service);
-        self.paths.push((check, is_good));
+    fn record_event(&mut self, event: &ControlEvent, _: Monotonic) {
+        let ControlEvent::Effect(event) = event else { return };
+        match event {
+            EffectEvent::GateQueried { service, results } => {
+                self.querying.remove(service);
+                self.queries.push((*service, *results));
+            }
+            EffectEvent::PathChecked { check, is_good } => {
+                self.requesting.remove(&check.task.service);
+                self.paths.push((check.clone(), *is_good));
+            }
+            _ => {}
+        }
     }
 
-    pub fn query_ended(&mut self, service: ServiceId, results: Option<(f64, f64)>) {
-        self.querying.remove(&service);
-        self.queries.push((service, results));
-    }
-
-    pub fn next_at(&self) -> Option<Monotonic> {
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
         self.check.next_at()
     }
 
     /// After a failed write, the next check makes the same decision.
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
         if !self.check.take_if_due(view.now) {
             return ControlDecision::default();
         }
@@ -96,7 +105,9 @@ impl RolloutControl {
             ..ControlDecision::default()
         }
     }
+}
 
+impl RolloutControl {
     fn next_checks(&mut self, tables: &Tables) -> Vec<ControlEffect> {
         self.round = self.round.wrapping_add(1);
         let paths = path_checks(tables, self.round).into_iter();

@@ -1,32 +1,59 @@
-//! The part of the control loop for the cluster object: the steps of a CA rotation, and the end of an upgrade.
+//! The topic for the steps of a CA rotation.
 //!
 //! Pure. Runs after each change of a node or of the cluster object, and in each full pass. A step that depends on the
 //! time is therefore at most `FULL_PASS_PERIOD` late.
 
 use model::object::Cluster;
 use model::random::Random;
-use model::time::Timestamp;
-use store::{ObjectWrite, ProposedChange, Tables};
+use model::time::{Monotonic, Timestamp};
+use store::{AppliedChange, ObjectWrite, ProposedChange, Tables};
 
 use super::authority::finish;
 use super::rotation::{RotationStep, decide_rotation};
-use crate::nodes::topic::NodeControl;
-use crate::topic::{ControlDecision, ControlReason};
-use crate::upgrades::level::decide_upgrade;
+use crate::topic::{ControlDecision, ControlReason, ControlView, TermStart, Topic};
 
-/// Returns the next write to the cluster object, if one is due. The write causes the next decision.
-pub fn decide_cluster(
-    tables: &Tables,
-    nodes: &NodeControl,
-    now: Timestamp,
-    random: &mut dyn Random,
-) -> ControlDecision {
-    let rotation = rotate_root(tables, now, random)
-        .map(|(cluster, reason)| (ProposedChange::Cluster(ObjectWrite::update(cluster)), reason));
-    let upgrade =
-        || Some((decide_upgrade(tables, now, &|node| nodes.level_max(node))?, ControlReason::Upgrade));
-    let Some((change, reason)) = rotation.or_else(upgrade) else { return ControlDecision::default() };
-    ControlDecision { proposals: vec![vec![change]], reasons: vec![reason], ..ControlDecision::default() }
+#[derive(Default)]
+pub struct RootCaControl {
+    is_due: bool,
+}
+
+impl Topic for RootCaControl {
+    fn start(_: &TermStart<'_>) -> Self {
+        Self::default()
+    }
+
+    fn check_all(&mut self, _: &Tables) {
+        self.is_due = true;
+    }
+
+    fn record_change(&mut self, change: &AppliedChange) {
+        self.is_due |= matches!(change, AppliedChange::Node { .. } | AppliedChange::Cluster { .. });
+    }
+
+    fn next_at(&self, now: Monotonic, _: Timestamp) -> Option<Monotonic> {
+        self.is_due.then_some(now)
+    }
+
+    fn decide(
+        &mut self,
+        tables: &Tables,
+        view: &ControlView<'_>,
+        random: &mut dyn Random,
+    ) -> ControlDecision {
+        self.is_due = false;
+        let Some((cluster, reason)) = rotate_root(tables, view.wall, random) else {
+            return ControlDecision::default();
+        };
+        ControlDecision::write(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))], reason)
+    }
+
+    fn decision_ended(&mut self, has_failed: bool) {
+        self.is_due |= has_failed;
+    }
+
+    fn retries_at_once(&self) -> bool {
+        true
+    }
 }
 
 /// Returns the cluster object after the next step of the CA rotation, or `None` if no step is due.

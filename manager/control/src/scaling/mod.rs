@@ -9,7 +9,7 @@
 //! Not here: the labels (`policy::scaling` of `common`), and the tasks of the replicas (`decide`).
 
 mod demand;
-pub(crate) mod problems;
+mod problems;
 mod rule;
 mod signals;
 #[cfg(test)]

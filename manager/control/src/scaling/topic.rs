@@ -1,20 +1,25 @@
-//! The part of the control loop for automatic scaling: when to measure, to query and to decide.
+//! The topic for automatic scaling: when to measure, to query and to decide.
 //!
 //! Pure. Not here: the rules (`scaling` of the state).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::engine_api::problem::Problem;
 use model::limits::LOAD_PERIOD;
 use model::object::scaling::replicas;
 use model::object::{Service, ServiceId};
 use model::policy::scaling::ScalePolicy;
-use model::time::Monotonic;
-use store::Tables;
+use model::random::Random;
+use model::time::{Monotonic, Timestamp};
+use store::{AppliedChange, Tables};
 
-use super::{Autoscaler, QueryResult, is_scaled, scaled_services};
+use super::{Autoscaler, QueryResult, can_need_service, is_scaled, problems, scaled_services};
+use crate::problems::ProblemView;
 use crate::topic::paced::PacedCheck;
-use crate::topic::{ControlDecision, ControlEffect, ControlView};
+use crate::topic::{
+    ControlDecision, ControlEffect, ControlEvent, ControlView, EffectEvent, SessionEvent, TermStart, Topic,
+};
 
 /// Minimum time between two decisions, which limits the work that nodes can cause with requests to wake services.
 const WAKE_PAUSE: Duration = Duration::from_millis(20);
@@ -30,8 +35,8 @@ pub struct ScalingControl {
     results: BTreeMap<ServiceId, QueryResult>,
 }
 
-impl ScalingControl {
-    pub fn new() -> Self {
+impl Topic for ScalingControl {
+    fn start(_: &TermStart<'_>) -> Self {
         Self {
             scaler: Autoscaler::default(),
             measurement: PacedCheck::new(LOAD_PERIOD),
@@ -42,32 +47,38 @@ impl ScalingControl {
         }
     }
 
-    pub fn check(&mut self) {
+    fn check_all(&mut self, _: &Tables) {
         self.measurement.request();
     }
 
-    pub fn record_change(&mut self, after: Option<&Service>) {
-        if after.is_some_and(is_scaled) {
-            self.check();
+    fn record_change(&mut self, change: &AppliedChange) {
+        let is_scaled =
+            matches!(change, AppliedChange::Service { after: Some(service), .. } if is_scaled(service));
+        if is_scaled || can_need_service(change) {
+            self.measurement.request();
         }
     }
 
-    pub fn wake(&mut self, service: ServiceId) {
-        self.woken.insert(service);
-        self.wake.request();
+    fn record_event(&mut self, event: &ControlEvent, _: Monotonic) {
+        match event {
+            ControlEvent::Session(SessionEvent::Wake(service)) => {
+                self.woken.insert(*service);
+                self.wake.request();
+            }
+            ControlEvent::Effect(EffectEvent::ScaleQueried { service, result }) => {
+                self.querying.remove(service);
+                self.results.insert(*service, result.clone());
+            }
+            _ => {}
+        }
     }
 
-    pub fn query_ended(&mut self, service: ServiceId, result: QueryResult) {
-        self.querying.remove(&service);
-        self.results.insert(service, result);
-    }
-
-    pub fn next_at(&self) -> Option<Monotonic> {
+    fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
         self.measurement.next_at().into_iter().chain(self.wake.next_at()).min()
     }
 
     /// After a failed write, the next measurement or the next request of a node causes the same decision.
-    pub fn decide(&mut self, tables: &Tables, view: &ControlView<'_>) -> ControlDecision {
+    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
         let mut decision = ControlDecision::default();
         if self.measurement.take_if_due(view.now) {
             decision.effects = self.measure(tables, view);
@@ -83,6 +94,12 @@ impl ScalingControl {
         decision
     }
 
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        [problems::spare_capacity(view), problems::failed_queries(view)].concat()
+    }
+}
+
+impl ScalingControl {
     /// Passes the current load to the scaler, and returns the queries for the next measurement.
     fn measure(&mut self, tables: &Tables, view: &ControlView<'_>) -> Vec<ControlEffect> {
         let mut usages = view.load.usage(tables, view.now, view.wall);

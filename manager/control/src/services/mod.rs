@@ -16,13 +16,14 @@
 pub(crate) mod data;
 mod modes;
 pub(crate) mod pass;
-pub(crate) mod planner;
+mod planner;
 pub mod problems;
 pub(crate) mod progress;
 mod replace;
 pub(crate) mod rollback;
 pub(crate) mod spec;
 pub mod start;
+pub(crate) mod topic;
 mod update;
 
 pub use data::newer_copies::unconfirm_copies;

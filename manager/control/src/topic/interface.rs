@@ -1,15 +1,12 @@
-//! Inputs and outputs of `ControlMachine`.
+//! What a topic can read when it decides, and what it returns.
 //!
 //! Pure.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
-use model::limits::{DECISION_TASKS_MAX, FULL_PASS_PERIOD};
 use model::member_state::MemberState;
 use model::object::NodeId;
 use model::object::reboot::RebootPhase;
-use model::peer::Peer;
 use model::time::{Monotonic, Timestamp};
 use store::{ClusterStore, MemberStatus, ProposedChange};
 
@@ -23,73 +20,6 @@ use crate::roles::steps::RoleStep;
 use crate::root_ca::rotation::RotationStep;
 use crate::services::pass::ServiceReason;
 use crate::volumes::StoredJob;
-
-/// Settings of the control loop. Only simulations and benchmarks change the values of `new`.
-#[derive(Clone, Copy, Debug)]
-pub struct ControlSettings {
-    /// The leader's own node.
-    pub me: Peer,
-    /// Topics of a pass, in the order of their decisions.
-    pub topics: &'static [ControlTopic],
-    /// Maximum number of tasks that one decision creates or changes.
-    pub tasks_max: usize,
-    pub full_pass_period: Duration,
-}
-
-impl ControlSettings {
-    pub fn new(me: Peer) -> Self {
-        use ControlTopic::*;
-        // Nodes come first, so that the tasks of a lost node are replaced in the same pass. The topics that can wait come
-        // after the services.
-        let topics = &[
-            Nodes,
-            Entry,
-            Roles,
-            Cluster,
-            Services,
-            Deployments,
-            Scaling,
-            Rollouts,
-            VolumeJobs,
-            Certificates,
-            NodeAge,
-            Reboot,
-            Notifications,
-        ];
-        Self { me, topics, tasks_max: DECISION_TASKS_MAX, full_pass_period: FULL_PASS_PERIOD }
-    }
-}
-
-/// Subject of one decision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ControlTopic {
-    /// States and descriptions of nodes.
-    Nodes,
-    /// The node that has the entry addresses, and the calls of the entry program.
-    Entry,
-    /// Promotions and demotions.
-    Roles,
-    /// The cluster object.
-    Cluster,
-    /// Services and tasks.
-    Services,
-    /// The results of the deployments of stacks.
-    Deployments,
-    /// The replicas of services that are scaled automatically.
-    Scaling,
-    /// The gates of canary and blue-green rollouts.
-    Rollouts,
-    /// Moves, copies, backups and restores of volumes.
-    VolumeJobs,
-    /// The owners and the certificates of domains.
-    Certificates,
-    /// The replacement of nodes that have reached the maximum age.
-    NodeAge,
-    /// Messages about problems and deployments.
-    Notifications,
-    /// The steps of `swarm node reboot`.
-    Reboot,
-}
 
 /// The time and the leader's observations at the moment of a call. The state machine only reads them.
 pub struct ControlView<'a> {
@@ -161,6 +91,15 @@ pub struct ControlDecision {
     /// Effects to start before the proposals are written. Their events must be passed as `ControlEvent::Effect`.
     pub effects: Vec<ControlEffect>,
     pub reasons: Vec<ControlReason>,
+    /// `true` if the topic cannot decide now, for example without a majority. This counts as a failed write.
+    pub is_postponed: bool,
+}
+
+impl ControlDecision {
+    /// Returns a decision with a single proposal.
+    pub fn write(changes: Vec<ProposedChange>, reason: ControlReason) -> Self {
+        Self { proposals: vec![changes], reasons: vec![reason], ..Self::default() }
+    }
 }
 
 /// One step of a promotion or demotion.

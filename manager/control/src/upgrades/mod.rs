@@ -3,3 +3,4 @@
 //! Not here: replacing the program of a node (the crate `install`).
 
 pub mod level;
+pub(crate) mod topic;

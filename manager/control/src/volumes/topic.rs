@@ -1,10 +1,11 @@
-//! The part of the control loop for volume jobs: starts those that are due, and stores the steps that their effects report.
+//! The topic for volume jobs: starts those that are due, and stores the steps that their effects report.
 //!
 //! Pure. Not here: the rules of the jobs (`decide::volume_jobs`), and the orders to the nodes (`effects::volumes`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::engine_api::problem::Problem;
 use model::limits::CONTROL_RETRY;
 use model::object::VolumeJobId;
 use model::object::volume_job::VolumeJobPhase;
@@ -13,8 +14,11 @@ use model::time::{Monotonic, Timestamp};
 use store::{AppliedChange, ProposedChange, Tables};
 
 use super::{JobStep, StoredJob};
+use crate::problems::ProblemView;
 use crate::topic::paced::PacedCheck;
-use crate::topic::{ControlDecision, ControlEffect, ControlReason, ControlView};
+use crate::topic::{
+    ControlDecision, ControlEffect, ControlEvent, ControlReason, ControlView, EffectEvent, TermStart, Topic,
+};
 use crate::volumes;
 
 /// Minimum time between two checks whether the running jobs are still safe. Each step is also checked.
@@ -70,8 +74,8 @@ impl JobProgress {
     }
 }
 
-impl VolumeJobControl {
-    pub fn new() -> Self {
+impl Topic for VolumeJobControl {
+    fn start(_: &TermStart<'_>) -> Self {
         Self {
             jobs: BTreeMap::new(),
             is_dirty: false,
@@ -83,12 +87,17 @@ impl VolumeJobControl {
         }
     }
 
-    pub fn check(&mut self) {
-        self.is_dirty = true;
-        self.start.request();
+    fn check_all(&mut self, _: &Tables) {
+        self.check();
     }
 
-    pub fn record_change(&mut self, change: &AppliedChange) {
+    fn record_event(&mut self, event: &ControlEvent, _: Monotonic) {
+        if let ControlEvent::Effect(EffectEvent::JobStep { id, step }) = event {
+            self.step_reported(*id, step.clone());
+        }
+    }
+
+    fn record_change(&mut self, change: &AppliedChange) {
         if !self.jobs.is_empty() {
             self.safety.request();
         }
@@ -105,35 +114,13 @@ impl VolumeJobControl {
         };
     }
 
-    pub fn step_reported(&mut self, id: VolumeJobId, step: JobStep) {
-        if let Some(progress) = self.jobs.get_mut(&id).filter(|progress| !progress.is_failing()) {
-            *progress = JobProgress::unwritten(step);
-            self.is_dirty = true;
-        }
-    }
-
-    pub fn proposal_failed(&mut self, changes: &[ProposedChange]) {
-        let (decided_at, had_majority) = self.decided;
-        self.retry_at = decided_at.plus(CONTROL_RETRY);
-        self.check();
-        for id in volumes::written_jobs(changes) {
-            if let Some(progress) = self.jobs.get_mut(&id)
-                && let JobProgress::Written { step, rejections } = progress.clone()
-            {
-                // Managers that respond late do not end a job. Only the end of the term does.
-                *progress =
-                    JobProgress::Unwritten { step, rejections: rejections + usize::from(had_majority) };
-            }
-        }
-    }
-
-    pub fn next_at(&self, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
+    fn next_at(&self, now: Monotonic, wall: Timestamp) -> Option<Monotonic> {
         let start = self.next_start.map(|at| now.plus(at.since(wall)));
         let times = [self.is_dirty.then_some(now), self.safety.next_at(), self.start.next_at(), start];
         times.into_iter().flatten().min().map(|at| at.max(self.retry_at))
     }
 
-    pub fn decide(
+    fn decide(
         &mut self,
         tables: &Tables,
         view: &ControlView<'_>,
@@ -184,6 +171,39 @@ impl VolumeJobControl {
         // The effects continue in the decision after the write.
         self.is_dirty = !decision.proposals.is_empty();
         decision
+    }
+
+    fn proposal_failed(&mut self, changes: &[ProposedChange]) {
+        let (decided_at, had_majority) = self.decided;
+        self.retry_at = decided_at.plus(CONTROL_RETRY);
+        self.check();
+        for id in volumes::written_jobs(changes) {
+            if let Some(progress) = self.jobs.get_mut(&id)
+                && let JobProgress::Written { step, rejections } = progress.clone()
+            {
+                // Managers that respond late do not end a job. Only the end of the term does.
+                *progress =
+                    JobProgress::Unwritten { step, rejections: rejections + usize::from(had_majority) };
+            }
+        }
+    }
+
+    fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
+        super::problems::find(view)
+    }
+}
+
+impl VolumeJobControl {
+    fn check(&mut self) {
+        self.is_dirty = true;
+        self.start.request();
+    }
+
+    fn step_reported(&mut self, id: VolumeJobId, step: JobStep) {
+        if let Some(progress) = self.jobs.get_mut(&id).filter(|progress| !progress.is_failing()) {
+            *progress = JobProgress::unwritten(step);
+            self.is_dirty = true;
+        }
     }
 }
 

@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use control::topic::{ControlSettings, SessionEvent};
+use control::machine::ControlSettings;
+use control::topic::SessionEvent;
 use effects::{EffectHost, EffectRunner};
 use gossip::GossipHandle;
 use model::identity::NodeIdentity;

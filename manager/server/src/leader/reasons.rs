@@ -6,6 +6,11 @@ use control::volumes::StoredJob;
 use model::object::volume_job::{VolumeJobKind, VolumeJobPhase};
 use tracing::{debug, info, warn};
 
+/// Returns `true` if the message for this reason is only true after its decision was written.
+pub fn reports_completed_write(reason: &ControlReason) -> bool {
+    matches!(reason, ControlReason::Rotation { .. } | ControlReason::Upgrade)
+}
+
 pub fn log(reason: ControlReason) {
     match reason {
         ControlReason::NodeState(why) => info!(node.id = %why.node, change = why.text, "node state decided"),

@@ -4,10 +4,9 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use control::machine::ControlMachine;
-use control::topic::{
-    ControlDecision, ControlEvent, ControlSettings, ControlTopic, ControlView, SessionEvent,
-};
+use control::ControlTopic;
+use control::machine::{ControlMachine, ControlSettings};
+use control::topic::{ControlDecision, ControlEvent, ControlView, SessionEvent};
 use effects::EffectRunner;
 use futures_util::stream::{self, StreamExt};
 use gossip::{GossipHandle, GossipSubscription, GossipUpdate};
@@ -22,7 +21,7 @@ use tracing::field::Empty;
 use tracing::{Instrument, Span, debug, info_span};
 
 use super::from_gossip;
-use super::reasons::log;
+use super::reasons::{log, reports_completed_write};
 use super::role_steps::RoleStepRunner;
 use super::traffic_probes::TrafficProbes;
 use super::writer::TermWriter;
@@ -131,11 +130,8 @@ impl LeaderTerm {
             if let Some(effects) = &mut self.effects {
                 decision.effects.into_iter().for_each(|effect| effects.start(effect));
             }
-            // The messages about the cluster object report completed changes, so they are logged after the write.
-            let (before, after) = match topic == ControlTopic::Cluster {
-                true => (Vec::new(), decision.reasons),
-                false => (decision.reasons, Vec::new()),
-            };
+            let (after, before): (Vec<_>, Vec<_>) =
+                decision.reasons.into_iter().partition(reports_completed_write);
             before.into_iter().for_each(log);
             if self.write(topic, decision.proposals, &tables).instrument(span).await {
                 after.into_iter().for_each(log);

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use control::machine::ControlMachine;
-use control::topic::{ControlEvent, ControlSettings, ControlView};
+use control::machine::{ControlMachine, ControlSettings};
+use control::topic::{ControlEvent, ControlView};
 use model::limits::LEADER_WAIT;
 use model::object::{Node, NodeId, NodeState};
 use model::random::Random;

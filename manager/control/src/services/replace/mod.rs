@@ -1,7 +1,7 @@
 //! The steps within one slot: restarts a task, stops it in favour of its successor, and finally deletes it.
 
 pub(crate) mod canary;
-pub(crate) mod handover;
+mod handover;
 pub(crate) mod misplaced;
 pub(crate) mod reap;
 pub(crate) mod restart;
