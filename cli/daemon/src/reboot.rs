@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 
 use agent::session::SessionState;
-use model::object::reboot::BootReport;
+use model::object::maintenance::BootReport;
 use tokio::process::Command;
 use tokio::sync::watch;
 use tracing::{info, warn};

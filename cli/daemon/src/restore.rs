@@ -121,10 +121,12 @@ fn changes_for_restored_cluster(
         let mut cluster = Cluster::clone(cluster);
         cluster.next_raft_id = record.raft_id.saturating_add(1);
         cluster.restored_by = record.raft_id;
-        // The machine may have been replaced since the backup, and must not be erased again.
-        cluster.node_replacement = None;
-        cluster.reboot = None;
         changes.push(ProposedChange::Cluster(ObjectWrite::update(cluster)));
+    }
+    // A machine may have been replaced since the backup, and must not be erased again.
+    for old in tables.maintenances.iter() {
+        changes
+            .push(ProposedChange::Maintenance(ObjectWrite::Remove { id: old.id, read_at: old.meta.version }));
     }
     if tables.nodes.get(me).is_none() {
         let mut node = Node::new(me, NodeRole::Manager, availability.unwrap_or_default());

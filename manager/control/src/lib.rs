@@ -48,7 +48,6 @@ topic::topics! {
     Rollouts: rollouts::topic::RolloutControl,
     Volumes: volumes::topic::VolumeJobControl,
     Domains: domains::topic::CertificateControl,
-    NodeAge: maintenance::node_age::NodeAgeControl,
-    Reboot: maintenance::topic::RebootControl,
+    Maintenance: maintenance::topic::MaintenanceControl,
     Notifications: notifications::topic::NotificationControl,
 }

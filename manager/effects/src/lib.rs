@@ -157,9 +157,9 @@ impl EffectRunner {
                     EffectEvent::RenewalQueried { domain, advice }
                 })
             }
-            ControlEffect::ReplaceNode { program, replacement } => {
+            ControlEffect::ReplaceNode { program, node, replacement } => {
                 self.spawn(|steps| async move {
-                    let (id, role) = (replacement.node.to_string(), replacement.role.to_string());
+                    let (id, role) = (node.to_string(), replacement.role.to_string());
                     let arguments = [&*id, &replacement.name, &replacement.address, &role];
                     let result = admin_program::run(&program, &arguments, REPLACE_TIME_MAX).await;
                     steps.report(EffectEvent::ReplaceProgramEnded(result)).await;

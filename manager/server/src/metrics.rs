@@ -186,6 +186,7 @@ pub fn count_placed_tasks(before: &Tables, changes: &[ProposedChange]) -> u64 {
         | ProposedChange::VolumeJob(_)
         | ProposedChange::ManagedCertificate(_)
         | ProposedChange::NotificationTarget(_)
+        | ProposedChange::Maintenance(_)
         | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => false,
     };

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::container::FileReference;
 use model::object::{
-    Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node,
-    NotificationTarget, NotificationTargetId, ObjectKind, Payload, PayloadId, PayloadKind, Service,
-    ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId,
-    VolumeJob,
+    Attachment, CertificateId, Cluster, ClusterId, Maintenance, MaintenanceId, ManagedCertificate, Network,
+    NetworkId, Node, NotificationTarget, NotificationTargetId, ObjectKind, Payload, PayloadId, PayloadKind,
+    Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy,
+    VolumeCopyId, VolumeJob,
 };
 use model::time::Timestamp;
 
@@ -134,6 +134,25 @@ impl StoredObject for ManagedCertificate {
             }),
             None => Ok(()),
         }
+    }
+}
+
+impl StoredObject for Maintenance {
+    fn check(
+        tables: &Tables,
+        id: MaintenanceId,
+        _: Option<&Self>,
+        after: Option<&Self>,
+    ) -> Result<(), Rejection> {
+        let Some(after) = after else { return Ok(()) };
+        let mut others = tables.maintenances.iter().filter(|other| other.id != id);
+        // A user and the leader can begin at the same time, and would take two nodes away.
+        if others.any(|other| {
+            other.is_reboot() == after.is_reboot() || other.current().and(after.current()).is_some()
+        }) {
+            return Err(Rejection::NameTaken { kind: ObjectKind::Maintenance, name: "of nodes".into() });
+        }
+        Ok(())
     }
 }
 

@@ -7,10 +7,10 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use model::object::{
-    Attachment, CertificateId, Cluster, ClusterId, ManagedCertificate, Network, NetworkId, Node, NodeId,
-    NotificationTarget, NotificationTargetId, ObjectKind, ObjectMeta, Payload, PayloadId, Service, ServiceId,
-    StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version, VolumeCopy, VolumeCopyId, VolumeJob,
-    VolumeJobId,
+    Attachment, CertificateId, Cluster, ClusterId, Maintenance, MaintenanceId, ManagedCertificate, Network,
+    NetworkId, Node, NodeId, NotificationTarget, NotificationTargetId, ObjectKind, ObjectMeta, Payload,
+    PayloadId, Service, ServiceId, StackRevision, StackRevisionId, Task, TaskId, TrialRecord, Version,
+    VolumeCopy, VolumeCopyId, VolumeJob, VolumeJobId,
 };
 use model::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -145,5 +145,6 @@ object_kinds! {
     VolumeJob: VolumeJobId in volume_jobs;
     ManagedCertificate: CertificateId in certificates;
     NotificationTarget: NotificationTargetId in notification_targets;
+    Maintenance: MaintenanceId in maintenances;
     TrialRecord: ClusterId in trial_records;
 }

@@ -26,6 +26,7 @@ impl ProposedChange {
             | ProposedChange::VolumeCopy(_)
             | ProposedChange::VolumeJob(_)
             | ProposedChange::NotificationTarget(_)
+            | ProposedChange::Maintenance(_)
             | ProposedChange::ManagedCertificate(_) => None,
         }
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::object::data_stamp::DataStamp;
+use model::object::maintenance::Maintenance;
 use model::object::ports::PortProtocol;
-use model::object::reboot::ClusterReboot;
 use model::object::stack_access::StackAccess;
 use model::object::{
     Attachment, Cluster, FeatureLevel, LocalData, ManagedCertificate, Network, NetworkId, Node, NodeId,
@@ -38,6 +38,7 @@ pub struct Tables {
     pub volume_jobs: ObjectTable<VolumeJob>,
     pub certificates: ObjectTable<ManagedCertificate>,
     pub notification_targets: ObjectTable<NotificationTarget>,
+    pub maintenances: ObjectTable<Maintenance>,
     pub trial_records: ObjectTable<TrialRecord>,
     pub(crate) indexes: StoreIndexes,
 }
@@ -61,9 +62,24 @@ impl Tables {
         self.cluster().map_or(FeatureLevel::FIRST, |cluster| cluster.level)
     }
 
+    /// Returns the reboot or replacement of nodes that is in progress.
+    pub fn maintenance(&self) -> Option<&Maintenance> {
+        self.maintenances.iter().map(Arc::as_ref).find(|maintenance| maintenance.current().is_some())
+    }
+
     /// Returns the `swarm node reboot` that is in progress.
-    pub fn reboot(&self) -> Option<&ClusterReboot> {
-        self.cluster()?.reboot.as_ref().filter(|reboot| reboot.current().is_some())
+    pub fn reboot(&self) -> Option<&Maintenance> {
+        self.maintenance().filter(|maintenance| maintenance.is_reboot())
+    }
+
+    /// Returns the newest `swarm node reboot`, even if it has ended.
+    pub fn last_reboot(&self) -> Option<&Maintenance> {
+        self.maintenances.iter().map(Arc::as_ref).find(|maintenance| maintenance.is_reboot())
+    }
+
+    /// Returns the newest replacement of an old node, even if it has ended.
+    pub fn last_replacement(&self) -> Option<&Maintenance> {
+        self.maintenances.iter().map(Arc::as_ref).find(|maintenance| !maintenance.is_reboot())
     }
 
     /// Returns the hostname of a node for display, or its ID if the node is unknown or has not reported a hostname.

@@ -172,9 +172,7 @@ prop_compose! {
                 (host, login)
             }).collect(),
             stack_access: Default::default(),
-            node_replacement: None,
             entry: Default::default(),
-            reboot: None,
         }
     }
 }

@@ -17,8 +17,8 @@ use model::object::project_archive::ProjectArchive;
 use model::object::service::{RuntimeKind, ServiceMode, UpdateStatus};
 use model::object::trial::{TrialMessage, TrialRecord};
 use model::object::{
-    Attachment, Cluster, ManagedCertificate, Network, Node, NotificationTarget, Payload, Service,
-    StackRevision, Task, VolumeCopy, VolumeJob,
+    Attachment, Cluster, Maintenance, ManagedCertificate, Network, Node, NotificationTarget, Payload,
+    Service, StackRevision, Task, VolumeCopy, VolumeJob,
 };
 use model::wire::attach::{AttachRequest, AttachResponse};
 use model::wire::blobs::{BlobRequest, BlobResponse};
@@ -74,7 +74,7 @@ fn samples_keep_their_meaning_and_none_is_missing() {
     // parts of `Service` precede it, because each of its samples is large.
     check_types! {
         Cluster Node Task Mount UpdateStatus UpdateConfig RestartPolicy ServiceMode RuntimeKind Service Payload Network StackRevision Attachment VolumeCopy
-        VolumeJob ManagedCertificate NotificationTarget
+        VolumeJob ManagedCertificate NotificationTarget Maintenance
         Proposal TablesHeader LogEntry LogMetadata BackupMeta
         NodeMessage ManagerMessage TaskRecord NodeJoinRequest NodeJoinResponse RenewRequest
         AttachRequest AttachResponse LogRequest LogMessage MeshRequest MeshResponse

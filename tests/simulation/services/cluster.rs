@@ -57,8 +57,7 @@ pub struct ServiceWorld {
 impl ServiceWorld {
     pub fn new(seed: u64) -> Self {
         let store = ClusterStore::new();
-        let topics =
-            &[ControlTopic::Services, ControlTopic::Rollouts, ControlTopic::NodeAge, ControlTopic::Reboot]; // the tests set the states of the nodes
+        let topics = &[ControlTopic::Services, ControlTopic::Rollouts, ControlTopic::Maintenance]; // the tests set the states of the nodes
         let settings =
             ControlSettings { topics, full_pass_period: NEVER, ..ControlSettings::new(peer(NodeId(0))) };
         Self {

@@ -1,9 +1,8 @@
 //! `swarm node reboot` in scenarios. The script takes the place of the machines.
 
-use control::maintenance::reboot;
-use model::object::reboot::{BootReport, ClusterReboot};
-use model::object::{Cluster, NodeState};
-use store::{ObjectWrite, ProposedChange};
+use control::maintenance::{procedure, reboot};
+use model::object::maintenance::{BootReport, Maintenance, MaintenanceAction};
+use model::object::{MaintenanceId, NodeState};
 
 use super::cluster::ServiceWorld;
 use super::node_age;
@@ -11,20 +10,20 @@ use super::node_age;
 /// Runs `reboot NODE…`.
 pub fn start(world: &mut ServiceWorld, names: &[&str]) {
     node_age::set_max(world, "off"); // creates the cluster object
-    let nodes = names.iter().map(|name| (world.nodes[*name], "first".into())).collect();
-    let stored = Cluster::clone(world.store.snapshot().cluster().expect("the cluster object exists"));
-    let cluster = Cluster { reboot: Some(ClusterReboot { nodes, ..ClusterReboot::default() }), ..stored };
-    world
-        .write(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))])
-        .expect("the cluster has not changed");
+    let nodes: Vec<_> = names.iter().map(|name| world.nodes[*name]).collect();
+    let action = MaintenanceAction::Reboot(nodes.iter().map(|node| (*node, "first".into())).collect());
+    let tables = world.store.snapshot();
+    let reboot = Maintenance::new(MaintenanceId(tables.version.0.into()), action, nodes);
+    world.write(procedure::begin(&tables, reboot)).expect("no other maintenance is in progress");
 }
 
 /// Runs `cancel-reboot`.
 pub fn cancel(world: &mut ServiceWorld) {
     let tables = world.store.snapshot();
-    let cluster = tables.cluster().expect("the cluster object exists");
-    let next = reboot::cancel(cluster.reboot.clone().expect("a reboot was started"));
-    world.write(reboot::changes(&tables, cluster, next)).expect("the cluster has not changed");
+    let last = tables.last_reboot().expect("a reboot was started");
+    world
+        .write(procedure::changes(&tables, last, reboot::cancel(last.clone())))
+        .expect("the reboot has not changed");
 }
 
 /// Runs `booted NODE`.
@@ -39,9 +38,9 @@ pub fn end_boot(world: &mut ServiceWorld, name: &str) {
 /// Runs `reboots`: shows the progress, and the availability of each node.
 pub fn show(world: &ServiceWorld) -> Vec<String> {
     let tables = world.store.snapshot();
-    let reboot = tables.cluster().and_then(|cluster| cluster.reboot.clone()).unwrap_or_default();
+    let reboot = tables.last_reboot().expect("a reboot was started");
     let phase: String = format!("{:?}", reboot.phase).chars().take_while(char::is_ascii_alphabetic).collect();
-    let nodes = reboot.nodes.iter().filter_map(|(id, _)| tables.nodes.get(*id));
+    let nodes = reboot.nodes.iter().filter_map(|id| tables.nodes.get(*id));
     let nodes: Vec<_> = nodes.map(|node| format!("{}={}", node.hostname(), node.spec.availability)).collect();
     vec![format!("{} done, {phase} [{}] {}", reboot.done, nodes.join(" "), reboot.obstacle).trim_end().into()]
 }

@@ -10,8 +10,6 @@ use super::backup_target::BackupTarget;
 use super::client::Clients;
 use super::entry::ClusterEntry;
 use super::http::HttpState;
-use super::node_replacement::NodeReplacement;
-use super::reboot::ClusterReboot;
 use super::registry::RegistryLogin;
 use super::sensitive::Sensitive;
 use super::stack_access::StackAccess;
@@ -56,17 +54,11 @@ pub struct Cluster {
     pub job_labels: JobLabelSettings,
     #[serde(default, skip_serializing_if = "is_default")]
     pub stack_access: StackAccess,
-    /// The node that is being replaced because of its age.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub node_replacement: Option<NodeReplacement>,
     /// Raft ID of the manager that has last returned the cluster to an earlier state, or 0 if this has never happened.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restored_by: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub entry: ClusterEntry,
-    /// The last `swarm node reboot`, also after its end.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub reboot: Option<ClusterReboot>,
 }
 
 impl Cluster {
@@ -92,10 +84,8 @@ impl Cluster {
             http: HttpState::default(),
             job_labels: JobLabelSettings::default(),
             stack_access: StackAccess::default(),
-            node_replacement: None,
             restored_by: 0,
             entry: ClusterEntry::default(),
-            reboot: None,
         }
     }
 }

@@ -145,6 +145,10 @@ id_type!(
     NotificationTargetId
 );
 id_type!(
+    /// Identifies a reboot or a replacement of nodes.
+    MaintenanceId
+);
+id_type!(
     /// ID of a service.
     ServiceId
 );

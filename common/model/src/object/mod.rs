@@ -20,11 +20,11 @@ pub mod last_output;
 pub mod lease;
 pub mod level;
 pub mod lifecycle;
+pub mod maintenance;
 pub mod mount_groups;
 pub mod name_pattern;
 pub mod network;
 pub mod node;
-pub mod node_replacement;
 pub mod notification;
 pub mod payload;
 pub mod payload_template;
@@ -33,7 +33,6 @@ pub mod ports;
 pub mod project;
 pub mod project_archive;
 pub mod project_blobs;
-pub mod reboot;
 pub mod registry;
 pub mod release;
 pub mod replica_data;
@@ -67,10 +66,11 @@ pub use client::{AccessRole, ClientRecord, ClientSerial};
 pub use cluster::{Cluster, ClusterSpec, LivenessPreset};
 pub use http::ManagedCertificate;
 pub use id::{
-    CertificateId, ClusterId, NetworkId, NodeId, NotificationTargetId, PayloadId, ServiceId, StackRevisionId,
-    TaskId, VolumeCopyId, VolumeJobId,
+    CertificateId, ClusterId, MaintenanceId, NetworkId, NodeId, NotificationTargetId, PayloadId, ServiceId,
+    StackRevisionId, TaskId, VolumeCopyId, VolumeJobId,
 };
 pub use level::{Feature, FeatureLevel};
+pub use maintenance::Maintenance;
 pub use network::{Network, NetworkSpec};
 pub use node::{Node, NodeAvailability, NodeDescription, NodeRole, NodeSpec, NodeState};
 pub use notification::NotificationTarget;
@@ -102,6 +102,7 @@ pub enum ObjectKind {
     VolumeJob,
     ManagedCertificate,
     NotificationTarget,
+    Maintenance,
     TrialRecord,
 }
 
@@ -120,6 +121,7 @@ impl std::fmt::Display for ObjectKind {
             ObjectKind::VolumeJob => "volume job",
             ObjectKind::ManagedCertificate => "certificate",
             ObjectKind::NotificationTarget => "notification target",
+            ObjectKind::Maintenance => "maintenance",
             ObjectKind::TrialRecord => "trial record",
         })
     }

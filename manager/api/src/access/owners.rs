@@ -119,6 +119,7 @@ pub(super) fn changed_stack(
         | ProposedChange::Task(_)
         | ProposedChange::ManagedCertificate(_)
         | ProposedChange::NotificationTarget(_)
+        | ProposedChange::Maintenance(_)
         | ProposedChange::TrialRecord(_)
         | ProposedChange::Attachment(_) => None,
     };

@@ -3,10 +3,11 @@
 //! A POST request uploads a release file. With `?switch=VERSION`, it restarts the node with this version instead. The node
 //! decides which programs it accepts (`engine::program`). The manager only protects the quorum.
 
+use control::maintenance::safety::{MaintenanceView, NodeObstacle};
 use hyper::Method;
 use model::error_chain::Report;
 use model::limits::ENGINE_STREAM_OPEN_WAIT;
-use model::object::Node;
+use model::object::{Node, NodeId};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use store::Tables;
 use tokio::time::timeout;
@@ -43,20 +44,19 @@ pub(crate) async fn forward(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 fn check_restart(control: &dyn ClusterControl, tables: &Tables, node: &Node) -> Result<(), ApiError> {
-    if tables.reboot().is_some() {
-        return Err(ApiError::conflict(
-            "nodes are being rebooted. Wait for the end with `swarm node reboot`",
-        ));
-    }
     let raft = control.raft_status();
-    let votes = |manager: &Node| control.reachable(manager.id) && raft.has_voter(&manager.id.to_string());
-    let missing = tables.managers().find(|other| other.id != node.id && !votes(other));
-    match missing.filter(|_| node.manager.is_some()) {
-        Some(missing) => Err(ApiError::conflict(format!(
-            "cannot restart manager {} while manager {} is unreachable. Start that manager, or demote it",
-            node.hostname_or_id(),
-            missing.hostname_or_id()
-        ))),
-        None => Ok(()),
-    }
+    let is_voting = |manager: NodeId| control.reachable(manager) && raft.has_voter(&manager.to_string());
+    let view = MaintenanceView { tables, now: control.now(), is_voting: &is_voting };
+    view.check_daemon_restart(node).map_err(|obstacle| {
+        let advice = if obstacle == NodeObstacle::Maintenance {
+            "Try again afterwards"
+        } else {
+            "Start that manager, or demote it"
+        };
+        ApiError::conflict(format!(
+            "cannot restart {} {} while {obstacle}. {advice}",
+            node.role,
+            node.hostname_or_id()
+        ))
+    })
 }

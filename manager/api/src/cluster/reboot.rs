@@ -1,14 +1,15 @@
 //! Endpoint `/swarm/x/reboot`: starts, shows and cancels the reboot of machines (`swarm node reboot`).
 
-use control::maintenance::reboot::{self, changes};
+use std::collections::BTreeMap;
+
+use control::maintenance::{procedure, reboot};
 use model::engine_api::reboot::{NodeRebootStatus, RebootRequest, RebootState, RebootStatus};
 use model::foreign_text;
-use model::object::NodeId;
-use model::object::node_replacement::ReplacementPhase;
-use model::object::reboot::{ClusterReboot, RebootPhase};
+use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase};
+use model::object::{MaintenanceId, NodeId};
+use model::random::SystemRandom;
 use store::Tables;
 
-use crate::cluster::client_certs::no_cluster;
 use crate::context::{ApiCall, ApiContext, ClusterView, change};
 use crate::http::error::ApiError;
 use crate::http::response::{self, ApiResult};
@@ -19,7 +20,7 @@ const TEXT_CHARS_MAX: usize = 64;
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
-    let reboot = view.tables.cluster().and_then(|cluster| cluster.reboot.as_ref());
+    let reboot = view.tables.last_reboot();
     let status = reboot.map(|reboot| describe(&view.tables, reboot)).unwrap_or_default();
     Ok(view.add_consistency_headers(response::json(&status)?))
 }
@@ -30,24 +31,24 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
         return Err(ApiError::invalid("no node given"));
     }
     change(&*context.control()?, &call.caller, |tables| {
-        let cluster = tables.cluster().ok_or_else(no_cluster)?;
         if tables.reboot().is_some() {
             return Err(ApiError::conflict(
                 "nodes are being rebooted already. `swarm node reboot` shows the progress, and --cancel ends it",
             ));
         }
-        let mut replacements = cluster.node_replacement.iter();
-        if let Some(current) = replacements.find(|current| !matches!(current.phase, ReplacementPhase::DrainFailed { .. })) {
+        if let Some(current) = tables.maintenance().and_then(Maintenance::replacement) {
             return Err(ApiError::conflict(format!("node {} is being replaced. Check it with `swarm doctor`", current.name)));
         }
         let mut nodes = Vec::new();
+        let mut boots = BTreeMap::new();
         for name in &request.nodes {
-            let boot = current_boot(tables, name)?;
-            if !nodes.contains(&boot) {
-                nodes.push(boot);
+            let (node, boot) = current_boot(tables, name)?;
+            if boots.insert(node, boot).is_none() {
+                nodes.push(node);
             }
         }
-        Ok((changes(tables, cluster, ClusterReboot { nodes, ..ClusterReboot::default() }), ()))
+        let id = MaintenanceId::generate(&mut SystemRandom);
+        Ok((procedure::begin(tables, Maintenance::new(id, MaintenanceAction::Reboot(boots), nodes)), ()))
     })
     .await?;
     Ok(response::no_content())
@@ -56,10 +57,9 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
 /// Also dismisses a reboot that has failed.
 pub(crate) async fn cancel(context: &ApiContext, call: ApiCall) -> ApiResult {
     change(&*context.control()?, &call.caller, |tables| {
-        let cluster = tables.cluster().ok_or_else(no_cluster)?;
-        let unfinished = cluster.reboot.clone().filter(|reboot| reboot.phase != RebootPhase::Finished);
-        let next = unfinished.map(reboot::cancel);
-        Ok((next.map(|next| changes(tables, cluster, next)).unwrap_or_default(), ()))
+        let unfinished = tables.last_reboot().filter(|reboot| reboot.phase != MaintenancePhase::Finished);
+        let changes = unfinished.map(|last| procedure::changes(tables, last, reboot::cancel(last.clone())));
+        Ok((changes.unwrap_or_default(), ()))
     })
     .await?;
     Ok(response::no_content())
@@ -76,16 +76,18 @@ fn current_boot(tables: &Tables, name: &str) -> Result<(NodeId, String), ApiErro
     })
 }
 
-fn describe(tables: &Tables, reboot: &ClusterReboot) -> RebootStatus {
+fn describe(tables: &Tables, reboot: &Maintenance) -> RebootStatus {
     let (state, step) = match reboot.phase {
-        RebootPhase::Waiting => (RebootState::Running, "checking the cluster"),
-        RebootPhase::Draining => (RebootState::Running, "draining"),
-        RebootPhase::Stopping => (RebootState::Running, "stopping the remaining tasks"),
-        RebootPhase::Rebooting => (RebootState::Running, "rebooting"),
-        RebootPhase::Recovering => (RebootState::Running, "recovering"),
-        RebootPhase::Finished => (RebootState::Finished, ""),
-        RebootPhase::Cancelled => (RebootState::Cancelled, "cancelled"),
-        RebootPhase::Failed { .. } => (RebootState::Failed, "stopped"),
+        MaintenancePhase::Checking => (RebootState::Running, "checking the cluster"),
+        MaintenancePhase::Draining => (RebootState::Running, "draining"),
+        MaintenancePhase::Stopping => (RebootState::Running, "stopping the remaining tasks"),
+        MaintenancePhase::Acting | MaintenancePhase::ActionFailed { .. } => {
+            (RebootState::Running, "rebooting")
+        }
+        MaintenancePhase::Recovering => (RebootState::Running, "recovering"),
+        MaintenancePhase::Finished => (RebootState::Finished, ""),
+        MaintenancePhase::Cancelled => (RebootState::Cancelled, "cancelled"),
+        MaintenancePhase::Failed { .. } => (RebootState::Failed, "stopped"),
     };
     let mut current = step.to_owned();
     if state == RebootState::Running {
@@ -94,7 +96,7 @@ fn describe(tables: &Tables, reboot: &ClusterReboot) -> RebootStatus {
         current.extend((!pausing.is_empty()).then(|| format!(" (pauses {})", pausing.join(", "))));
         current.extend((!reboot.obstacle.is_empty()).then(|| format!(": {}", reboot.obstacle)));
     }
-    let nodes = reboot.nodes.iter().enumerate().map(|(index, (node, _))| NodeRebootStatus {
+    let nodes = reboot.nodes.iter().enumerate().map(|(index, node)| NodeRebootStatus {
         name: foreign_text::clean(&tables.hostname_or_id(*node), TEXT_CHARS_MAX),
         progress: match index.cmp(&reboot.done) {
             std::cmp::Ordering::Less => "rebooted".into(),

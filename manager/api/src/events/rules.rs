@@ -24,6 +24,7 @@ pub fn event_of(changed: &AppliedChange, tables: &Tables, at: Timestamp) -> Opti
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::NotificationTarget { .. }
+        | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. }
         | AppliedChange::Attachment { .. } => None,
         AppliedChange::VolumeCopy { before, after } => of_copy(before.as_deref()?, after.as_deref()?),

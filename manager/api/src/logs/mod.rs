@@ -213,6 +213,7 @@ impl LogResponse {
                 | AppliedChange::VolumeJob { .. }
                 | AppliedChange::ManagedCertificate { .. }
                 | AppliedChange::NotificationTarget { .. }
+                | AppliedChange::Maintenance { .. }
                 | AppliedChange::TrialRecord { .. }
                 | AppliedChange::Attachment { .. } => {}
             }

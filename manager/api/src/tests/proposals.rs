@@ -8,7 +8,7 @@ use model::object::AccessRole::{self, Admin, Operator, Viewer};
 use model::object::backup_target::{BackupLocation, BackupTarget};
 use model::object::cluster::Authority;
 use model::object::data_stamp::FoundData;
-use model::object::reboot::{ClusterReboot, RebootPhase};
+use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase};
 use model::object::rollout::{RolloutPhase, RolloutStatus, TrafficSplit};
 use model::object::sensitive::Sensitive;
 use model::object::service::{UpdateState, UpdateStatus};
@@ -119,8 +119,12 @@ pub async fn fixture() -> RoleFixture {
     cluster
         .backup_targets
         .insert("default".into(), BackupTarget { public_key: String::new(), location, keep_days: 0 });
-    cluster.reboot =
-        Some(ClusterReboot { phase: RebootPhase::Failed { at: NOW }, ..ClusterReboot::default() });
+    let mut reboot = Maintenance::new(Default::default(), MaintenanceAction::Reboot([].into()), Vec::new());
+    reboot.phase = MaintenancePhase::Failed { at: NOW };
+    fixture
+        .cluster
+        .apply(vec![ProposedChange::Maintenance(ObjectWrite::create(reboot))])
+        .expect("no conflict");
     fixture.cluster.apply(vec![ProposedChange::Cluster(ObjectWrite::update(cluster))]).expect("no conflict");
     let csr = request_to_pem(&NodeKey::generate().expect("a key")).expect("a request");
     // The stack `app` now owns all objects whose names begin with it.

@@ -97,6 +97,7 @@ impl<'a> StackView<'a> {
             | AppliedChange::VolumeJob { .. }
             | AppliedChange::ManagedCertificate { .. }
             | AppliedChange::NotificationTarget { .. }
+            | AppliedChange::Maintenance { .. }
             | AppliedChange::TrialRecord { .. } => false,
         }
     }

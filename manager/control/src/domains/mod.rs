@@ -110,6 +110,7 @@ pub fn is_affected(tables: &Tables, change: &AppliedChange) -> bool {
         | AppliedChange::VolumeCopy { .. }
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::NotificationTarget { .. }
+        | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
 }

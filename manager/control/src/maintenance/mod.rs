@@ -1,17 +1,16 @@
 //! Takes nodes out of the cluster on purpose, one at a time. This folder is pure.
 //!
 //! - `safety`: whether the cluster can do without a node. `data`: whether the disk of a node may be erased.
-//! - `overdue`: which nodes have reached the maximum age. `replacement`: the steps that replace such a node.
-//! - `reboot`: the steps of `swarm node reboot`.
+//! - `procedure`: the steps of every maintenance. `reboot`, `replacement`: what these two actions add to the steps.
+//! - `overdue`: which nodes have reached the maximum age.
 
 mod data;
-pub(crate) mod node_age;
 mod overdue;
 mod problems;
+pub mod procedure;
 pub mod reboot;
-mod reboot_problems;
-pub(crate) mod replacement;
-mod safety;
+mod replacement;
+pub mod safety;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topic;

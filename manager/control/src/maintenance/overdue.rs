@@ -29,6 +29,7 @@ pub fn check_each<'a>(
     let mut check = move |node| {
         view.check_node(node)?;
         check_erasable(view.tables, node)?;
+        view.check_interruptible(node)?;
         Result::clone(&of_cluster)?;
         forecasts += 1;
         if forecasts <= FORECASTS_MAX { view.check_room(node) } else { Err(NodeObstacle::Queued) }

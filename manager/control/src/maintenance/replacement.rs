@@ -1,19 +1,22 @@
-//! Replaces the nodes that have reached the maximum age: drains a node, calls the admin's program, and waits for the new node.
+//! Replaces the nodes that have reached the maximum age: calls the admin's program for a drained node, and waits for a new node.
 //!
-//! The progress is stored in `Cluster::node_replacement`, so there is one replacement at a time, and a new leader continues
-//! it. The program demotes and removes the node through the API, whose checks therefore apply.
+//! The program demotes and removes the node through the API, whose checks therefore apply.
 //!
-//! Not here: the leader transfers its leadership before its own node is replaced (`decide::roles`).
+//! Not here: the leader transfers its leadership before its own node is replaced (`roles`).
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use model::object::node_replacement::{NodeReplacement, ReplacementPhase};
-use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeSpec, NodeState};
-use store::{ObjectWrite, ProposedChange, Tables};
+use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase, NodeReplacement};
+use model::object::{MaintenanceId, Node, NodeAvailability, NodeState, ServiceId};
+use model::random::Random;
+use store::Tables;
 
 use super::data::check_erasable;
 use super::overdue::{check_each, older_than};
+use super::procedure::MaintenanceDelay::{self, Fatal};
+use super::procedure::{NodeAction, NodeTurn};
 use super::safety::{MaintenanceView, NodeObstacle};
 use crate::problems::node_reference;
 
@@ -24,110 +27,126 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(3600);
 const DRAIN_RETRY_PAUSE: Duration = Duration::from_secs(3600);
 const CALL_RETRY_PAUSE: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ReplacementStep {
-    /// Drains the node.
-    Begin(NodeReplacement),
-    Enter(ReplacementPhase),
-    /// Calls the program. Its result leads to the phase `Called` or `CallFailed`.
-    Call,
-    Cancel,
-    Finish,
-}
-
-/// Returns the step that is due. Must not be called while the program runs.
-pub fn next_step(view: &MaintenanceView<'_>) -> Option<ReplacementStep> {
-    use ReplacementStep::*;
-    let cluster = view.tables.cluster().filter(|_| view.tables.reboot().is_none())?;
-    let labels = &cluster.spec.labels.policy().node_age;
-    let age_max = labels.max.filter(|_| labels.program.is_some());
-    let Some(current) = &cluster.node_replacement else { return begin(view, age_max?, None) };
-    let Some(age_max) = age_max else { return Some(Cancel) };
-    let node = view.tables.nodes.get(current.node);
-    let overdue = node.filter(|node| view.now.since(node.meta.created_at) >= age_max);
-    match &current.phase {
-        ReplacementPhase::DrainFailed { at, .. } if view.now.since(*at) < DRAIN_RETRY_PAUSE => None,
-        ReplacementPhase::DrainFailed { .. } => begin(view, age_max, Some(current.node)).or(Some(Cancel)),
-        // A user has ended the drain.
-        _ if node.is_some_and(|node| node.spec.availability != NodeAvailability::Drain) => Some(Cancel),
-        ReplacementPhase::Draining => {
-            overdue.map_or(Some(Cancel), |node| continue_drain(view, current, node))
-        }
-        _ if node.is_none() && has_successor(view.tables, current) => Some(Finish),
-        ReplacementPhase::Called => None,
-        // Another call would erase a machine that has tasks again.
-        _ if has_joined_again(view.tables, current) => Some(Enter(ReplacementPhase::Called)),
-        ReplacementPhase::Calling => node.is_none_or(|node| check_call(view, node).is_ok()).then_some(Call),
-        ReplacementPhase::CallFailed { at, .. } => {
-            (view.now.since(*at) >= CALL_RETRY_PAUSE).then_some(Enter(ReplacementPhase::Calling))
-        }
-    }
-}
-
-/// Checks whether the program may erase the machine of a drained node.
-pub fn check_call(view: &MaintenanceView<'_>, node: &Node) -> Result<(), NodeObstacle> {
-    check_erasable(view.tables, node)?;
-    view.check_drained(node)?;
-    let age_max = view.tables.cluster().and_then(|cluster| cluster.spec.labels.policy().node_age.max);
-    view.check_successors(node, age_max.map_or(PROBATION_TIME, |age| age.min(PROBATION_TIME)))
-}
-
-impl ReplacementStep {
-    /// Returns the proposal that stores the step.
-    pub fn changes(&self, tables: &Tables, cluster: &Cluster) -> Vec<ProposedChange> {
-        let current = cluster.node_replacement.as_ref();
-        let next = match self {
-            Self::Begin(next) => Some(next.clone()),
-            Self::Enter(phase) => {
-                current.map(|current| NodeReplacement { phase: phase.clone(), ..current.clone() })
+impl NodeAction for NodeReplacement {
+    fn detour(&self, turn: &NodeTurn<'_>) -> Result<Option<MaintenancePhase>, MaintenanceDelay> {
+        use MaintenancePhase::*;
+        let MaintenanceView { tables, now, .. } = *turn.view;
+        let Some(age_max) = age_max(tables) else { return Ok(Some(Cancelled)) };
+        let node = tables.nodes.get(turn.id);
+        let is_overdue = node.is_some_and(|node| now.since(node.meta.created_at) >= age_max);
+        Ok(match turn.maintenance.phase {
+            Checking | Draining | Stopping if !is_overdue => Some(Cancelled),
+            Checking => None,
+            // A user has ended the drain.
+            _ if node.is_some_and(|node| node.spec.availability != NodeAvailability::Drain) => {
+                Some(Cancelled)
             }
-            Self::Cancel | Self::Finish => None,
-            Self::Call => return Vec::new(),
-        };
-        let node = match self {
-            Self::Begin(next) => change_availability(tables, next.node, NodeAvailability::Drain),
-            // Once the program may have changed the machine, only a user activates the node.
-            Self::Cancel | Self::Enter(ReplacementPhase::DrainFailed { .. }) => current
-                .filter(|current| current.phase == ReplacementPhase::Draining)
-                .and_then(|current| change_availability(tables, current.node, NodeAvailability::Active)),
-            Self::Enter(_) | Self::Call | Self::Finish => None,
-        };
-        let cluster = Cluster { node_replacement: next, ..cluster.clone() };
-        node.into_iter().chain([ProposedChange::Cluster(ObjectWrite::update(cluster))]).collect()
+            Draining | Stopping => match check_erasable(tables, turn.node()?) {
+                Err(obstacle @ NodeObstacle::Data(_)) => return Err(Fatal(obstacle)),
+                _ => None,
+            },
+            // Another call would erase a machine that has tasks again.
+            Acting | ActionFailed { .. }
+                if self.check_recovered(turn).is_ok() || has_joined_again(tables, self) =>
+            {
+                Some(Recovering)
+            }
+            ActionFailed { at } => (now.since(at) >= CALL_RETRY_PAUSE).then_some(Acting),
+            Acting | Recovering | Finished | Cancelled | Failed { .. } => None,
+        })
+    }
+
+    fn check_before_drain(&self, turn: &NodeTurn<'_>) -> Result<(), MaintenanceDelay> {
+        Ok(check_each(turn.view, vec![turn.node()?]).try_for_each(|(_, result)| result)?)
+    }
+
+    fn pausing_services(&self, _: &NodeTurn<'_>) -> Result<BTreeSet<ServiceId>, MaintenanceDelay> {
+        Ok(BTreeSet::new())
+    }
+
+    fn check_after_drain(&self, turn: &NodeTurn<'_>) -> Result<(), MaintenanceDelay> {
+        Ok(check_call(turn.view, turn.node()?)?)
+    }
+
+    fn check_action_ended(&self, turn: &NodeTurn<'_>) -> Result<(), MaintenanceDelay> {
+        // Only the result of the program ends this phase, and `topic` stores this result.
+        check_call_of(turn)?;
+        Err(NodeObstacle::ProgramRunning.into())
+    }
+
+    fn check_recovered(&self, turn: &NodeTurn<'_>) -> Result<(), MaintenanceDelay> {
+        if turn.node().is_ok() {
+            return Err(NodeObstacle::NotRemoved.into());
+        }
+        if has_successor(turn.view.tables, self) {
+            Ok(())
+        } else {
+            Err(NodeObstacle::NoSuccessor(self.role).into())
+        }
+    }
+
+    fn exceeded_limit(&self, turn: &NodeTurn<'_>) -> Option<Duration> {
+        use MaintenancePhase::*;
+        let can_be_undone = matches!(turn.maintenance.phase, Checking | Draining | Stopping);
+        (can_be_undone && turn.view.now.since(self.started_at) >= DRAIN_TIME_MAX).then_some(DRAIN_TIME_MAX)
     }
 }
 
-/// Selects the oldest node without an obstacle. The search begins after a node whose drain has `failed`, so that this node
-/// does not block the others.
-fn begin(view: &MaintenanceView<'_>, age_max: Duration, failed: Option<NodeId>) -> Option<ReplacementStep> {
-    let mut nodes = older_than(view, age_max);
-    if let Some(index) = nodes.iter().position(|node| Some(node.id) == failed) {
-        nodes.rotate_left(index + 1);
+/// Selects the oldest node without an obstacle. After a failed drain, the search waits, and then begins after the node of
+/// this drain, so that one node does not block all others.
+pub(super) fn select(view: &MaintenanceView<'_>, random: &mut dyn Random) -> Option<Maintenance> {
+    let mut nodes = older_than(view, age_max(view.tables)?);
+    if let Some(last @ Maintenance { phase: MaintenancePhase::Failed { .. }, .. }) =
+        view.tables.last_replacement()
+    {
+        if !has_expired_failure(view, last) {
+            return None;
+        }
+        if let Some(index) = nodes.iter().position(|node| last.nodes.contains(&node.id)) {
+            nodes.rotate_left(index + 1);
+        }
     }
     let (node, _) = check_each(view, nodes).find(|(_, result)| result.is_ok())?;
-    Some(ReplacementStep::Begin(NodeReplacement {
-        node: node.id,
+    let action = MaintenanceAction::Replace(NodeReplacement {
         name: node_reference(view.tables, node),
         // The node can report any text, and the program may pass it to a shell.
         address: node.status.addr.parse::<IpAddr>().map(|address| address.to_string()).unwrap_or_default(),
         role: node.spec.role,
         started_at: view.now,
-        phase: ReplacementPhase::Draining,
-    }))
+    });
+    Some(Maintenance::new(MaintenanceId::generate(random), action, vec![node.id]))
 }
 
-fn continue_drain(
-    view: &MaintenanceView<'_>,
-    current: &NodeReplacement,
-    node: &Node,
-) -> Option<ReplacementStep> {
-    let obstacle = match check_call(view, node) {
-        Ok(()) => return Some(ReplacementStep::Enter(ReplacementPhase::Calling)),
-        Err(obstacle @ NodeObstacle::Data(_)) => obstacle,
-        Err(obstacle) if view.now.since(current.started_at) >= DRAIN_TIME_MAX => obstacle,
-        Err(_) => view.check_no_service_fails().err()?,
-    };
-    Some(ReplacementStep::Enter(ReplacementPhase::DrainFailed { at: view.now, reason: obstacle.to_string() }))
+/// Returns `true` if a replacement has failed, but no longer delays the next one.
+pub(super) fn has_expired_failure(view: &MaintenanceView<'_>, last: &Maintenance) -> bool {
+    let MaintenancePhase::Failed { at } = last.phase else { return false };
+    view.now.since(at) >= DRAIN_RETRY_PAUSE || age_max(view.tables).is_none()
+}
+
+/// Repeats the checks before each call of the program. An earlier call may have removed the node already.
+pub(super) fn check_call_of(turn: &NodeTurn<'_>) -> Result<(), NodeObstacle> {
+    turn.node().map_or(Ok(()), |node| check_call(turn.view, node))
+}
+
+/// Returns the maximum age of nodes, if a program for their replacement is set.
+fn age_max(tables: &Tables) -> Option<Duration> {
+    let labels = &tables.cluster()?.spec.labels.policy().node_age;
+    labels.max.filter(|_| labels.program.is_some())
+}
+
+/// Checks whether the program may erase the machine of a drained node.
+fn check_call(view: &MaintenanceView<'_>, node: &Node) -> Result<(), NodeObstacle> {
+    check_erasable(view.tables, node)?;
+    view.check_drained(node)?;
+    if view
+        .tables
+        .cluster()
+        .is_some_and(|cluster| cluster.entry.is_configured() && cluster.entry.holder == Some(node.id))
+    {
+        return Err(NodeObstacle::LastEntry);
+    }
+    let age_max = view.tables.cluster().and_then(|cluster| cluster.spec.labels.policy().node_age.max);
+    view.check_successors(node, age_max.map_or(PROBATION_TIME, |age| age.min(PROBATION_TIME)))
 }
 
 /// Without this condition, a program that only removes nodes would shrink the cluster.
@@ -142,16 +161,4 @@ fn has_joined_again(tables: &Tables, current: &NodeReplacement) -> bool {
 
 fn new_nodes<'a>(tables: &'a Tables, current: &NodeReplacement) -> impl Iterator<Item = &'a Node> {
     tables.nodes.iter().map(|node| &**node).filter(|node| node.meta.created_at > current.started_at)
-}
-
-/// Keeps a node paused if a user has paused it.
-fn change_availability(
-    tables: &Tables,
-    id: NodeId,
-    availability: NodeAvailability,
-) -> Option<ProposedChange> {
-    let mut node =
-        Node::clone(tables.nodes.get(id).filter(|node| node.spec.availability != NodeAvailability::Pause)?);
-    node.set_spec(NodeSpec { availability, ..node.spec.clone() });
-    Some(ProposedChange::Node(ObjectWrite::update(node)))
 }

@@ -9,18 +9,25 @@
 use std::time::Duration;
 
 use model::engine_api::problem::ServiceState;
+use model::object::lifecycle::RestartCondition;
+use model::object::maintenance::MaintenancePhase;
+use model::object::volume_job::VolumeJobKind;
 use model::object::{
     LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, ServiceId, Task, TaskSlot,
 };
 use model::time::Timestamp;
 use store::Tables;
 
+use crate::entry;
 use crate::nodes::liveness::LEFT;
 use crate::placement::stranded_by_drain;
 use crate::problems::ServiceJudge;
+use crate::volumes::active_jobs;
 
 /// The smallest number of managers that keeps its quorum without one of them.
 const MANAGERS_MIN: usize = 3;
+/// Time in which load balancers and the caches of DNS records notice a drain.
+const NOTICE_TIME: Duration = Duration::from_secs(60);
 
 pub struct MaintenanceView<'a> {
     pub tables: &'a Tables,
@@ -29,7 +36,7 @@ pub struct MaintenanceView<'a> {
     pub is_voting: &'a dyn Fn(NodeId) -> bool,
 }
 
-/// Why a node must stay for now. In the messages, "it" is this node.
+/// Why the maintenance of a node cannot continue. In the messages, "it" is this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NodeObstacle {
     #[error("node {0} is not ready")]
@@ -54,8 +61,33 @@ pub enum NodeObstacle {
     Data(LocalData),
     #[error("it is receiving a volume, or has not reported its volumes")]
     UnknownData,
+    #[error("service {0} would not start again, because its restart condition is none")]
+    NeverRestarts(String),
+    #[error("a volume is being moved, copied or backed up")]
+    VolumeJob,
+    #[error("the entry is moving (`swarm entry`)")]
+    Entry,
+    #[error("no other node can take over the entry (`swarm entry`)")]
+    LastEntry,
+    #[error("load balancers and DNS caches get {} s to notice the drain", NOTICE_TIME.as_secs())]
+    Notice,
+    #[error("nodes are being rebooted or replaced")]
+    Maintenance,
     #[error("other nodes come first")]
     Queued,
+    #[error("it was removed")]
+    Removed,
+    #[error("it has not returned yet")]
+    NotBack,
+    /// The node has sent this text.
+    #[error("{0}")]
+    Reported(String),
+    #[error("the program has not ended")]
+    ProgramRunning,
+    #[error("the program has not removed the node")]
+    NotRemoved,
+    #[error("no new {0} has joined")]
+    NoSuccessor(NodeRole),
 }
 
 impl MaintenanceView<'_> {
@@ -75,14 +107,69 @@ impl MaintenanceView<'_> {
         }
         self.check_quorum(node)?;
         for task in self.tables.tasks_on_node(node.id).filter(|task| task.is_on_node()) {
-            if task.job_iteration.is_some() {
-                return Err(NodeObstacle::RunningTask(self.service_name(task.service)));
-            }
-            if matches!(task.slot, TaskSlot::Node(_)) && !self.serves_elsewhere(task) {
+            if matches!(task.slot, TaskSlot::Node(_))
+                && task.job_iteration.is_none()
+                && !self.serves_elsewhere(task)
+            {
                 return Err(NodeObstacle::LastTask(self.service_name(task.service)));
             }
         }
         Ok(())
+    }
+
+    /// Checks that a drain would interrupt no work that cannot be resumed.
+    pub fn check_interruptible(&self, node: &Node) -> Result<(), NodeObstacle> {
+        if active_jobs(self.tables).any(|job| job.kind != VolumeJobKind::Standby) {
+            return Err(NodeObstacle::VolumeJob);
+        }
+        self.check_tasks_ended(node, |task| task.job_iteration.is_some())?;
+        let tasks = self.tables.tasks_on_node(node.id).filter(|task| task.is_on_node() && task.should_run());
+        let replicas = tasks.filter(|task| matches!(task.slot, TaskSlot::Number(_)));
+        for service in replicas.filter_map(|task| self.tables.services.get(task.service)) {
+            let policy = service.spec().task.restart.as_ref();
+            if policy.is_some_and(|policy| policy.condition() == RestartCondition::None) {
+                return Err(NodeObstacle::NeverRestarts(service.name().into()));
+            }
+        }
+        Ok(())
+    }
+
+    pub fn check_tasks_ended(
+        &self,
+        node: &Node,
+        must_end: impl Fn(&Task) -> bool,
+    ) -> Result<(), NodeObstacle> {
+        let running = self.tables.tasks_on_node(node.id).find(|task| task.is_on_node() && must_end(task));
+        running.map_or(Ok(()), |task| Err(NodeObstacle::RunningTask(self.service_name(task.service))))
+    }
+
+    /// Checks that clients no longer use a drained node. `waited` is the time since the drain was published.
+    pub fn check_clients_left(&self, waited: Duration) -> Result<(), NodeObstacle> {
+        if !entry::is_settled(self.tables, self.now) {
+            return Err(NodeObstacle::Entry);
+        }
+        let has_observers = self.tables.cluster().is_some_and(|cluster| {
+            cluster.entry.program.is_some() || !cluster.http.settings.trusted_proxies.is_empty()
+        });
+        if has_observers && waited < NOTICE_TIME { Err(NodeObstacle::Notice) } else { Ok(()) }
+    }
+
+    /// Checks that an upgrade may restart the daemon of a node. Its tasks keep running, so it needs no drain.
+    pub fn check_daemon_restart(&self, node: &Node) -> Result<(), NodeObstacle> {
+        use MaintenancePhase::{Acting, Draining, Stopping};
+        // In its later phases, a replacement can wait for a user without a limit.
+        if self
+            .tables
+            .maintenance()
+            .is_some_and(|other| other.is_reboot() || matches!(other.phase, Draining | Stopping | Acting))
+        {
+            return Err(NodeObstacle::Maintenance);
+        }
+        let missing =
+            self.tables.managers().find(|other| other.id != node.id && !self.supports_quorum(other));
+        missing
+            .filter(|_| node.manager.is_some())
+            .map_or(Ok(()), |other| Err(NodeObstacle::ManagerNotReady(other.hostname_or_id())))
     }
 
     /// Checks that the tasks of the node fit on the other nodes.
@@ -93,9 +180,7 @@ impl MaintenanceView<'_> {
 
     /// Checks that the drain has completed, and that the cluster works without the node. The node itself may be down.
     pub fn check_drained(&self, node: &Node) -> Result<(), NodeObstacle> {
-        if let Some(task) = self.tables.tasks_on_node(node.id).find(|task| task.is_on_node()) {
-            return Err(NodeObstacle::RunningTask(self.service_name(task.service)));
-        }
+        self.check_tasks_ended(node, |_| true)?;
         self.check_nodes_except(Some(node.id))?;
         self.check_quorum(node)?;
         self.check_services(|state| state.has_converged(false))
@@ -120,7 +205,7 @@ impl MaintenanceView<'_> {
                 return Err(NodeObstacle::NodeNotReady(node.hostname_or_id()));
             }
             let has_its_role = match node.spec.role {
-                NodeRole::Manager => (self.is_voting)(node.id) && node.status.log_behind_since.is_none(),
+                NodeRole::Manager => self.supports_quorum(node),
                 NodeRole::Worker => node.manager.is_none(),
             };
             if !has_its_role {
@@ -128,6 +213,10 @@ impl MaintenanceView<'_> {
             }
         }
         Ok(())
+    }
+
+    fn supports_quorum(&self, manager: &Node) -> bool {
+        (self.is_voting)(manager.id) && manager.status.log_behind_since.is_none()
     }
 
     fn check_quorum(&self, node: &Node) -> Result<(), NodeObstacle> {

@@ -1,14 +1,19 @@
 //! Tests of the rules about managers, data and phases. The scenarios `node-age-*` cover the rules about tasks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::object::data_stamp::DataStamp;
-use model::object::node_replacement::{NodeReplacement, ReplacementPhase};
-use model::object::{LocalData, Node, NodeAvailability, NodeId, NodeRole, VolumeCopy, VolumeCopyId};
+use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase, NodeReplacement};
+use model::object::{
+    LocalData, MaintenanceId, Node, NodeAvailability, NodeId, NodeRole, VolumeCopy, VolumeCopyId,
+};
 use model::policy::node_age::{MAX_AGE_LABEL, REPLACE_PROGRAM_LABEL};
+use model::random::SeededRandom;
 
 use super::overdue::check_each;
-use super::replacement::{ReplacementStep, next_step};
+use super::procedure::NodeTurn;
+use super::replacement::{check_call_of, select};
 use super::safety::{MaintenanceView, NodeObstacle};
 use crate::problems::testing::{NOW, TestView, ago};
 
@@ -23,6 +28,12 @@ fn cluster(managers: u128, facts: &str) -> TestView {
             "unreachable" => view.unreachable.push(id),
             "down" => _ = view.fail(id, NOW),
             "removed" => _ = view.tables.set::<Node>(NodeId(id), None),
+            "entry" => {
+                _ = view.cluster(|cluster| {
+                    cluster.entry.program = Some("/entry".into());
+                    cluster.entry.holder = Some(NodeId(id));
+                })
+            }
             "data" | "standby" => {
                 let copy = VolumeCopy::new(VolumeCopyId(id), LocalData::Volume("db".into()), NodeId(id));
                 view.tables
@@ -85,45 +96,76 @@ fn node_stays_if_the_quorum_or_data_depends_on_it() {
     }
 }
 
-#[test]
-fn next_step_follows_from_the_stored_phase() {
-    use ReplacementPhase::*;
-    use ReplacementStep::*;
-    let of = |id, address: &str, started_at, phase| NodeReplacement {
-        node: NodeId(id),
-        name: format!("n{id}"),
-        address: address.into(),
+fn replacement_of_n1(phase: MaintenancePhase, age: u64) -> Maintenance {
+    let node = NodeReplacement {
+        name: "n1".into(),
+        address: "10.0.0.1".into(),
         role: NodeRole::Manager,
-        started_at,
-        phase,
+        started_at: ago(age),
     };
-    let undone = |age, reason: &str| DrainFailed { at: ago(age), reason: reason.into() };
-    let failed = |age| CallFailed { at: ago(age), reason: String::new() };
+    Maintenance {
+        phase,
+        ..Maintenance::new(MaintenanceId(1), MaintenanceAction::Replace(node), vec![NodeId(1)])
+    }
+}
+
+#[test]
+fn next_phase_of_a_replacement_follows_from_the_stored_phase() {
+    use MaintenancePhase::*;
+    const CALL: &str = "the program has not ended";
+    let undone = Failed { at: NOW };
+    let failed = |age| ActionFailed { at: ago(age) };
     #[rustfmt::skip]
-    let cases = [ // phase of n1, seconds since its drain began, facts, expected step
-        (Draining,         10,   "drain:1",                  Some(Enter(Calling))),
-        (Draining,         10,   "drain:1 down:4",           None),
-        (Draining,         3600, "drain:1 down:4",           Some(Enter(undone(0, "node n4 is not ready")))),
-        (Draining,         10,   "drain:1 data:1",           Some(Enter(undone(0, "it has the data of the volume db")))),
-        (Draining,         10,   "removed:1",                Some(Cancel)),
-        (undone(10, ""),   4000, "",                         None),
-        (undone(3600, ""), 4000, "",                         Some(Begin(of(2, "", NOW, Draining)))),
-        (Calling,          10,   "drain:1",                  Some(Call)),
-        (Calling,          10,   "drain:1 down:1",           Some(Call)),
-        (Calling,          10,   "removed:1",                Some(Call)),
-        (Calling,          10,   "drain:1 unreachable:2",    None),
-        (Calling,          10,   "drain:1 removed:2",        None),
-        (Calling,          10,   "active:1",                 Some(Cancel)),
-        (Calling,          10,   "drain:1 new:4 named-n1:4", Some(Enter(Called))),
-        (failed(10),       4000, "drain:1",                  None),
-        (failed(600),      4000, "drain:1",                  Some(Enter(Calling))),
-        (Called,           10,   "drain:1 new:3",            None),
-        (Called,           10,   "removed:1 new:4",          None), // a worker does not replace a manager
-        (Called,           10,   "removed:1 new:3",          Some(Finish)),
+    let cases = [ // phase of n1, seconds since its drain began, facts, next phase, start of the obstacle
+        (Checking,    0,    "",                         Draining,   ""),
+        (Draining,    10,   "drain:1",                  Stopping,   ""),
+        (Draining,    10,   "drain:1 down:4",           Draining,   "node n4 is not ready"),
+        (Draining,    3600, "drain:1 down:4",           undone,     "node n4 is not ready"),
+        (Draining,    10,   "drain:1 data:1",           undone,     "it has the data of the volume db"),
+        (Draining,    10,   "removed:1",                Cancelled,  ""),
+        (Draining,    100,  "drain:1 entry:1",          Draining,   "no other node can take over the entry"),
+        (Draining,    100,  "drain:1 entry:4 drain:4",  Draining,   "the entry is moving"),
+        (Draining,    10,   "drain:1 entry:2",          Draining,   "load balancers and DNS caches"),
+        (Draining,    100,  "drain:1 entry:2",          Stopping,   ""),
+        (Stopping,    10,   "drain:1",                  Acting,     ""),
+        (Acting,      10,   "drain:1",                  Acting,     CALL),
+        (Acting,      10,   "drain:1 down:1",           Acting,     CALL),
+        (Acting,      10,   "removed:1",                Acting,     CALL),
+        (Acting,      10,   "drain:1 unreachable:2",    Acting,     "manager n2"),
+        (Acting,      10,   "drain:1 removed:2",        Acting,     "the managers would lose their quorum"),
+        (Acting,      10,   "active:1",                 Cancelled,  ""),
+        (Acting,      10,   "drain:1 new:4 named-n1:4", Recovering, ""),
+        (failed(10),  4000, "drain:1",                  failed(10), ""),
+        (failed(600), 4000, "drain:1",                  Acting,     ""),
+        (Recovering,  10,   "drain:1 new:3",            Recovering, "the program has not removed"),
+        (Recovering,  10,   "removed:1 new:4",          Recovering, "no new manager"),
+        (Recovering,  10,   "removed:1 new:3",          Finished,   ""),
     ];
-    for (phase, age, facts, expected) in cases {
-        let mut view = cluster(3, facts);
-        view.cluster(|cluster| cluster.node_replacement = Some(of(1, "10.0.0.1", ago(age), phase.clone())));
-        assert_eq!(with_view(&view, next_step), expected, "{phase:?}, {facts}");
+    for (phase, age, facts, expected, obstacle) in cases {
+        let maintenance = &replacement_of_n1(phase, age);
+        with_view(&cluster(3, facts), |view| {
+            let turn = NodeTurn { view, maintenance, id: NodeId(1), waited: Duration::from_secs(age) };
+            let next = turn.advance(maintenance.replacement().unwrap());
+            assert!(
+                next.phase == expected && next.obstacle.starts_with(obstacle),
+                "{phase:?}, {facts}: {next:?}"
+            );
+            if [phase, expected] == [Acting; 2] {
+                assert_eq!(check_call_of(&turn).is_ok(), obstacle == CALL, "{facts}");
+            }
+        });
+    }
+}
+
+#[test]
+fn another_node_is_replaced_an_hour_after_a_failed_drain() {
+    for (age, expected) in [(10, None), (3600, Some(NodeId(2)))] {
+        let mut test = cluster(3, "");
+        let last = replacement_of_n1(MaintenancePhase::Failed { at: ago(age) }, 4000);
+        test.tables.set(last.id, Some(Arc::new(last)));
+        assert_eq!(
+            with_view(&test, |view| select(view, &mut SeededRandom::new(1, "IDs"))?.current()),
+            expected
+        );
     }
 }

@@ -1,89 +1,168 @@
-//! The topic for `swarm node reboot`: when to decide, and how long the current phase has lasted.
+//! The topic for reboots and replacements: when to decide, how long a phase has lasted, and when the admin's program runs.
 //!
-//! Pure. Each leader measures this time itself, so the time without a leader does not count.
-//!
-//! Not here: the rules (`maintenance::reboot` of the state).
+//! Each leader measures the time of a phase itself, so the time without a leader does not count.
 
 use std::time::Duration;
 
 use model::engine_api::problem::Problem;
-use model::object::reboot::RebootPhase;
-use model::object::{Cluster, NodeId};
+use model::object::maintenance::{Maintenance, MaintenanceAction, MaintenancePhase};
+use model::object::{MaintenanceId, NodeId};
 use model::random::Random;
 use model::time::{Monotonic, Timestamp};
 use store::{AppliedChange, Tables};
 
-use super::reboot::{advance, changes};
+use super::procedure::{self, NodeTurn};
+use super::reboot::RebootAction;
 use super::safety::MaintenanceView;
+use super::{problems, replacement};
+use crate::entry;
 use crate::problems::ProblemView;
-use crate::topic::{ControlDecision, ControlReason, ControlView, TermStart, Topic};
+use crate::topic::{
+    AdminProgramError, ControlDecision, ControlEffect, ControlEvent, ControlReason, ControlView, EffectEvent,
+    TermStart, Topic,
+};
 
-/// The rules depend on nearly all objects, so they are checked at this interval instead of after each change.
-const CHECK_PERIOD: Duration = Duration::from_millis(500);
+/// The rules of maintenance depend on nearly all objects, so they are checked periodically instead of after each change.
+const REBOOT_CHECK_PERIOD: Duration = Duration::from_millis(500);
+/// A shorter maximum age of nodes also shortens this period.
+const AGE_CHECK_PERIOD: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
-pub struct RebootControl {
+pub struct MaintenanceControl {
     me: NodeId,
     check_at: Option<Monotonic>,
-    /// The current node with its phase, and when this leader first saw them.
-    seen: Option<((NodeId, RebootPhase), Monotonic)>,
+    /// The current step, and when this leader first observed it.
+    observed: Option<(ObservedStep, Monotonic)>,
+    is_program_running: bool,
+    /// The result of the program that replaces a node, until this result is in the store.
+    result: Option<Result<(), AdminProgramError>>,
 }
 
-impl Topic for RebootControl {
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct ObservedStep {
+    maintenance: MaintenanceId,
+    node: NodeId,
+    phase: MaintenancePhase,
+    awaits_entry: bool,
+}
+
+impl Topic for MaintenanceControl {
     fn start(term: &TermStart<'_>) -> Self {
         Self { me: term.me.node, ..Self::default() }
     }
 
-    fn check_all(&mut self, tables: &Tables) {
-        self.check(tables.cluster().map(|cluster| &**cluster));
+    fn check_all(&mut self, _: &Tables) {
+        self.check_at = Some(Monotonic::default());
     }
 
     fn record_change(&mut self, change: &AppliedChange) {
-        if let AppliedChange::Cluster { after, .. } = change {
-            self.check(after.as_deref());
+        if matches!(change, AppliedChange::Cluster { .. } | AppliedChange::Maintenance { .. }) {
+            self.check_at = Some(Monotonic::default());
+        }
+    }
+
+    fn record_event(&mut self, event: &ControlEvent, now: Monotonic) {
+        if let ControlEvent::Effect(EffectEvent::ReplaceProgramEnded(result)) = event {
+            self.is_program_running = false;
+            self.result = Some(result.clone());
+            self.check_at = Some(now);
         }
     }
 
     fn next_at(&self, _: Monotonic, _: Timestamp) -> Option<Monotonic> {
-        self.check_at
+        self.check_at.filter(|_| !self.is_program_running)
     }
 
     /// After a failed write, the next check decides again.
-    fn decide(&mut self, tables: &Tables, view: &ControlView<'_>, _: &mut dyn Random) -> ControlDecision {
-        let seen = self.seen.take();
-        self.check_at = tables.reboot().map(|_| view.now.plus(CHECK_PERIOD));
-        let mut decision = ControlDecision::default();
-        let Some((cluster, reboot)) = tables.cluster().zip(tables.reboot()) else { return decision };
-        let Some((node, _)) = reboot.current().filter(|_| view.has_majority) else { return decision };
-        let since =
-            seen.filter(|(turn, _)| *turn == (node, reboot.phase)).map_or(view.now, |(_, since)| since);
-        self.seen = Some(((node, reboot.phase), since));
-        let is_voting = |node| view.is_voting(node, self.me);
-        let next = advance(
-            &MaintenanceView { tables, now: view.wall, is_voting: &is_voting },
-            reboot,
-            view.now.since(since),
-        );
-        if next != *reboot {
-            decision.reasons.push(ControlReason::Reboot {
-                node,
-                phase: next.phase,
-                obstacle: next.obstacle.clone(),
-            });
-            decision.proposals.push(changes(tables, cluster, next));
+    fn decide(
+        &mut self,
+        tables: &Tables,
+        view: &ControlView<'_>,
+        random: &mut dyn Random,
+    ) -> ControlDecision {
+        self.check_at = check_period(tables).map(|period| view.now.plus(period));
+        if !view.has_majority {
+            self.observed = None;
+            return ControlDecision::default();
         }
-        decision
+        let me = self.me;
+        let cluster = MaintenanceView { tables, now: view.wall, is_voting: &|node| view.is_voting(node, me) };
+        let decision = match tables.maintenance() {
+            Some(maintenance) => self.take_step(&cluster, maintenance, view.now),
+            None => begin_replacement(&cluster, random),
+        };
+        decision.unwrap_or_default()
     }
 
     fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
-        super::reboot_problems::problems(view)
+        problems::old_nodes(view).into_iter().chain(problems::stopped_reboot(view)).collect()
     }
 }
 
-impl RebootControl {
-    fn check(&mut self, cluster: Option<&Cluster>) {
-        if cluster.and_then(|cluster| cluster.reboot.as_ref()?.current()).is_some() {
-            self.check_at = Some(Monotonic::default());
+impl MaintenanceControl {
+    fn take_step(
+        &mut self,
+        view: &MaintenanceView<'_>,
+        maintenance: &Maintenance,
+        now: Monotonic,
+    ) -> Option<ControlDecision> {
+        let node = maintenance.current()?;
+        let phase = maintenance.phase;
+        let awaits_entry = phase == MaintenancePhase::Draining && !entry::is_settled(view.tables, view.now);
+        let step = ObservedStep { maintenance: maintenance.id, node, phase, awaits_entry };
+        self.observed.take_if(|(observed, _)| *observed != step);
+        let (_, since) = *self.observed.get_or_insert((step, now));
+        self.result.take_if(|_| phase != MaintenancePhase::Acting);
+
+        let turn = NodeTurn { view, maintenance, id: node, waited: now.since(since) };
+        let next = match (&self.result, &maintenance.action) {
+            (_, MaintenanceAction::Reboot(old_boots)) => turn.advance(&RebootAction { old_boots }),
+            (None, MaintenanceAction::Replace(replacement)) => turn.advance(replacement),
+            (Some(Ok(())), _) => turn.enter(MaintenancePhase::Recovering),
+            (Some(Err(error)), _) => Maintenance {
+                obstacle: error.to_string(),
+                ..turn.enter(MaintenancePhase::ActionFailed { at: view.now })
+            },
+        };
+        if next == *maintenance {
+            return self.call_program(&turn);
         }
+        let reason = ControlReason::Maintenance { node, phase: next.phase, obstacle: next.obstacle.clone() };
+        Some(ControlDecision::write(procedure::changes(view.tables, maintenance, next), reason))
     }
+
+    fn call_program(&mut self, turn: &NodeTurn<'_>) -> Option<ControlDecision> {
+        // The program must not run on the machine that it replaces. The next leader calls it.
+        let is_due = turn.maintenance.phase == MaintenancePhase::Acting && turn.id != self.me;
+        let replacement = turn.maintenance.replacement().filter(|_| is_due)?.clone();
+        replacement::check_call_of(turn).ok()?;
+        let program = turn.view.tables.cluster()?.spec.labels.policy().node_age.program.clone()?;
+        self.is_program_running = true;
+        let effect = ControlEffect::ReplaceNode { program, node: turn.id, replacement };
+        Some(ControlDecision { effects: vec![effect], ..ControlDecision::default() })
+    }
+}
+
+fn begin_replacement(view: &MaintenanceView<'_>, random: &mut dyn Random) -> Option<ControlDecision> {
+    let changes = match replacement::select(view, random) {
+        Some(new) => procedure::begin(view.tables, new),
+        None => {
+            let last =
+                view.tables.last_replacement().filter(|last| replacement::has_expired_failure(view, last))?;
+            procedure::changes(
+                view.tables,
+                last,
+                Maintenance { phase: MaintenancePhase::Cancelled, ..last.clone() },
+            )
+        }
+    };
+    Some(ControlDecision { proposals: vec![changes], ..ControlDecision::default() })
+}
+
+fn check_period(tables: &Tables) -> Option<Duration> {
+    if tables.reboot().is_some() {
+        return Some(REBOOT_CHECK_PERIOD);
+    }
+    let age_max = tables.cluster()?.spec.labels.policy().node_age.max;
+    age_max.map(|age| age.min(AGE_CHECK_PERIOD)).or(tables.maintenance().map(|_| AGE_CHECK_PERIOD))
 }

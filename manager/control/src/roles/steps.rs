@@ -14,8 +14,8 @@
 
 use std::net::SocketAddr;
 
+use model::object::maintenance::MaintenancePhase;
 use model::object::node::ManagerRecord;
-use model::object::node_replacement::ReplacementPhase;
 use model::object::{FeatureLevel, Node, NodeId, NodeRole};
 use store::Tables;
 
@@ -112,9 +112,9 @@ fn step_down_for_replacement(
     group: &RaftMembership,
     waiting: &mut Vec<NodeReason>,
 ) -> Option<RoleStep> {
-    let replacement = snapshot.cluster()?.node_replacement.as_ref()?;
+    let replacement = snapshot.last_replacement()?;
     let leader = group.members.iter().find(|member| member.raft_id == group.me && member.voter)?;
-    if replacement.node != leader.node || replacement.phase != ReplacementPhase::Calling {
+    if !replacement.concerns(leader.node) || replacement.phase != MaintenancePhase::Acting {
         return None;
     }
     remove(leader, group)

@@ -41,9 +41,7 @@ impl Topic for RoleControl {
                 self.record_node_change(before.as_deref(), after.as_deref())
             }
             // The leader steps down before its own machine is replaced.
-            AppliedChange::Cluster { after: Some(cluster), .. } if cluster.node_replacement.is_some() => {
-                self.check()
-            }
+            AppliedChange::Maintenance { .. } => self.check(),
             _ => {}
         }
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use model::engine_api::problem::Problem;
 use model::object::http::{AcmeAccount, ChallengeKind, DomainChallenge, IssuedCertificate};
-use model::object::node_replacement::NodeReplacement;
-use model::object::{NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
+use model::object::maintenance::NodeReplacement;
+use model::object::{NodeId, NotificationTarget, NotificationTargetId, ServiceId, VolumeJobId};
 
 use crate::domains::orders::{OrderFailure, RenewalAdvice};
 use crate::notifications::notices::Notice;
@@ -42,7 +42,7 @@ pub enum ControlEffect {
     /// Reports `EffectEvent::RenewalQueried`.
     QueryRenewal { domain: String, account: AcmeAccount, issued: IssuedCertificate },
     /// Reports `EffectEvent::ReplaceProgramEnded`.
-    ReplaceNode { program: String, replacement: NodeReplacement },
+    ReplaceNode { program: String, node: NodeId, replacement: NodeReplacement },
     /// Reports `EffectEvent::EntryProgramEnded`.
     PublishEntry { program: String, targets: Vec<String> },
 }

@@ -6,14 +6,13 @@ use std::net::SocketAddr;
 
 use model::member_state::MemberState;
 use model::object::NodeId;
-use model::object::reboot::RebootPhase;
+use model::object::maintenance::MaintenancePhase;
 use model::time::{Monotonic, Timestamp};
 use store::{ClusterStore, MemberStatus, ProposedChange};
 
 use super::ControlEffect;
 use crate::domains::orders::OrderFailure;
 use crate::load::LeaderLoad;
-use crate::maintenance::replacement::ReplacementStep;
 use crate::nodes::NodeReason;
 use crate::nodes::liveness::SessionActivity;
 use crate::roles::steps::RoleStep;
@@ -123,14 +122,10 @@ pub enum ControlReason {
     /// All managers have supported a higher feature level for `FINISH_DELAY`, or the level has just risen.
     Upgrade,
     Service(ServiceReason),
-    NodeReplacement {
-        node: NodeId,
-        step: ReplacementStep,
-    },
     EntryMoved(Option<NodeId>),
-    Reboot {
+    Maintenance {
         node: NodeId,
-        phase: RebootPhase,
+        phase: MaintenancePhase,
         obstacle: String,
     },
     VolumeJobEnded(Box<StoredJob>),

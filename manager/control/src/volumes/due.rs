@@ -49,6 +49,7 @@ pub fn can_make_due(change: &AppliedChange) -> bool {
         | AppliedChange::Attachment { .. }
         | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::NotificationTarget { .. }
+        | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. } => false,
     }
 }

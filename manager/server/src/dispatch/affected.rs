@@ -68,6 +68,11 @@ pub fn for_each_affected_node(
             });
             mark(None, if keeps_tasks { AffectedPart::Membership } else { AffectedPart::MembershipAndTasks });
         }
+        AppliedChange::Maintenance { before, after } => {
+            for node in before.iter().chain(after).filter_map(|maintenance| maintenance.current()) {
+                mark(Some(node), AffectedPart::Membership);
+            }
+        }
         AppliedChange::Payload { before, after } => {
             // Only the change of an existing secret or config matters. No task uses a new one yet, and tasks that will
             // use it cause changes of their own.
@@ -142,6 +147,7 @@ pub fn mark_mesh_change(look: &mut mesh::DirtyMesh, tables: &Tables, change: &Ap
         | AppliedChange::VolumeJob { .. }
         | AppliedChange::ManagedCertificate { .. }
         | AppliedChange::NotificationTarget { .. }
+        | AppliedChange::Maintenance { .. }
         | AppliedChange::TrialRecord { .. } => {}
     }
 }

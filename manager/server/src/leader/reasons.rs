@@ -26,12 +26,9 @@ pub fn log(reason: ControlReason) {
         },
         ControlReason::Upgrade => info!("finishing the upgrade of the cluster"),
         ControlReason::Service(why) => info!(%why, "decided"),
-        ControlReason::NodeReplacement { node, step } => {
-            info!(node.id = %node, ?step, "node replacement decided")
-        }
         ControlReason::EntryMoved(node) => info!(node.id = ?node, "entry node selected"),
-        ControlReason::Reboot { node, phase, obstacle } => {
-            info!(node.id = %node, ?phase, obstacle, "reboot decided")
+        ControlReason::Maintenance { node, phase, obstacle } => {
+            info!(node.id = %node, ?phase, obstacle, "maintenance decided")
         }
         ControlReason::VolumeJobEnded(stored) => log_volume_job(&stored),
         ControlReason::OrderEnded { domain, result } => match result {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::object::{Cluster, Node, NodeState, Service, Task, TaskState};
+use model::object::{Cluster, Maintenance, Node, NodeState, Service, Task, TaskState};
 use store::{AppliedChange, ObjectWrite, ProposedChange};
 
 use super::Planner;
@@ -19,9 +19,11 @@ impl Planner {
                 self.dirty.all |= labels(before).unwrap_or_default() != labels(after).unwrap_or_default();
                 self.dirty.placement.needs_rebuild |=
                     default_strategy(before.as_deref()) != default_strategy(after.as_deref());
-                let turn = |cluster: &Option<Arc<Cluster>>| {
-                    let reboot = cluster.as_ref()?.reboot.as_ref()?;
-                    Some((reboot.current()?.0, reboot.phase))
+            }
+            AppliedChange::Maintenance { before, after } => {
+                let turn = |stored: &Option<Arc<Maintenance>>| {
+                    let maintenance = stored.as_ref()?;
+                    Some((maintenance.current()?, maintenance.phase))
                 };
                 if turn(before) != turn(after) {
                     self.dirty.nodes.extend(turn(before).map(|(node, _)| node));
@@ -66,6 +68,7 @@ impl Planner {
                 | ProposedChange::Network(_)
                 | ProposedChange::ManagedCertificate(_)
                 | ProposedChange::NotificationTarget(_)
+                | ProposedChange::Maintenance(_)
                 | ProposedChange::TrialRecord(_)
                 | ProposedChange::StackRevision(_) => {}
                 ProposedChange::VolumeCopy(_) | ProposedChange::VolumeJob(_) => self.check_all(),
