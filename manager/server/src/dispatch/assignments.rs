@@ -22,10 +22,12 @@ use model::object::{NodeId, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use model::wire::assignment::{
     AssignedPayload, AssignedSpec, AssignedTask, AssignmentUpdate, PayloadKey, payload_digest, task_digest,
 };
+use model::wire::codec::encoded_bytes;
 use model::wire::mesh::MeshUpdate;
 use store::Tables;
 
 use super::affected::AffectedPart;
+use super::batches::batches;
 use super::payloads::{self, ProviderQuery};
 use super::{attached, mesh};
 use crate::secret_driver::WithheldSecret;
@@ -260,9 +262,17 @@ impl SentAssignments {
             self.payloads.insert(key);
             self.digest = self.digest.wrapping_add(payload_digest(key));
         }
-        let mut parts: Vec<_> =
-            payloads::in_parts(added).into_iter().map(|payloads| (payloads, Vec::new())).collect();
-        let mut tasks = changed.chunks(ASSIGNMENT_TASKS_MAX).map(<[AssignedTask]>::to_vec);
+        let mut parts: Vec<_> = batches(added, usize::MAX, |payload| payload.data.length())
+            .into_iter()
+            .map(|payloads| (payloads, Vec::new()))
+            .collect();
+        let mut counted = BTreeSet::new();
+        let bytes_of = |task: &AssignedTask| {
+            let key = (task.service, task.spec);
+            let is_new = !self.specs.contains(&key) && counted.insert(key);
+            encoded_bytes(task) + if is_new { encoded_bytes(&spec(tables, key)) } else { 0 }
+        };
+        let mut tasks = batches(changed, ASSIGNMENT_TASKS_MAX, bytes_of).into_iter();
         match parts.last_mut() {
             Some((_, last)) => *last = tasks.next().unwrap_or_default(),
             None => parts.push((Vec::new(), tasks.next().unwrap_or_default())),

@@ -18,6 +18,7 @@ use model::object::ports::{PortConfig, PublishMode};
 use model::object::template::{TemplateValues, expand_hostname};
 use model::object::{NetworkId, NodeId, Service, ServiceId, Task, TaskId, TaskSpec, TaskState};
 use model::wire::assignment::AssignedNetwork;
+use model::wire::codec::encoded_bytes;
 use model::wire::mesh::{
     EndpointState, MeshPolicy, MeshUpdate, RoutedEndpoint, RoutedService, RoutedServiceNetwork, ServiceTrust,
     endpoint_digest, service_digest,
@@ -25,6 +26,7 @@ use model::wire::mesh::{
 use store::Tables;
 
 use super::attached;
+use super::batches::{BATCH_BYTES_MAX, batches};
 
 /// Maximum number of services, endpoints or removals for the routing mesh in one assignment message. Further ones
 /// are sent in further messages.
@@ -374,18 +376,23 @@ pub fn in_parts(update: MeshUpdate) -> Vec<MeshUpdate> {
     let service_removals = services_removed.chunks(ASSIGNMENT_MESH_MAX);
     let service_removals =
         service_removals.map(|chunk| MeshUpdate { services_removed: chunk.to_vec(), ..empty() });
-    let services = services.chunks(ASSIGNMENT_MESH_MAX);
-    let services = services.map(|chunk| MeshUpdate { services: chunk.to_vec(), ..empty() });
+    let services = batches(services, ASSIGNMENT_MESH_MAX, encoded_bytes).into_iter();
+    let services = services.map(|services| MeshUpdate { services, ..empty() });
     let endpoint_removals = endpoints_removed.chunks(ASSIGNMENT_MESH_MAX);
     let endpoint_removals =
         endpoint_removals.map(|chunk| MeshUpdate { endpoints_removed: chunk.to_vec(), ..empty() });
-    let endpoints = endpoints.chunks(ASSIGNMENT_MESH_MAX);
-    let endpoints = endpoints.map(|chunk| MeshUpdate { endpoints: chunk.to_vec(), ..empty() });
+    let endpoints = batches(endpoints, ASSIGNMENT_MESH_MAX, encoded_bytes).into_iter();
+    let endpoints = endpoints.map(|endpoints| MeshUpdate { endpoints, ..empty() });
     let mut parts: Vec<MeshUpdate> = Vec::new();
     // Nodes must receive a service before its endpoints, so the endpoints come last.
     for part in service_removals.chain(services).chain(endpoint_removals).chain(endpoints) {
         match parts.last_mut() {
-            Some(last) if items(last) + items(&part) <= ASSIGNMENT_MESH_MAX => merge(last, part),
+            Some(last)
+                if items(last) + items(&part) <= ASSIGNMENT_MESH_MAX
+                    && encoded_bytes(last) + encoded_bytes(&part) <= BATCH_BYTES_MAX =>
+            {
+                merge(last, part)
+            }
             _ => parts.push(part),
         }
     }

@@ -14,6 +14,7 @@ pub mod affected;
 pub mod assignments;
 pub mod attach;
 mod attached;
+mod batches;
 pub mod follow;
 pub mod mesh;
 pub mod payloads;

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use control::boundary::{ObjectReference, may_use};
 use model::engine_api::convert::{SecretRequestContext, secret_request};
 use model::engine_api::secret_provider::SecretRequest;
-use model::limits::ASSIGNMENT_PAYLOAD_BYTES_MAX;
 use model::object::container::FileReference;
 use model::object::registry::registry_of;
 use model::object::sensitive::{Sensitive, SensitiveBytes};
@@ -180,23 +179,6 @@ pub fn assigned_provided_secret(
     data: SensitiveBytes,
 ) -> Option<AssignedPayload> {
     Some(AssignedPayload { id, version, data, ..assigned(tables, driven.secret)? })
-}
-
-/// Splits the payloads into groups that fit into one message each.
-pub fn in_parts(payloads: Vec<AssignedPayload>) -> Vec<Vec<AssignedPayload>> {
-    let mut parts: Vec<Vec<AssignedPayload>> = Vec::new();
-    let mut bytes = 0;
-    for payload in payloads {
-        bytes += payload.data.length();
-        match parts.last_mut() {
-            Some(part) if bytes <= ASSIGNMENT_PAYLOAD_BYTES_MAX => part.push(payload),
-            _ => {
-                bytes = payload.data.length();
-                parts.push(vec![payload]);
-            }
-        }
-    }
-    parts
 }
 
 fn spec(tables: &Tables, (service, number): (ServiceId, u64)) -> Option<Arc<ServiceSpec>> {
