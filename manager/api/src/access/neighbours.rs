@@ -10,13 +10,18 @@ use crate::http::error::ApiError;
 /// Limits for the networks of one stack and of all operators, in subnets of the default size. The default pool has 65,536.
 const STACK_SUBNETS_MAX: u128 = 1 << 10;
 const OPERATOR_SUBNETS_MAX: u128 = 1 << 15;
+/// Limit for the published ports of one stack whose numbers the cluster chooses. The cluster has 2,768 such numbers.
+const STACK_DYNAMIC_PORTS_MAX: usize = 100;
 
 /// Checks a change of an operator. `after` contains all changes of the proposal.
 pub(super) fn check_change(before: &Tables, after: &Tables, change: &ProposedChange) -> Result<(), ApiError> {
     match change {
         ProposedChange::Network(ObjectWrite::Create(network)) => check_address_space(after, network)?,
         ProposedChange::Service(write) => {
-            write.value().map_or(Ok(()), |next| check_fixed_addresses(before, next))?
+            if let Some(next) = write.value() {
+                check_fixed_addresses(before, next)?;
+                check_dynamic_ports(before, after, next)?;
+            }
         }
         _ => {}
     }
@@ -42,6 +47,23 @@ fn check_address_space(tables: &Tables, new: &Network) -> Result<(), ApiError> {
         "network {} needs the role admin: too few addresses would remain for other stacks. Choose a smaller subnet, or \
          remove networks",
         new.spec.name
+    )))
+}
+
+fn check_dynamic_ports(before: &Tables, after: &Tables, next: &Service) -> Result<(), ApiError> {
+    let count = |tables: &Tables| {
+        let services =
+            tables.services.iter().filter(|service| service.owner == next.owner && !service.removed);
+        let ports =
+            services.flat_map(|service| &service.spec().endpoint).flat_map(|endpoint| &endpoint.ports);
+        ports.filter(|port| port.published == 0).count()
+    };
+    if count(after) <= count(before).max(STACK_DYNAMIC_PORTS_MAX) {
+        return Ok(());
+    }
+    Err(ApiError::needs_role(format!(
+        "service {} needs the role admin: a stack can publish {STACK_DYNAMIC_PORTS_MAX} ports without a number",
+        next.name()
     )))
 }
 

@@ -53,6 +53,8 @@ use crate::worker_access::apply_headers;
 const API_REFUSALS_MAX: usize = 64;
 /// Maximum number of connections of all tasks with the same role. Further ones get an error.
 const TASK_CONNECTIONS_MAX: usize = 64;
+/// Connections that each task has in addition, so that other tasks cannot lock it out.
+const TASK_CONNECTIONS_RESERVED: usize = 8;
 /// Maximum size of the request line and the headers of an API request. The value is large because `docker build`
 /// sends its build arguments there.
 const API_HEAD_BYTES_MAX: usize = 256 << 10;
@@ -182,6 +184,7 @@ async fn accept(
         listener.local_addr().ok().and_then(|addr| addr.as_pathname().map(|path| path.display().to_string()));
     let path = path.map_or_else(|| "unix".into(), |path| format!("unix://{path}"));
     let SocketLimit { connections_max, permits, refusals } = limit;
+    let reserved = Arc::new(Semaphore::new(if of_task.is_some() { TASK_CONNECTIONS_RESERVED } else { 0 }));
     loop {
         let stream = tokio::select! {
             () = tasks.stopping() => return,
@@ -200,7 +203,9 @@ async fn accept(
             Some(grant) => ApiCaller { from: path.clone(), who: CallerIdentity::Task { grant, node: None } },
             None => ApiCaller::of_socket(&path, &stream),
         };
-        if let Some(admitted) = ApiClientConnection::admit(&permits) {
+        if let Some(admitted) =
+            ApiClientConnection::admit(&reserved).or_else(|| ApiClientConnection::admit(&permits))
+        {
             let cut = of_task.as_ref().map_or(admitted.cut.clone(), |(_, closed)| closed.child_token());
             let admitted = ApiClientConnection { scope, cut, ..admitted };
             tasks.spawn(connection(stream, router.clone(), admitted, Arc::new(caller), tasks.clone()));

@@ -68,3 +68,15 @@ async fn the_first_update_of_an_operator_is_rolled_back_inside_the_sandbox() {
         assert!(web.is_spec_sandboxed(web.current.number));
     }
 }
+
+#[tokio::test]
+async fn an_operator_leaves_dynamic_ports_to_others() {
+    let with_ports = |name| {
+        let mut spec = plain(name);
+        spec["EndpointSpec"]["Ports"] = (1..=60).map(|port| json!({"TargetPort": port})).collect();
+        spec
+    };
+    let steps =
+        [(Operator, CREATE, with_ports("shop_a"), ""), (Operator, CREATE, with_ports("shop_b"), "100 ports")];
+    expect(&RoleFixture::new(), steps).await;
+}

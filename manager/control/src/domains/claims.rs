@@ -19,6 +19,8 @@ pub(super) const STACK_OWNER: &str = "stack ";
 
 /// Maximum number of routes in a cluster. Further routes are rejected, those of the newest services first.
 const ROUTES_MAX: usize = 2_000;
+/// Maximum number of routes of one sandboxed stack. Further routes are rejected, and do not count for `ROUTES_MAX`.
+const STACK_ROUTES_MAX: usize = 200;
 
 #[derive(Debug, Default)]
 pub struct DomainClaims {
@@ -60,6 +62,7 @@ impl DomainClaims {
                 claims.owners.insert(route.host.clone(), owner);
             }
         }
+        let mut counts = RouteCounts::default();
         let mut taken = BTreeSet::new();
         for (service, mut one) in requested {
             let (route, owner) = (&one.route, claims.owners.get(&one.route.host));
@@ -74,8 +77,8 @@ impl DomainClaims {
                     owner_name(tables, owner)
                 )),
                 // Without the route of an admin's service, its requests could match the wildcard of an operator.
-                _ if claims.granted.len() >= ROUTES_MAX && service.sandboxed_stack().is_some() => {
-                    Some(format!("the cluster has {ROUTES_MAX} routes"))
+                _ if !counts.add(&service, 1) && service.sandboxed_stack().is_some() => {
+                    Some(format!("a stack can have {STACK_ROUTES_MAX} routes, and a cluster {ROUTES_MAX}"))
                 }
                 _ if !taken.insert(key) && !route.is_closed => {
                     Some("another route has the same domain and path: change one of them".to_owned())
@@ -119,19 +122,41 @@ fn requested_routes(tables: &Tables) -> Vec<(Arc<Service>, RequestedRoute)> {
     services
         .sort_by_key(|service| (service.sandboxed_stack().is_some(), service.meta.created_at, service.id));
     let middlewares = settings(tables).traefik_labels.then(|| traefik::shared_middlewares(&services));
+    let mut counts = RouteCounts::default();
     let mut requested = Vec::new();
     for service in services {
         let foreign = middlewares.iter().flat_map(|shared| traefik::routes(service, shared));
         let mut routes: Vec<RequestedRoute> = labels::routes(service).into_iter().chain(foreign).collect();
         // A part of the routes must not stay open, because a missing route could be the one that needs a password.
-        if routes.len() > SERVICE_ROUTES_MAX || requested.len() + routes.len() > ROUTES_MAX {
-            let problem =
-                format!("a service can have {SERVICE_ROUTES_MAX} routes, and a cluster {ROUTES_MAX}");
+        if !counts.add(service, routes.len()) || routes.len() > SERVICE_ROUTES_MAX {
+            let problem = format!(
+                "a service can have {SERVICE_ROUTES_MAX} routes, a stack of operators {STACK_ROUTES_MAX}, and a cluster {ROUTES_MAX}"
+            );
             routes.iter_mut().for_each(|route| route.close(&problem));
         }
         requested.extend(routes.into_iter().map(|route| (service.clone(), route)));
     }
     requested
+}
+
+#[derive(Default)]
+struct RouteCounts {
+    of_cluster: usize,
+    of_stacks: BTreeMap<String, usize>,
+}
+
+impl RouteCounts {
+    /// Counts routes of a service. Returns `false` if they exceed the limit of its stack or of the cluster.
+    fn add(&mut self, service: &Service, routes: usize) -> bool {
+        let mut permitted = routes;
+        if let Some(stack) = service.sandboxed_stack() {
+            let of_stack = self.of_stacks.entry(stack.into()).or_default();
+            permitted = routes.min(STACK_ROUTES_MAX - *of_stack);
+            *of_stack += permitted;
+        }
+        self.of_cluster += permitted;
+        permitted == routes && self.of_cluster <= ROUTES_MAX
+    }
 }
 
 fn owner_of(service: &Service) -> String {

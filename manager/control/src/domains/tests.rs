@@ -318,3 +318,17 @@ fn last_certificates_are_reserved_for_admins() {
     }
     assert_eq!(["shop", "admin"].map(|domain| due(&view.tables, domain, NOW).is_some()), [false, true]);
 }
+
+#[test]
+fn routes_of_one_stack_do_not_close_those_of_another() {
+    let mut view = TestView::new(1, 0);
+    let many = Vec::from_iter((1..=100).map(|port| format!("host.{port}=evil"))).join(" ");
+    for id in 1..=22 {
+        let (stack, labels) = if id < 22 { ("evil", many.as_str()) } else { ("shop", "host=shop") };
+        put(&mut view, id, labels, |service| {
+            service.owner = Some(stack.into());
+            service.first_sandboxed_spec = Some(0);
+        });
+    }
+    assert!(routes(&view).split(", ").any(|route| route == "shop s22:80"));
+}
