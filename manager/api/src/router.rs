@@ -236,6 +236,15 @@ impl Router {
         caller.check(tables.as_ref(), now)
     }
 
+    /// Repeats `check` with the newest state, before a request enters a task. A manager without a leader can have missed a
+    /// revocation.
+    async fn check_with_leader(&self, caller: &ApiCaller) -> Result<(), ApiError> {
+        if let Some(control) = self.context.host.manager() {
+            control.read().await?;
+        }
+        self.check(caller)
+    }
+
     /// Counts a rejected request of the caller group `of`. Returns `false` if the group has reached its limit for audit
     /// records. Without this limit, its records could displace the records of other callers.
     pub fn may_record_refusal(&self, of: &CallerGroup) -> bool {
@@ -276,10 +285,15 @@ impl Router {
         let context = &*self.context.for_caller(&call.caller);
         let limit = route.map_or(TimeLimit::Engine, |route| route.time_limit);
         call.connection.may_pause.set(limit.may_pause() || responder::of_all_nodes(&call).is_some());
-        if call.role() < AccessRole::Admin
-            && operators::is_permitted(call.method().as_str(), &call.target.segments)
-        {
-            return operators::forward(context, call).await;
+        let path = &call.target.segments;
+        if call.role() < AccessRole::Admin {
+            if operators::is_permitted(call.method().as_str(), path) {
+                self.check_with_leader(&call.caller).await?;
+                return operators::forward(context, call).await;
+            }
+            if route.is_some_and(|route| route.path.ends_with("/connect")) {
+                self.check_with_leader(&call.caller).await?;
+            }
         }
         let responder = responder::for_request(&call, route.is_some(), &node_facts(context, &call))?;
         let answering = match (responder, route) {
