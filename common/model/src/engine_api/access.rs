@@ -151,3 +151,14 @@ pub struct AuditAnswer {
     /// Reasons why records may be missing, one sentence each: damaged lines, or managers that did not respond.
     pub missing: Vec<String>,
 }
+
+/// The response of `GET /swarm/x/caller`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct CallerInfo {
+    #[serde(flatten)]
+    pub who: AuditWho,
+    /// Patterns of the stacks to which the caller is limited. Empty if the caller has access to the whole cluster.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub stacks: Vec<String>,
+}

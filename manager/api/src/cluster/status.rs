@@ -3,6 +3,7 @@
 
 use control::problems::find_for_production;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use model::engine_api::access::CallerInfo;
 use model::engine_api::program::ManagerList;
 use model::metrics;
 
@@ -22,7 +23,8 @@ pub(crate) async fn raft(context: &ApiContext, _: ApiCall) -> ApiResult {
 /// Returns the identity and the role of the caller, so that clients can omit what the role does not permit.
 pub(crate) async fn caller(context: &ApiContext, call: ApiCall) -> ApiResult {
     context.control()?; // fails on a worker, because only managers know the role of its users
-    response::json(&call.caller.audit_who())
+    let stacks = context.limit.as_ref().map(|limit| limit.stacks.patterns()).unwrap_or_default();
+    response::json(&CallerInfo { who: call.caller.audit_who(), stacks })
 }
 
 /// Returns the problems of the cluster, as this manager knows them. Needs no leader, because the lack of a leader is one

@@ -4,6 +4,7 @@
 //!
 //! - `spec`: creates the spec of the service. `start`: waits until the task runs. `output`: transfers input and output.
 
+mod inherit;
 mod output;
 mod spec;
 mod start;

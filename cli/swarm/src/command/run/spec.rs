@@ -6,7 +6,7 @@ use model::engine_api::service::{Service, ServiceSpec};
 use model::object::stack_access::stack_in_labels;
 use model::random::{Random, SystemRandom};
 
-use super::Args;
+use super::{Args, inherit};
 use crate::client::{ApiClient, escape};
 use crate::command::service::flags::container::CredentialSpecArg;
 use crate::command::service::flags::extra::RuntimeArg;
@@ -44,6 +44,11 @@ pub async fn request(args: &Args, client: &ApiClient) -> anyhow::Result<CreateRe
     let is_separated = follows_separator(std::env::args_os(), args.what.len());
     let what = WhatToRun::new(args, original.as_ref().map(|service| &service.spec), is_separated)?;
     let mut spec = new_spec(args, original.as_ref().map(|service| &service.spec), &what)?;
+    if let Some(original) = &original {
+        inherit::payload_versions(client, &mut spec, &original.spec.name).await?;
+    } else if args.name.is_none() {
+        inherit::own_stack(client, &mut spec.name).await;
+    }
 
     let mut items = args.items.clone();
     let mut variables = Vec::new();
