@@ -24,6 +24,7 @@ document! {
         pub architecture: String,
         /// Refers to the manifest or index of the image. Only images in the containerd image store have a descriptor.
         pub descriptor: Option<ImageDescriptor>,
+        pub graph_driver: Option<StorageDriver>,
         /// Manifests of an image in the containerd image store, since version 1.48 of Docker's API.
         pub manifests: Vec<EngineImageManifest>,
     }
@@ -147,4 +148,16 @@ pub struct ImageDescriptor {
 pub struct ImagePlatform {
     pub architecture: String,
     pub os: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub struct StorageDriver {
+    pub name: String,
+}
+
+/// Returns `true` if a storage driver belongs to the containerd image store. Since Docker 28, the images of this store can
+/// also be recognized by their descriptor.
+pub fn is_snapshotter(driver: &str) -> bool {
+    ["overlayfs", "native", "stargz", "nydus", "soci"].contains(&driver)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use http_body_util::BodyDataStream;
 use hyper::Response;
 use hyper::body::Incoming;
-use model::engine_api::image::EngineImage;
+use model::engine_api::image::{EngineImage, is_snapshotter};
 use model::limits::IMAGE_METADATA_BYTES_MAX;
 use model::object::image::{ImageContent, ImageDigest, parse_digest, parse_hex};
 use serde::Deserialize;
@@ -32,7 +32,9 @@ pub async fn image_content<E: std::fmt::Display>(
     time_max: Duration,
 ) -> Result<ImageContent, ImageLookupError> {
     let id = parse_digest(&image.id).ok_or_else(|| format!("the image has the invalid ID {:?}", image.id))?;
-    if image.descriptor.is_none() {
+    if image.descriptor.is_none()
+        && !image.graph_driver.as_ref().is_some_and(|driver| is_snapshotter(&driver.name))
+    {
         return Ok(ImageContent { config: id, manifest: None, unpacked_bytes: image.size });
     }
     let reading = async {

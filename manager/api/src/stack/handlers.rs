@@ -47,7 +47,8 @@ pub(crate) async fn deploy(context: &ApiContext, mut call: ApiCall) -> ApiResult
     let found = find_paths(&*control, &tables, if may_look { &content.services } else { &[] });
     let volumes =
         find_volumes(&*control, &tables, if options.dry_run || !may_look { &[] } else { &content.services });
-    let (images, found, ()) = tokio::join!(images, found, volumes);
+    let (images, found, volumes) = tokio::join!(images, found, volumes);
+    volumes?;
     content.place_at_host_paths(&tables, &call.name, may_look.then_some(&found));
     for (spec, image) in content.services.iter_mut().zip(images) {
         spec.task.image_content = image;

@@ -11,6 +11,8 @@ use crate::runtime::docker::inspected_data::InspectedData;
 
 /// Maximum size of the inventory, which is part of the node's description. Further volumes are left out.
 const INVENTORY_BYTES_MAX: usize = 24 << 10;
+/// Space that remains for volumes without a stamp, such as those of Docker Compose, even in a full inventory.
+const UNSTAMPED_BYTES_MIN: usize = 8 << 10;
 /// Bytes that each volume adds to the inventory in addition to its name, rounded up.
 const INVENTORY_ENTRY_BYTES: usize = 72;
 
@@ -18,7 +20,10 @@ impl VolumeExchange {
     /// Returns the stamps of all volumes, or `None` if the engine does not respond.
     pub async fn inventory(&self) -> Option<DataInventory> {
         let mut volumes = self.engine.list_all().await.ok()?;
-        volumes.sort_by(|one, other| one.name.cmp(&other.name));
+        // Operators can create any number of volumes, which must not displace the volumes of admins.
+        volumes.sort_by_cached_key(|volume| {
+            (volume.is_of_sandbox() || volume.is_anonymous(), volume.name.clone())
+        });
         let read = blocking(move || {
             let mut inventory = DataInventory { is_complete: true, ..DataInventory::default() };
             let (mut bytes, mut unstamped) = (0, Vec::new());
@@ -35,6 +40,7 @@ impl VolumeExchange {
                     }
                 }
             }
+            bytes = bytes.min(INVENTORY_BYTES_MAX - UNSTAMPED_BYTES_MIN);
             inventory.unstamped.extend(unstamped.into_iter().take_while(|name| {
                 bytes += name.len() + INVENTORY_ENTRY_BYTES;
                 bytes < INVENTORY_BYTES_MAX

@@ -13,7 +13,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use bollard::models::{NetworkCreateRequest, NetworkInspect};
-use bollard::query_parameters::ListContainersOptionsBuilder;
 use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_STEP_TIME_MAX, ENGINE_SURVEY_PERIOD};
 use model::object::NodeId;
 use tokio::sync::{Mutex, watch};
@@ -22,6 +21,7 @@ use tracing::{debug, info, warn};
 use traffic::bridges::INTERFACE_PREFIX;
 
 use super::address::sources;
+use super::container_list::list_filtered;
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::{isolation, metadata, names};
 use crate::machine::{Bridge, alias_route};
@@ -204,18 +204,13 @@ impl NodeNetwork {
     pub async fn remove(&self) -> Result<(), EngineCallError> {
         let name = self.name();
         // List all containers of the network. The engine's description of a network contains only the running ones.
-        let filters = HashMap::from([("network", vec![name.as_str()])]);
-        let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
-        let call = async |client: bollard::Docker| {
-            if client.list_containers(Some(options)).await?.is_empty() {
-                client.remove_network(&name).await?;
-                return Ok(true);
-            }
-            Ok(false)
-        };
+        let filters = HashMap::from([("network".into(), vec![name.clone()])]);
+        if !list_filtered(&self.engine, filters).await?.is_empty() {
+            return Ok(());
+        }
+        let call = async |client: bollard::Docker| client.remove_network(&name).await;
         match self.engine.call(EngineCallKind::Change, ENGINE_STEP_TIME_MAX, call).await {
-            Ok(false) => return Ok(()),
-            Ok(true) => info!(network = name, "removed unused container network"),
+            Ok(()) => info!(network = name, "removed unused container network"),
             Err(error) if error.has_status(NOT_FOUND) => {}
             Err(error) => return Err(error),
         }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use tracing::debug;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::{NamedVolumes, names, watch};
+use super::{NamedVolumes, container_list, names};
 use crate::runtime::{CommandResult, RunError};
 
 /// Maximum size of the output that is kept of a command in a container. If the output is longer, only its end is kept.
@@ -81,7 +81,8 @@ impl NamedVolumes {
         moved: &AtomicU64,
         stop: impl Future<Output = T>,
     ) -> Result<Result<CommandResult, T>, EngineCallError> {
-        let found = watch::list_filtered(&self.engine, names::filter(self.node, Some(command.task))).await?;
+        let found =
+            container_list::list_filtered(&self.engine, names::filter(self.node, Some(command.task))).await?;
         let missing =
             || EngineCallError::Refused { status: NOT_FOUND, message: "the task has no container".into() };
         let container = found.into_iter().find_map(|found| found.id).ok_or_else(missing)?;

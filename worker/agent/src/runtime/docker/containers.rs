@@ -22,7 +22,7 @@ use super::container_state::{ContainerStage, stage};
 use super::engine::{CONFLICT, EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::images::LocalImage;
 use super::watch::{self, KnownContainers};
-use super::{group, names, volumes};
+use super::{container_list, group, names, volumes};
 use crate::runtime::{RunError, TaskSetup};
 
 /// Time between the stop signal and the kill, if the service does not set a stop grace period.
@@ -54,7 +54,7 @@ impl TaskContainers {
             self.known.forget(task);
         }
         // The container of a task can have any further label, also that of an attachment.
-        let listed = watch::list_filtered(&self.engine, filter).await?.into_iter();
+        let listed = container_list::list_filtered(&self.engine, filter).await?.into_iter();
         for listed in listed
             .filter(|listed| names::watching_task(listed.labels.as_ref(), self.known.node) == Some(task))
         {

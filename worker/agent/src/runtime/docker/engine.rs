@@ -12,7 +12,7 @@ use bollard::errors::Error as ClientError;
 use model::error_chain::Report;
 use model::limits::ENGINE_CALL_TIME_MAX;
 use model::object::task_error::{TaskCause, TaskError};
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::images::DISK_FULL;
@@ -115,14 +115,14 @@ impl EngineClient {
         Response: Future<Output = Result<T, ClientError>>,
     {
         let turn = timeout(ENGINE_TURN_WAIT, self.turns(work).acquire()).await;
-        let _turn = turn
+        let turn = turn
             .map_err(|_| EngineCallError::Unavailable("is overloaded".into()))?
             .expect("the semaphore is never closed");
         let response = async {
             let client = self.client().await?;
             Ok(request(client).await?)
         };
-        let answer = timeout(limit, response).await;
+        let answer = timeout(limit, release_if_slow(turn, work.turn_time_max(), response)).await;
         match (work, &answer) {
             (EngineCallKind::Create | EngineCallKind::Change | EngineCallKind::Stop, Ok(Ok(_))) => {
                 self.progress.record_completion()
@@ -168,6 +168,32 @@ impl EngineClient {
             EngineCallKind::Command => &self.commands,
         }
     }
+}
+
+impl EngineCallKind {
+    /// Returns how long a call counts for its limit. The owner of a container can make calls hang, with an endless command or
+    /// an unfinished `cp`, and must not block the calls for all other containers.
+    fn turn_time_max(self) -> Duration {
+        match self {
+            Self::Query | Self::Command => Duration::from_millis(300),
+            Self::Change | Self::Stop => Duration::from_secs(15),
+            Self::Create => ENGINE_TURN_WAIT,
+        }
+    }
+}
+
+/// Waits for a call, and holds `turn` for at most `time_max`.
+async fn release_if_slow<T>(
+    turn: SemaphorePermit<'_>,
+    time_max: Duration,
+    call: impl Future<Output = T>,
+) -> T {
+    let mut call = std::pin::pin!(call);
+    if let Ok(result) = timeout(time_max, &mut call).await {
+        return result;
+    }
+    drop(turn);
+    call.await
 }
 
 impl EngineCallError {
@@ -285,5 +311,23 @@ mod tests {
         }
         let away = RunError::from(EngineCallError::Unavailable("is down".into()));
         assert_eq!(away, RunError::Temporary("the Docker Engine of this node is down".into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn hanging_calls_do_not_block_other_calls() {
+        for kind in [EngineCallKind::Query, EngineCallKind::Command] {
+            let engine = EngineClient::at(Path::new("/"));
+            *engine.client.lock().unwrap() =
+                bollard::Docker::connect_with_unix("/", 1, bollard::API_DEFAULT_VERSION).ok();
+            let hanging =
+                (0..40).map(|_| engine.call::<(), _>(kind, ENGINE_TURN_WAIT, |_| std::future::pending()));
+            let quick =
+                timeout(Duration::from_secs(1), engine.call(kind, ENGINE_TURN_WAIT, async |_| Ok(())));
+            let (_, result) = tokio::join!(futures_util::future::join_all(hanging), async {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+                quick.await
+            });
+            assert_eq!(result, Ok(Ok(())), "{kind:?}");
+        }
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::containers::TaskContainers;
 use super::data_runs::DataRuns;
 use super::engine::EngineClient;
-use super::{names, watch};
+use super::{container_list, names};
 use crate::runtime::{RunError, TaskSetup};
 
 /// Interval at which a node looks for containers that have started next to its tasks with data.
@@ -65,7 +65,7 @@ impl OtherContainers {
 async fn list_others(engine: &EngineClient, node: NodeId) -> Result<Vec<ContainerSummary>, RunError> {
     let active =
         HashMap::from([("status".into(), ["running", "paused", "restarting"].map(String::from).into())]);
-    let mut listed = watch::list_filtered(engine, active).await?;
+    let mut listed = container_list::list_filtered(engine, active).await?;
     listed.retain(|container| names::task_of(container.labels.as_ref(), node).is_none());
     Ok(listed)
 }

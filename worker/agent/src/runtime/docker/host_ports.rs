@@ -8,7 +8,7 @@ use model::object::ports::PortConfig;
 use model::object::task_error::{TaskCause, TaskError};
 
 use super::engine::EngineClient;
-use super::{names, watch};
+use super::{container_list, names};
 use crate::machine::foreign_ports::{ForeignPorts, PortUsers};
 use crate::machine::holder;
 use crate::runtime::{RunError, TaskSetup, blocking};
@@ -39,7 +39,7 @@ pub async fn record(
         return Ok(());
     }
     let filters = HashMap::from([("status".into(), vec!["running".into()]), names::task_filter()]);
-    let tasks = watch::list_filtered(engine, filters).await?;
+    let tasks = container_list::list_filtered(engine, filters).await?;
     for &PortConfig { protocol, published, .. } in fixed {
         let mut ports = tasks.iter().flat_map(|task| task.ports.iter().flatten());
         if ports.any(|port| port.public_port == Some(published)) {

@@ -245,7 +245,7 @@ async fn open_log(socket: &str, path: &str) -> Result<ResponseBody, RunError> {
     Ok(response.into_body())
 }
 
-async fn refusal(response: Response<ResponseBody>) -> String {
+pub(super) async fn refusal(response: Response<ResponseBody>) -> String {
     let status = response.status();
     let bytes =
         http_client::receive(response, ENGINE_DOCUMENT_BYTES_MAX).await.unwrap_or_default().into_body();

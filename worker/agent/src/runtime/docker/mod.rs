@@ -82,6 +82,7 @@ mod attachment;
 mod bridge;
 mod command;
 mod container;
+mod container_list;
 mod container_state;
 mod containers;
 mod data_check;

@@ -15,7 +15,7 @@ use model::object::NodeId;
 
 use super::engine::{EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
 use super::volumes::{anonymous_volumes, is_anonymous};
-use super::{names, watch};
+use super::{container_list, names};
 use crate::project::ProjectFolders;
 
 #[derive(Clone)]
@@ -34,6 +34,10 @@ pub struct EngineVolume {
 }
 
 impl EngineVolume {
+    pub fn is_of_sandbox(&self) -> bool {
+        self.labels.contains_key(names::VOLUME_OWNER_LABEL)
+    }
+
     pub fn is_anonymous(&self) -> bool {
         is_anonymous(&self.name)
     }
@@ -108,11 +112,16 @@ impl NamedVolumes {
 
     /// Returns all containers that mount the volume, newest first.
     pub async fn containers(&self, volume: &str) -> Result<Vec<VolumeContainer>, EngineCallError> {
-        self.list_containers("volume", volume).await
+        let mut listed = self.list_containers("volume", volume).await?;
+        // The filter of the engine also matches the target of a mount, which any image can choose.
+        listed
+            .retain(|found| found.mounts.iter().flatten().any(|mount| mount.name.as_deref() == Some(volume)));
+        Ok(listed.into_iter().map(|found| container(found, self.node)).collect())
     }
 
     pub async fn paused_containers(&self) -> Result<Vec<VolumeContainer>, EngineCallError> {
-        self.list_containers("status", "paused").await
+        let listed = self.list_containers("status", "paused").await?;
+        Ok(listed.into_iter().map(|found| container(found, self.node)).collect())
     }
 
     pub async fn set_paused(&self, container: &str, is_paused: bool) -> Result<(), EngineCallError> {
@@ -134,10 +143,12 @@ impl NamedVolumes {
         }
     }
 
-    async fn list_containers(&self, key: &str, value: &str) -> Result<Vec<VolumeContainer>, EngineCallError> {
-        let filter = HashMap::from([(key.into(), vec![value.into()])]);
-        let listed = watch::list_filtered(&self.engine, filter).await?;
-        Ok(listed.into_iter().map(|found| container(found, self.node)).collect())
+    async fn list_containers(
+        &self,
+        key: &str,
+        value: &str,
+    ) -> Result<Vec<ContainerSummary>, EngineCallError> {
+        container_list::list_filtered(&self.engine, HashMap::from([(key.into(), vec![value.into()])])).await
     }
 }
 

@@ -20,7 +20,7 @@ use model::time::Timestamp;
 use super::container_state::{ContainerStage, finished_at, stage};
 use super::containers::TaskContainers;
 use super::engine::{CONFLICT, EngineCallError, EngineCallKind, EngineClient, NOT_FOUND};
-use super::{names, watch};
+use super::{container_list, names};
 use crate::runtime::{Predecessor, RunError, TaskSetup};
 
 /// Label of containers whose anonymous volumes are removed with them.
@@ -149,7 +149,7 @@ async fn containers_of_slot(
     labels: Option<&HashMap<String, String>>,
 ) -> Result<Vec<ContainerInspectResponse>, RunError> {
     let Some(labels) = labels else { return Ok(Vec::new()) };
-    let listed = watch::list_filtered(&containers.engine, names::service_filter(labels)).await?;
+    let listed = container_list::list_filtered(&containers.engine, names::service_filter(labels)).await?;
     let of_slot = listed.into_iter().filter(|container| {
         let has_volumes = !anonymous_volumes(container.mounts.as_deref()).is_empty();
         has_volumes && container.labels.as_ref().is_some_and(|other| names::is_same_slot(labels, other))

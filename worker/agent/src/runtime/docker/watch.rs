@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bollard::models::{ContainerSummary, EventMessage};
-use bollard::query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder};
+use bollard::query_parameters::EventsOptionsBuilder;
 use futures_util::StreamExt;
 use model::backoff::Backoff;
-use model::limits::{ENGINE_CALL_TIME_MAX, ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
+use model::limits::{ENGINE_RETRY_MAX, ENGINE_RETRY_MIN, ENGINE_SURVEY_PERIOD};
 use model::object::{NodeId, TaskId};
 use model::time::{Clock, Monotonic};
 use system::clock::SystemClock;
@@ -20,7 +20,8 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::engine::{EngineCallError, EngineCallKind, EngineClient};
+use super::container_list::list_filtered;
+use super::engine::{EngineCallError, EngineClient};
 use super::names;
 
 /// When the event stream of the Docker Engine is reopened, it repeats the events of this time before the interruption,
@@ -252,18 +253,6 @@ pub async fn list(
     task: Option<TaskId>,
 ) -> Result<Vec<ContainerSummary>, EngineCallError> {
     list_filtered(engine, names::filter(node, task)).await
-}
-
-pub async fn list_filtered(
-    engine: &EngineClient,
-    filters: HashMap<String, Vec<String>>,
-) -> Result<Vec<ContainerSummary>, EngineCallError> {
-    let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
-    engine
-        .call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, async |client: bollard::Docker| {
-            client.list_containers(Some(options)).await
-        })
-        .await
 }
 
 #[cfg(test)]

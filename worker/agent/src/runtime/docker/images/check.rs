@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use model::object::image::{ImageContent, ImageDigest};
-use serde::de::IgnoredAny;
 use system::tar::{ArchiveError, BLOCK_BYTES, TarEntry, TarEntryKind};
 
 use super::archive::linked_layer;
 use super::unpacked::{SizeBudget, UnpackedFile, spend};
+use super::upload_config;
 
 /// Maximum number of files in the archive of an image that a node receives. An image has at most 127 layers.
 const IMAGE_FILES_MAX: usize = 10_000;
@@ -39,17 +39,13 @@ impl ArchiveCheck {
         Self { is_upload: true, ..Self::new(content) }
     }
 
-    /// Rejects an upload that the classic builder could take from its cache, as a step of an admin's build.
+    /// Rejects an upload whose configuration could affect other images or builds.
     pub fn check_config(&self, config: &[u8]) -> Result<(), ArchiveError> {
-        // Engines ignore the case of keys, also outside of ASCII.
-        let is_harmless = |key: &String| key.is_ascii() && !key.eq_ignore_ascii_case("container_config");
-        let fields = serde_json::from_slice::<BTreeMap<String, IgnoredAny>>(config);
-        if self.is_upload && !fields.is_ok_and(|fields| fields.keys().all(is_harmless)) {
-            return Err(ArchiveError::invalid(
-                "the configuration of an upload cannot contain container_config",
-            ));
+        if !self.is_upload {
+            return Ok(());
         }
-        Ok(())
+        upload_config::check(config)
+            .map_err(|error| ArchiveError::Invalid(format!("invalid configuration: {error}")))
     }
 
     /// Adds a part of the current file.
@@ -143,6 +139,18 @@ mod tests {
         assert!(ArchiveCheck::new(&content).check_config(cached).is_ok());
         assert!(ArchiveCheck::of_upload(&content).check_config(cached).is_err());
         assert!(ArchiveCheck::of_upload(&content).check_config(br#"{"config":{}}"#).is_ok());
+    }
+
+    #[test]
+    fn values_of_an_upload_must_have_the_types_that_engines_expect() {
+        for config in [
+            r#"{"config":{"Healthcheck":5}}"#,
+            r#"{"config":{"healthcheck":5}}"#,
+            r#"{"created":"now"}"#,
+            r#"{"rootfs":["layers",[]]}"#,
+        ] {
+            assert!(upload_config::check(config.as_bytes()).is_err(), "{config}");
+        }
     }
 
     #[test]

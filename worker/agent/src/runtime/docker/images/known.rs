@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bollard::models::ImageInspect;
 use bollard::query_parameters::ListImagesOptions;
+use model::engine_api::image::is_snapshotter;
 use model::limits::ENGINE_CALL_TIME_MAX;
 use model::object::image::{ImageDigest, parse_digest};
 use model::object::registry::without_tag;
@@ -35,9 +36,10 @@ pub async fn known_layers(engine: &EngineClient, name: &str) -> Result<Vec<Image
     for image in images.iter().take(IMAGES_INSPECTED_MAX) {
         let Some(image) = find_image(engine, &image.id).await? else { continue }; // removed in the meantime
         // Do not report the layers of images in the containerd image store as known. Other nodes omit known layers from
-        // the archive, but this store can only load an archive with the compressed data of all layers. Only images in
-        // this store have a descriptor.
-        if image.descriptor.is_none() {
+        // the archive, but this store can only load an archive with the compressed data of all layers.
+        if image.descriptor.is_none()
+            && !image.graph_driver.as_ref().is_some_and(|driver| is_snapshotter(&driver.name))
+        {
             known.extend(chain_ids(&layers_of(&image)));
         }
         if known.len() > IMAGE_KNOWN_LAYERS_MAX {

@@ -70,6 +70,7 @@ mod send;
 mod test_archive;
 mod unpacked;
 mod upload;
+mod upload_config;
 
 /// Exchanges images with other nodes, without a registry.
 pub struct ImageExchange {
