@@ -135,7 +135,7 @@ impl TlsClient {
 
     /// Performs the TLS handshake with a server. The server's certificate must contain `host`, which is a name or an IP
     /// address. The caller must limit the time.
-    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<Box<dyn TlsIo>> {
+    pub async fn connect(&self, host: &str, stream: impl TlsIo + 'static) -> io::Result<Box<dyn TlsIo>> {
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         Ok(Box::new(self.0.connect(name, stream).await?))
     }

@@ -65,7 +65,9 @@ pub async fn prepare(
     for address in addresses {
         let server = Server::log_in(address).await?;
         let is_same = |other: &CheckedServer| {
-            server.ssh_ip.is_some_and(|ip| !ip.is_loopback()) && other.server.ssh_ip == server.ssh_ip
+            server.ssh_ip.is_some_and(|ip| !ip.is_loopback())
+                && other.server.ssh_ip == server.ssh_ip
+                && other.server.boot_id == server.boot_id
         };
         ensure!(!machines.iter().any(is_same), "the command names the machine {address} twice");
         machines.push(CheckedServer { server, report: MachineReport::default() });

@@ -17,7 +17,8 @@ use crate::context::ssh::{START_LINE, SshAddress, SshPrompts, SshStream, quote};
 use crate::prompt;
 
 /// Prints one line for each fact. An installed program is in the same hierarchy as its units.
-const EXAMINE: &str = "date +%s; uname -s; uname -m; id -u; echo $SSH_CONNECTION; \
+const EXAMINE: &str = "date +%s; uname -s; uname -m; id -u; \
+    echo $SSH_CONNECTION $(cat /proc/sys/kernel/random/boot_id 2>/dev/null); \
     if [ -e /usr/lib/systemd/system/swarm-upgrade.service ]; then echo /usr/bin/swarm; \
     elif [ -e /etc/systemd/system/swarm-upgrade.service ] && [ -x /usr/local/bin/swarm ]; then echo /usr/local/bin/swarm; \
     else echo; fi";
@@ -28,6 +29,8 @@ pub struct Server {
     pub architecture: String,
     /// The address at which the machine has accepted the SSH connection.
     pub ssh_ip: Option<IpAddr>,
+    /// Distinguishes virtual machines that have the same `ssh_ip` behind NAT.
+    pub boot_id: String,
     /// Difference to the clock of the client.
     pub clock_skew: Duration,
     pub installed_program: Option<String>,
@@ -57,6 +60,7 @@ impl Server {
             address: address.clone(),
             architecture: architecture.into(),
             ssh_ip: connection.split(' ').nth(2).and_then(|ip| ip.parse().ok()),
+            boot_id: connection.split(' ').nth(4).unwrap_or_default().into(),
             clock_skew: here.since(there).max(there.since(here)),
             installed_program: (!program.is_empty()).then(|| program.into()),
             root_access: RootAccess::Login,

@@ -64,8 +64,9 @@ impl VolumeExchange {
         let live = async {
             for folder in folders {
                 let bytes = progress.survey(folder.data.clone()).await?.disk_bytes;
-                check_space(&folder.data, bytes)?;
-                progress.total_bytes.fetch_add(bytes, Relaxed);
+                // All copies exist at the same time.
+                let earlier_bytes = progress.total_bytes.fetch_add(bytes, Relaxed);
+                check_space(&folder.data, earlier_bytes.saturating_add(bytes))?;
             }
             outgoing.live_passes().await
         };
