@@ -13,7 +13,9 @@ use control::services::unconfirm_copies;
 use model::identity::{DataKey, DataKeys, NodeIdentity, NodeKey, RootAuthority};
 use model::limits::PROPOSAL_CHANGES_MAX;
 use model::object::node::ManagerRecord;
-use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec, NodeState};
+use model::object::{
+    Cluster, Node, NodeAvailability, NodeId, NodeRole, NodeSpec, NodeState, NodeStateReason,
+};
 use model::random::{Random, SystemRandom};
 use model::time::Timestamp;
 use model::wire::session::GoodbyeReason;
@@ -148,7 +150,7 @@ fn changes_for_restored_cluster(
         next.role = NodeRole::Worker;
         next.manager = None;
         next.status.state = NodeState::Down;
-        next.status.message = "not seen since the cluster was restored from a backup".into();
+        next.status.reason = NodeStateReason::Restored;
         changes.push(ProposedChange::Node(ObjectWrite::update(next)));
     }
     changes.extend(unconfirm_copies(tables));

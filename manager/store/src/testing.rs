@@ -213,7 +213,7 @@ prop_compose! {
             version_before_spec_change: Default::default(),
             role: NodeRole::Worker,
             description: described.then(NodeDescription::default),
-            status: NodeStatus { state: NodeState::Ready, message, addr: String::new(), port: 2377, since: Timestamp(since), ..NodeStatus::default() },
+            status: NodeStatus { state: NodeState::Ready, reason: model::object::NodeStateReason::RejectedCopy(message), addr: String::new(), port: 2377, since: Timestamp(since), ..NodeStatus::default() },
             manager: manager.map(|(raft_id, addr)| ManagerRecord { raft_id, addr }),
         }
     }

@@ -105,7 +105,7 @@ pub fn node_to_api(node: &Node, manager: Option<ManagerStatus>) -> api_node::Nod
         description: node.description.as_ref().map(description_to_api).unwrap_or_default(),
         status: api_node::NodeStatus {
             state: node.status.state.to_string(),
-            message: node.status.message.clone(),
+            message: node.status.reason.to_string(),
             addr: node.status.addr.clone(),
             certificate_expires_at: node
                 .status

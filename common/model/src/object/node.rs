@@ -11,7 +11,7 @@ use super::maintenance::BootReport;
 use super::ports::PortProtocol;
 use super::resources::GenericStock;
 use super::words::words;
-use super::{AccessRole, FeatureLevel, NodeId, ObjectMeta, Version};
+use super::{AccessRole, FeatureLevel, NodeId, NodeStateReason, ObjectMeta, Version};
 use crate::policy::Labels;
 use crate::time::Timestamp;
 use crate::wire::codec::is_default;
@@ -153,7 +153,7 @@ pub enum NodeState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
     pub state: NodeState,
-    pub message: String,
+    pub reason: NodeStateReason,
     /// IP address of the node, without the port, as Docker shows it.
     pub addr: String,
     /// Port of the node's Swarm daemon, to which other nodes connect. The default is 2377.

@@ -17,11 +17,9 @@ use model::limits::STOPPED_NODE_WAIT;
 use model::object::entry::{EntryAddressState, EntryCall};
 use model::object::node::{NodeProblem, NodeProblemKind};
 use model::object::ports::PortProtocol;
-use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeState};
+use model::object::{Cluster, Node, NodeAvailability, NodeId, NodeState, NodeStateReason};
 use model::time::Timestamp;
 use store::Tables;
-
-use crate::nodes::liveness::{MOST_ARE_SILENT, NO_DAEMON};
 
 /// Time in which the leader finds out whether a node still forwards connections after its daemon has stopped.
 const TRAFFIC_CHECK_TIME: Duration = Duration::from_secs(1);
@@ -87,8 +85,8 @@ fn awaited_until(node: &Node) -> Option<Timestamp> {
     let time = match node.status.state {
         NodeState::Ready | NodeState::Down => return None,
         // Moving the address stops no task, so it does not wait while the leader suspects itself.
-        NodeState::Unknown if node.status.message == MOST_ARE_SILENT => return None,
-        NodeState::Disconnected if node.status.message != NO_DAEMON => TRAFFIC_CHECK_TIME,
+        NodeState::Unknown if node.status.reason == NodeStateReason::MostAreSilent => return None,
+        NodeState::Disconnected if node.status.reason != NodeStateReason::NoDaemon => TRAFFIC_CHECK_TIME,
         NodeState::Disconnected | NodeState::Unknown => STOPPED_NODE_WAIT,
     };
     node.description.as_ref().map(|_| node.status.since.plus(time))

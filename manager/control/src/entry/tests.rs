@@ -35,7 +35,7 @@ fn cluster(facts: &str) -> TestView {
                 "port-22" => description.problems.push(port(22)),
                 "down" => status.state = Down,
                 "stopped" => (status.state, status.since) = (Disconnected, ago(2)),
-                "forwards" => status.message = NO_DAEMON.into(),
+                "forwards" => status.reason = NodeStateReason::NoDaemon,
                 "for-long" => status.since = ago(10),
                 "target" => node.spec.labels = [(ENTRY_TARGET_LABEL.into(), format!("t{id}"))].into(),
                 "holder" | "program" => {}

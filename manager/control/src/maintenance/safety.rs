@@ -13,13 +13,13 @@ use model::object::lifecycle::RestartCondition;
 use model::object::maintenance::MaintenancePhase;
 use model::object::volume_job::VolumeJobKind;
 use model::object::{
-    LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, ServiceId, Task, TaskSlot,
+    LocalData, Node, NodeAvailability, NodeId, NodeRole, NodeState, NodeStateReason, ServiceId, Task,
+    TaskSlot,
 };
 use model::time::Timestamp;
 use store::Tables;
 
 use crate::entry;
-use crate::nodes::liveness::LEFT;
 use crate::placement::stranded_by_drain;
 use crate::problems::ServiceJudge;
 use crate::volumes::active_jobs;
@@ -248,5 +248,5 @@ impl MaintenanceView<'_> {
 }
 
 pub(super) fn may_be_off(node: &Node) -> bool {
-    node.spec.availability == NodeAvailability::Drain || node.status.message == LEFT
+    node.spec.availability == NodeAvailability::Drain || node.status.reason == NodeStateReason::Left
 }

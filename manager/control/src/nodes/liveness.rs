@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use model::limits::{DAEMONLESS_NODE_WAIT, STOPPED_NODE_WAIT};
 use model::member_state::MemberState;
-use model::object::{LivenessPreset, Node, NodeState};
+use model::object::{LivenessPreset, Node, NodeState, NodeStateReason};
 use model::time::Monotonic;
 
 /// What the leader currently knows about one node, from two independent sources.
@@ -113,15 +113,15 @@ impl LivenessTimeouts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LivenessVerdict {
     pub state: NodeState,
-    pub message: &'static str,
+    pub reason: NodeStateReason,
     pub look_again_at: Option<Monotonic>,
     /// The leader must probe the node over its session.
     pub probe: bool,
 }
 
 impl LivenessVerdict {
-    fn new(state: NodeState, message: &'static str, look_again_at: Option<Monotonic>) -> Self {
-        Self { state, message, look_again_at, probe: false }
+    fn new(state: NodeState, reason: NodeStateReason, look_again_at: Option<Monotonic>) -> Self {
+        Self { state, reason, look_again_at, probe: false }
     }
 }
 
@@ -144,21 +144,25 @@ pub fn assess_node(
             }
             None => (false, quiet_at),
         };
-        return LivenessVerdict { probe: must_probe, ..LivenessVerdict::new(NodeState::Ready, "", Some(at)) };
+        return LivenessVerdict {
+            probe: must_probe,
+            ..LivenessVerdict::new(NodeState::Ready, NodeStateReason::None, Some(at))
+        };
     }
     let lost_at = lost_since.unwrap_or(now).max(leading_since);
     let daemonless_until = lost_at.plus(DAEMONLESS_NODE_WAIT);
     let mut verdict = if is_without_daemon(node, signals) && now < daemonless_until {
-        LivenessVerdict::new(NodeState::Disconnected, NO_DAEMON, Some(daemonless_until))
+        LivenessVerdict::new(NodeState::Disconnected, NodeStateReason::NoDaemon, Some(daemonless_until))
     } else {
         assess_silent_node(node, signals.gossip, leading_since, lost_since, patience, now)
     };
-    let is_guess =
-        signals.is_leader_in_doubt && verdict.message == SILENT && node.status.state != NodeState::Down;
+    let is_guess = signals.is_leader_in_doubt
+        && verdict.reason == NodeStateReason::Silent
+        && node.status.state != NodeState::Down;
     if is_guess && now < lost_at.plus(patience.unknown) {
         verdict = LivenessVerdict::new(
             NodeState::Unknown,
-            MOST_ARE_SILENT,
+            NodeStateReason::MostAreSilent,
             Some(now.plus(patience.witness_timeout())),
         );
     }
@@ -195,21 +199,21 @@ fn assess_silent_node(
     // Gossip reports about failed nodes count only from this time on. Before, even a healthy node may not have had the
     // chance to contact the new leader.
     let gossip_counts_from = leading_since.plus(patience.gossip_grace);
-    let down = |message| LivenessVerdict::new(NodeState::Down, message, None);
+    let down = |reason| LivenessVerdict::new(NodeState::Down, reason, None);
     match gossip {
         // The report may be outdated, because the node may have restarted since. Keep the stored state until this
         // leader has received newer information.
         GossipState::Stopped | GossipState::Left | GossipState::Dead if now < gossip_counts_from => {
-            LivenessVerdict::new(node.status.state, unchanged_message(node), Some(gossip_counts_from))
+            LivenessVerdict::new(node.status.state, unchanged_reason(node), Some(gossip_counts_from))
         }
-        GossipState::Left => down(LEFT),
-        GossipState::Dead => down(SILENT),
-        GossipState::Stopped if node.status.state == NodeState::Down => down(unchanged_message(node)),
+        GossipState::Left => down(NodeStateReason::Left),
+        GossipState::Dead => down(NodeStateReason::Silent),
+        GossipState::Stopped if node.status.state == NodeState::Down => down(unchanged_reason(node)),
         GossipState::Stopped => {
             let until = lost_since.unwrap_or(now).max(leading_since).plus(patience.stopped);
             match now < until {
-                true => LivenessVerdict::new(NodeState::Disconnected, STOPPING, Some(until)),
-                false => down(STOPPED),
+                true => LivenessVerdict::new(NodeState::Disconnected, NodeStateReason::Stopping, Some(until)),
+                false => down(NodeStateReason::Stopped),
             }
         }
         GossipState::Unknown | GossipState::Alive | GossipState::Suspect => {
@@ -220,55 +224,46 @@ fn assess_silent_node(
                 // After a change of leader, nodes need time to connect to the new leader. Keep the stored state during
                 // this time.
                 (state, true, _) => {
-                    LivenessVerdict::new(state, unchanged_message(node), Some(reconnect_until))
+                    LivenessVerdict::new(state, unchanged_reason(node), Some(reconnect_until))
                 }
-                (NodeState::Down, false, _) | (_, false, false) => down(NO_SESSION),
+                (NodeState::Down, false, _) | (_, false, false) => down(NodeStateReason::NoSession),
                 // The daemon was stopped in an orderly way. Either it is running again and connects to this leader, or
                 // gossip has not delivered the shutdown announcement to this leader yet.
                 (state @ NodeState::Disconnected, false, true) => {
-                    LivenessVerdict::new(state, unchanged_message(node), Some(unknown_until))
+                    LivenessVerdict::new(state, unchanged_reason(node), Some(unknown_until))
                 }
-                (NodeState::Ready | NodeState::Unknown, false, true) => {
-                    LivenessVerdict::new(NodeState::Unknown, SESSION_LOST, Some(unknown_until))
-                }
+                (NodeState::Ready | NodeState::Unknown, false, true) => LivenessVerdict::new(
+                    NodeState::Unknown,
+                    NodeStateReason::SessionLost,
+                    Some(unknown_until),
+                ),
             }
         }
     }
 }
 
-/// Returns the status message of a node that has failed according to gossip, or `None` if the node may be alive or
+/// Returns why a node has failed according to gossip, or `None` if the node may be alive or
 /// restarting. Used while the cluster has no leader that could record the state of the node.
-pub fn lost_without_leader(gossip: MemberState, silent_for: Duration) -> Option<&'static str> {
+pub fn lost_without_leader(gossip: MemberState, silent_for: Duration) -> Option<NodeStateReason> {
     match gossip {
         MemberState::Alive | MemberState::Suspect => None,
-        MemberState::Down => Some(SILENT),
-        MemberState::Left => (silent_for >= STOPPED_NODE_WAIT).then_some(STOPPED),
+        MemberState::Down => Some(NodeStateReason::Silent),
+        MemberState::Left => (silent_for >= STOPPED_NODE_WAIT).then_some(NodeStateReason::Stopped),
     }
 }
 
-/// Returns the status message for a node that keeps its state. If possible, returns the stored message, so that no
-/// write is necessary.
-fn unchanged_message(node: &Node) -> &'static str {
-    let ours = [LEFT, STOPPED, STOPPING, NO_DAEMON, SILENT, NO_SESSION, SESSION_LOST, MOST_ARE_SILENT]
-        .into_iter()
-        .find(|ours| *ours == node.status.message);
+/// Returns the reason for a node that keeps its state. If possible, this is the stored reason, so that no write is necessary.
+fn unchanged_reason(node: &Node) -> NodeStateReason {
+    use NodeStateReason::{Connecting, RejectedCopy, Restored, Silent};
+    let is_observed =
+        !matches!(node.status.reason, NodeStateReason::None | Connecting | Restored | RejectedCopy(_));
     match node.status.state {
-        NodeState::Ready => "",
-        NodeState::Down => ours.unwrap_or(SILENT),
-        NodeState::Unknown | NodeState::Disconnected => ours.unwrap_or("waiting for the node to connect"),
+        NodeState::Ready => NodeStateReason::None,
+        _ if is_observed => node.status.reason.clone(),
+        NodeState::Down => Silent,
+        NodeState::Unknown | NodeState::Disconnected => Connecting,
     }
 }
-
-/// Message of a node that has left the cluster, and is therefore down on purpose.
-pub const LEFT: &str = "node left the swarm";
-const STOPPED: &str = "node was stopped and did not return";
-const STOPPING: &str = "node was stopped, waiting for it to return";
-/// Message of a node that still forwards connections.
-pub const NO_DAEMON: &str = "daemon does not respond, but its tasks are reachable";
-const SILENT: &str = "heartbeat failure";
-pub const MOST_ARE_SILENT: &str = "most nodes are silent, so the network of the leader may have failed";
-const NO_SESSION: &str = "no session with a manager";
-const SESSION_LOST: &str = "session lost, but other nodes can reach the node";
 
 #[cfg(test)]
 mod tests {
@@ -279,17 +274,17 @@ mod tests {
     #[test]
     fn failed_nodes_are_known_without_a_leader() {
         #[rustfmt::skip]
-        let cases = [ // state in gossip, seconds, expected message
+        let cases = [ // state in gossip, seconds, expected reason
             (MemberState::Alive,   60, None),
             (MemberState::Suspect, 60, None),
-            (MemberState::Down,    0,  Some(SILENT)),
+            (MemberState::Down,    0,  Some(NodeStateReason::Silent)),
             (MemberState::Left,    9,  None), // may be restarting
-            (MemberState::Left,    10, Some(STOPPED)),
+            (MemberState::Left,    10, Some(NodeStateReason::Stopped)),
         ];
-        for (gossip, seconds, message) in cases {
+        for (gossip, seconds, reason) in cases {
             assert_eq!(
                 lost_without_leader(gossip, Duration::from_secs(seconds)),
-                message,
+                reason,
                 "{gossip:?} {seconds}"
             );
         }
@@ -430,25 +425,27 @@ mod tests {
                 &PATIENCE,
                 at(100_000),
             );
-            let expected =
-                LivenessVerdict { probe: ask, ..LivenessVerdict::new(NodeState::Ready, "", Some(at(again))) };
+            let expected = LivenessVerdict {
+                probe: ask,
+                ..LivenessVerdict::new(NodeState::Ready, NodeStateReason::None, Some(at(again)))
+            };
             assert_eq!(verdict, expected, "{heard_at} {asked_at:?} {gossip:?}");
         }
     }
 
     #[test]
     fn a_new_leader_keeps_what_the_last_one_wrote() {
-        for (state, message, kept) in [
-            (NodeState::Ready, "", ""),
-            (NodeState::Down, STOPPED, STOPPED),
-            (NodeState::Down, LEFT, LEFT),
-            (NodeState::Disconnected, STOPPING, STOPPING),
-            (NodeState::Down, NO_SESSION, NO_SESSION),
-            (NodeState::Unknown, SESSION_LOST, SESSION_LOST),
-            (NodeState::Unknown, "", "waiting for the node to connect"),
+        for (state, reason, kept) in [
+            (NodeState::Ready, NodeStateReason::None, NodeStateReason::None),
+            (NodeState::Down, NodeStateReason::Stopped, NodeStateReason::Stopped),
+            (NodeState::Down, NodeStateReason::Left, NodeStateReason::Left),
+            (NodeState::Disconnected, NodeStateReason::Stopping, NodeStateReason::Stopping),
+            (NodeState::Down, NodeStateReason::NoSession, NodeStateReason::NoSession),
+            (NodeState::Unknown, NodeStateReason::SessionLost, NodeStateReason::SessionLost),
+            (NodeState::Unknown, NodeStateReason::None, NodeStateReason::Connecting),
         ] {
             let mut node = node(state);
-            node.status.message = message.into();
+            node.status.reason = reason;
             for gossip in [
                 GossipState::Unknown,
                 GossipState::Alive,
@@ -459,7 +456,7 @@ mod tests {
                 let signals = NodeSignals { session: None, gossip, ..NodeSignals::default() };
                 let verdict =
                     assess_node(&node, signals, at(10_000), Some(at(10_000)), &PATIENCE, at(10_001));
-                assert_eq!((verdict.state, verdict.message), (state, kept), "{gossip:?}");
+                assert_eq!((verdict.state, verdict.reason), (state, kept.clone()), "{gossip:?}");
             }
         }
     }

@@ -12,11 +12,12 @@ use std::time::Duration;
 use model::engine_api::problem::{Problem, ProblemCommand, ProblemObject, ProblemSeverity};
 use model::limits::{CLOCK_SKEW_MAX, MESH_PROBLEMS_MAX};
 use model::object::node::{ClockSkew, NodeProblemKind, is_safe_hostname};
-use model::object::{Node, NodeAvailability, NodeRole, NodeState, Task, TaskSlot, TaskState};
+use model::object::{
+    Node, NodeAvailability, NodeRole, NodeState, NodeStateReason, Task, TaskSlot, TaskState,
+};
 use model::time::Timestamp;
 use store::Tables;
 
-use super::liveness::LEFT;
 use crate::problems::ProblemView;
 
 /// Maximum number of problems that are shown for one node. Only a compromised node reports more.
@@ -78,12 +79,12 @@ pub fn node_reference(tables: &Tables, node: &Node) -> String {
 /// Returns a problem if a node has failed. A node that has left the cluster, or that was drained before it was turned
 /// off, is down on purpose.
 fn down(view: &ProblemView<'_>, node: &Node) -> Option<Problem> {
-    if node.spec.availability == NodeAvailability::Drain || node.status.message == LEFT {
+    if node.spec.availability == NodeAvailability::Drain || node.status.reason == NodeStateReason::Left {
         return None;
     }
     Some(Problem {
         severity: ProblemSeverity::Error,
-        summary: format!("Down: {}", node.status.message),
+        summary: format!("Down: {}", node.status.reason),
         effect: [lost_tasks(view.tables, node), next_steps(view, node)].join(" ").trim_start().into(),
         ..problem(view.tables, node, "node-down", node.status.since)
     })

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::object::{Node, NodeDescription, NodeId};
+use model::object::{Node, NodeDescription, NodeId, NodeStateReason};
 use model::time::{Monotonic, Timestamp};
 use store::{ObjectWrite, ProposedChange, Tables};
 
@@ -79,16 +79,19 @@ pub fn decide_nodes(snapshot: &Tables, dirty: &BTreeSet<NodeId>, view: &NodesVie
         if next.status.state != verdict.state {
             decision.reasons.push(NodeReason {
                 node: node.id,
-                text: format!("{} -> {}: {}", node.status.state, verdict.state, verdict.message),
+                text: format!("{} -> {}: {}", node.status.state, verdict.state, verdict.reason),
             });
             next.status.state = verdict.state;
             next.status.since = wall.max(node.status.since);
         }
-        next.status.message = match view.copies.get(&node.id) {
-            Some(copy) if verdict.message.is_empty() && view.now.since(copy.at) < REJECTED_COPY_SHOWN => {
-                format!("rejected a copy of this node at {}", copy.addr)
+        next.status.reason = match view.copies.get(&node.id) {
+            Some(copy)
+                if verdict.reason == NodeStateReason::None
+                    && view.now.since(copy.at) < REJECTED_COPY_SHOWN =>
+            {
+                NodeStateReason::RejectedCopy(copy.addr.clone())
             }
-            _ => verdict.message.into(),
+            _ => verdict.reason,
         };
         if next != **node {
             decision.changes.push(ProposedChange::Node(ObjectWrite::update(next)));
@@ -186,7 +189,7 @@ mod tests {
             };
             let changes = decide_nodes(&store.snapshot(), &BTreeSet::from([NodeId(1)]), &view).changes;
             store.apply(version, Proposal { id: version, at: Timestamp(2), changes }).unwrap();
-            assert_eq!(store.snapshot().nodes.get(NodeId(1)).unwrap().status.message, message);
+            assert_eq!(store.snapshot().nodes.get(NodeId(1)).unwrap().status.reason.to_string(), message);
         }
     }
 

@@ -9,7 +9,7 @@ use super::PlacementState;
 use super::copies::Exclusion;
 use super::data::{DataLocation, DataUsers, spec_with_data};
 use super::explain::no_suitable_node;
-use super::filter::explain_failure;
+use super::filter::{NodeFilter, explain_failure};
 use super::index::NodeRanking;
 use super::nodes::NodeIndex;
 use super::spread::SpreadTree;
@@ -94,9 +94,11 @@ impl PlacementState {
             explain_failure(&turn.needs, entry, entry.node.as_ref()?, tasks)
                 .or_else(|| turn.affinity.explain_failure(index))
         });
-        let reason =
-            failure.map_or("node was removed from the cluster".into(), |failure| failure.to_string());
-        let reason = reason.strip_prefix("not available for new tasks: ").unwrap_or(&reason);
+        let reason = match failure {
+            None => "node was removed from the cluster".into(),
+            Some(failure) if failure.filter == NodeFilter::Ready => failure.detail,
+            Some(failure) => failure.to_string(),
+        };
         format!("the {data} is on {}: {reason}", hostname_of_copy(tables, data, node))
     }
 }

@@ -10,7 +10,7 @@ use model::object::cluster::Authority;
 use model::object::node::{IssuedNodeCertificate, ManagerRecord};
 use model::object::sensitive::Sensitive;
 use model::object::{
-    Cluster, ClusterId, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState,
+    Cluster, ClusterId, Node, NodeAvailability, NodeDescription, NodeId, NodeRole, NodeState, NodeStateReason,
 };
 use model::time::Timestamp;
 use store::Tables;
@@ -87,7 +87,7 @@ impl TestView {
     pub fn fail(&mut self, id: u128, since: Timestamp) -> &mut Self {
         self.node(id, |node| {
             (node.status.state, node.status.since) = (NodeState::Down, since);
-            node.status.message = "heartbeat failure".into();
+            node.status.reason = NodeStateReason::Silent;
         })
     }
 

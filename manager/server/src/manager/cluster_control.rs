@@ -68,12 +68,12 @@ impl ClusterControl for ManagerHandle {
             .filter_map(|node| {
                 let member = self.gossip.member(node.id)?;
                 let silent_for = clock.monotonic().since(member.since);
-                let message = liveness::lost_without_leader(member.state, silent_for)?;
+                let reason = liveness::lost_without_leader(member.state, silent_for)?;
                 let mut node = Node::clone(node);
                 if node.status.state != NodeState::Down {
                     let silent_for = u64::try_from(silent_for.as_nanos()).unwrap_or(u64::MAX);
                     node.status.since = Timestamp(self.forward.now().0.saturating_sub(silent_for));
-                    (node.status.state, node.status.message) = (NodeState::Down, message.into());
+                    (node.status.state, node.status.reason) = (NodeState::Down, reason);
                 }
                 Some(node)
             })

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use control::nodes::liveness::MOST_ARE_SILENT;
 use model::limits::STOPPED_NODE_WAIT;
+use model::object::NodeStateReason;
 use model::random::Random;
 
 use super::{NodeSimulation, NodeSimulationEvent, RAFT_LOOKS};
@@ -82,8 +82,11 @@ impl NodeSimulation {
             // A new leader may only know through gossip that a node has stopped. Gossip does not contain the reason, so
             // the leader waits longer.
             let grace = if self.parted[index] { STOPPED_NODE_WAIT } else { Duration::ZERO };
-            let doubt =
-                if object.status.message == MOST_ARE_SILENT { self.self_doubt_bound } else { Duration::ZERO };
+            let doubt = if object.status.reason == NodeStateReason::MostAreSilent {
+                self.self_doubt_bound
+            } else {
+                Duration::ZERO
+            };
             silent_is_down_soon::check(
                 object,
                 self.world.nodes[index].ended_at,

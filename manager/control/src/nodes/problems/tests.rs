@@ -21,19 +21,19 @@ fn only_nodes_that_are_down_by_accident_are_reported() {
     use NodeAvailability::{Active, Drain, Pause};
     #[rustfmt::skip]
     let cases = [ // state, availability, message, is a problem
-        (NodeState::Ready,        Active, "",                                   false),
-        (NodeState::Unknown,      Active, "session lost",                       false),
-        (NodeState::Disconnected, Active, "node was stopped",                   false),
-        (NodeState::Down,         Active, "heartbeat failure",                  true),
-        (NodeState::Down,         Pause,  "node was stopped and did not return", true),
-        (NodeState::Down,         Drain,  "heartbeat failure",                  false),
-        (NodeState::Down,         Active, LEFT,                                 false),
+        (NodeState::Ready,        Active, NodeStateReason::None,        false),
+        (NodeState::Unknown,      Active, NodeStateReason::SessionLost, false),
+        (NodeState::Disconnected, Active, NodeStateReason::Stopping,    false),
+        (NodeState::Down,         Active, NodeStateReason::Silent,      true),
+        (NodeState::Down,         Pause,  NodeStateReason::Stopped,     true),
+        (NodeState::Down,         Drain,  NodeStateReason::Silent,      false),
+        (NodeState::Down,         Active, NodeStateReason::Left,        false),
     ];
     for (state, availability, message, is_problem) in cases {
         let mut view = TestView::new(1, 1);
         view.node(2, |node| {
             (node.status.state, node.status.since) = (state, ago(40));
-            (node.status.message, node.spec.availability) = (message.into(), availability);
+            (node.status.reason, node.spec.availability) = (message.clone(), availability);
         });
         let summary = format!("Down: {message}");
         let problems = if is_problem { vec![("n2", summary.as_str(), 40)] } else { Vec::new() };
