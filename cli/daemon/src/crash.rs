@@ -79,7 +79,8 @@ fn report_and_save(folder: &Path, what: &str, print: fn(&str)) {
 }
 
 fn record(at: Timestamp, what: &str, log: &[String]) -> String {
-    let (version, build) = (env!("CARGO_PKG_VERSION"), build::id());
+    let version = env!("CARGO_PKG_VERSION");
+    let build = build::id();
     let log = log.join("\n");
     format!(
         "==== swarm failed ====\nTime:    {at}\nVersion: {version}, build {build}\n{what}\n\nLast log lines:\n{log}\n\

@@ -107,9 +107,10 @@ impl EngineWatch {
     /// Queries the state of the Docker Engine periodically, and more often after a failure.
     pub async fn follow(self: Arc<Self>) {
         loop {
-            match self.query().await {
-                true => drop(tokio::time::timeout(DESCRIBE_PERIOD, self.wait_for_failed_ping()).await),
-                false => tokio::time::sleep(ENGINE_DESCRIBE_RETRY).await,
+            if self.query().await {
+                drop(tokio::time::timeout(DESCRIBE_PERIOD, self.wait_for_failed_ping()).await)
+            } else {
+                tokio::time::sleep(ENGINE_DESCRIBE_RETRY).await
             }
         }
     }
@@ -140,10 +141,12 @@ impl EngineWatch {
         }
         match described {
             Ok(EngineInfo { description, data_folder }) => {
-                let (description, data_folder) = (Some(description), Some(data_folder));
+                let description = Some(description);
+                let data_folder = Some(data_folder);
                 self.state.send_if_modified(|state| {
                     let is_changed = state.description != description || state.data_folder != data_folder;
-                    (state.description, state.data_folder) = (description, data_folder);
+                    state.description = description;
+                    state.data_folder = data_folder;
                     is_changed
                 });
                 true
@@ -172,7 +175,8 @@ impl EngineWatch {
             state.silent_since = has_failed.then(|| state.silent_since.unwrap_or_else(Instant::now));
             let is_dead = state.silent_since.is_some_and(|since| since.elapsed() >= ENGINE_DEAD_AFTER);
             let is_changed = state.ping != ping || state.is_dead != is_dead;
-            (state.ping, state.is_dead) = (ping, is_dead);
+            state.ping = ping;
+            state.is_dead = is_dead;
             is_changed
         });
     }

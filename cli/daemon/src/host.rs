@@ -176,7 +176,8 @@ impl NodeHost {
 
     fn load(&self) -> anyhow::Result<Option<(NodeFile, IdentityFile)>> {
         let folder = &self.shared.setup.folder;
-        let (node_file, identity_file) = (folder.node_file(), folder.identity_file());
+        let node_file = folder.node_file();
+        let identity_file = folder.identity_file();
         let Some(file) = NodeFile::load(folder)? else {
             let found = folder.find_cluster_file().context("cannot search for files of this node")?;
             return match found {
@@ -194,7 +195,8 @@ impl NodeHost {
     }
 
     async fn restart(&self, mut file: NodeFile, stored: StoredIdentity) -> anyhow::Result<Arc<RunningNode>> {
-        let (now, until) = (self.shared.setup.clock.now(), stored.identity.not_after);
+        let now = self.shared.setup.clock.now();
+        let until = stored.identity.not_after;
         if now > until.plus(RECOVERY_GRACE) {
             return Err(NodeFailure::CertificatesExpired.into());
         }
@@ -250,7 +252,8 @@ impl NodeHost {
         }
         let NewCluster { stored, cluster, node } = new_cluster::create(&init, setup.clock.now())?;
         let mut file = NodeFile::new(addresses, cluster.spec.liveness);
-        (file.level, file.delete_at_start) = (cluster.level, true);
+        file.level = cluster.level;
+        file.delete_at_start = true;
         file.save(&setup.folder)?;
         identity_file::save(&setup.folder.identity_file(), &stored)?;
         let running = RunningNode::start(setup.clone(), file, stored).await?;

@@ -13,7 +13,8 @@ use super::running::RunningNode;
 /// the leader. A manager provides an image only if it knows a task of this node that needs the image, and the leader is
 /// the first to store a new task.
 pub fn image_nodes(running: &Arc<RunningNode>) -> ImageNodes {
-    let (known, gossip) = (Arc::downgrade(running), running.gossip.clone());
+    let known = Arc::downgrade(running);
+    let gossip = running.gossip.clone();
     let leader = gossip.leader();
     ImageNodes {
         open: running.opener(),

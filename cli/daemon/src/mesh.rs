@@ -47,8 +47,9 @@ pub fn start(
     tasks: &BackgroundTasks,
 ) -> Mesh {
     let MeshParts { identity, transport, gossip, agent, attached } = parts;
-    let (state_dir, start, suspecting) =
-        (setup.folder.path().to_owned(), setup.start_traffic.clone(), transport.clone());
+    let state_dir = setup.folder.path().to_owned();
+    let start = setup.start_traffic.clone();
+    let suspecting = transport.clone();
     let mesh = Mesh::start(MeshSettings {
         node,
         identity,

@@ -30,7 +30,8 @@ pub struct NewCluster {
 /// Creates the root CA, the certificate of the first manager, and the cluster and node objects. Writes nothing to disk.
 pub fn create(init: &InitOptions, now: Timestamp) -> anyhow::Result<NewCluster> {
     let random = &mut SystemRandom;
-    let (node, cluster) = (NodeId::generate(random), ClusterId::generate(random));
+    let node = NodeId::generate(random);
+    let cluster = ClusterId::generate(random);
     let root = RootAuthority::generate(now).context("cannot create the root certificate")?;
     let key = NodeKey::generate()?;
     let csr = key.signing_request()?;
@@ -84,9 +85,11 @@ pub async fn rebuild(
     stored: StoredIdentity,
 ) -> anyhow::Result<Arc<RunningNode>> {
     let keys = stored.data_keys.clone().context("the key of the Raft log is missing")?;
-    let (node, cluster) = (stored.identity.node, stored.identity.cluster);
+    let node = stored.identity.node;
+    let cluster = stored.identity.cluster;
     let addr = file.advertise.to_string();
-    let (folder, now) = (setup.folder.raft_folder(), setup.clock.now());
+    let folder = setup.folder.raft_folder();
+    let now = setup.clock.now();
     let id = SystemRandom.next_u64().max(1);
     let amend = {
         let addr = addr.clone();

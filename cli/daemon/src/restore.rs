@@ -44,7 +44,8 @@ pub async fn restore(
     let stored = identity(&cluster, node, now)?;
     let keys = stored.data_keys.clone().context("the new manager has no data key")?;
     let mut file = NodeFile::new(addresses, cluster.spec.liveness);
-    (file.level, file.delete_at_start) = (cluster.level, true);
+    file.level = cluster.level;
+    file.delete_at_start = true;
     file.save(&setup.folder)?;
     identity_file::save(&setup.folder.identity_file(), &stored)?;
 
@@ -60,7 +61,8 @@ pub async fn restore(
         .chunks(PROPOSAL_CHANGES_MAX)
         .map(|changes| Proposal { id: random.next_u64().max(1), at: now, changes: changes.to_vec() })
         .collect();
-    let (folder, term) = (setup.folder.raft_folder(), meta.term);
+    let folder = setup.folder.raft_folder();
+    let term = meta.term;
     let write = move || {
         let founder = FirstManager { cluster: cluster.id, node, addr: &addr, data_keys: &keys };
         raft::restore(&folder, &founder, raft_id, term, tables, amend)
@@ -139,7 +141,8 @@ fn changes_for_restored_cluster(
         let mut next = Node::clone(node);
         next.status.has_unknown_volumes = true;
         if next.id == me {
-            (next.spec.role, next.role) = (NodeRole::Manager, NodeRole::Manager);
+            next.spec.role = NodeRole::Manager;
+            next.role = NodeRole::Manager;
             next.spec.availability = availability.unwrap_or(next.spec.availability);
             next.manager = Some(record.clone());
             next.status.state = NodeState::Unknown;

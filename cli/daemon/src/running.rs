@@ -281,7 +281,9 @@ impl RunningNode {
             random: Box::new(SystemRandom),
         };
         tasks.spawn_until_stopped(session.run());
-        let (agent, mesh, clock) = (running.agent.clone(), running.mesh.clone(), running.setup.clock.clone());
+        let agent = running.agent.clone();
+        let mesh = running.mesh.clone();
+        let clock = running.setup.clock.clone();
         tasks.spawn_until_stopped(agent::load::measure(agent, mesh, clock, load));
         Ok(running)
     }

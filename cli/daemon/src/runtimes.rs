@@ -49,7 +49,9 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
         processes: Arc::new(TaskDirectory::awaiting_mesh()),
         group: Arc::new(|_| None),
     };
-    let (mut attachments, mut images, mut volumes) = (None, None, None);
+    let mut attachments = None;
+    let mut images = None;
+    let mut volumes = None;
     for kind in &setup.runtimes {
         let runtime: Arc<dyn TaskRuntime> = match kind {
             RuntimeKind::Container => {
@@ -79,7 +81,8 @@ pub fn create_runtimes(setup: &NodeSetup, node: NodeId, tasks: &BackgroundTasks)
             RuntimeKind::Process => {
                 let folder = setup.folder.processes_folder();
                 let names = attached.processes.clone();
-                let (files, clock) = (setup.files.clone(), setup.clock.clone());
+                let files = setup.files.clone();
+                let clock = setup.clock.clone();
                 let runtime = ProcessRuntime::open(folder, files, names, tasks.child(), clock);
                 let runtime = Arc::new(runtime.context("cannot resume the process tasks of this node")?);
                 let groups = runtime.clone();

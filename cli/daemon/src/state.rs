@@ -160,8 +160,9 @@ impl NodeFile {
 
     pub fn set_addresses(&mut self, addresses: NodeAddresses) {
         let NodeAddresses { listen, advertise, advertises_local_address } = addresses;
-        (self.listen, self.advertise, self.advertises_local_address) =
-            (listen, advertise, advertises_local_address);
+        self.listen = listen;
+        self.advertise = advertise;
+        self.advertises_local_address = advertises_local_address;
     }
 
     pub fn load(folder: &StateFolder) -> Result<Option<Self>, DiskError> {

@@ -217,7 +217,8 @@ async fn apply_membership(
         info!(preset = ?wanted.liveness, "liveness preset changed");
         let _ = running.gossip.set_preset(wanted.liveness).await; // gossip may have stopped
     }
-    let (level_before, level) = (running.file().level, wanted.level.min(model::program::level_max()));
+    let level_before = running.file().level;
+    let level = wanted.level.min(model::program::level_max());
     running.update_file(|file| {
         file.level = file.level.max(level);
         if !wanted.managers.is_empty() {

@@ -105,7 +105,8 @@ impl Graph {
     /// Draws a line through `points`, oldest first, and a dashed horizontal line at the value `limit`.
     pub fn new(label: impl Into<String>, points: &[GraphPoint], scale_max: f64, limit: Option<f64>) -> Self {
         let y = |value: f64| GRAPH_HEIGHT * (1.0 - (value / scale_max.max(0.001)).clamp(0.0, 1.0));
-        let (mut line, mut area) = (String::new(), String::new());
+        let mut line = String::new();
+        let mut area = String::new();
         for part in points.chunk_by(|(before, _), (after, _)| after - before <= GAP_MAX) {
             let x = |(time, _): &GraphPoint| time.clamp(0.0, 1.0) * GRAPH_WIDTH;
             let corners: Vec<String> =

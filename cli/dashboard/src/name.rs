@@ -104,7 +104,8 @@ fn image_version(image: &str) -> String {
 /// Returns a short text for the old and for the new image that shows how they differ, such as `1.4` and `1.5`. Returns
 /// `None` if there is no visible difference, or no old image.
 pub fn version_change(old: &str, new: &str) -> Option<(String, String)> {
-    let (was, is) = (ImageParts::new(old), ImageParts::new(new));
+    let was = ImageParts::new(old);
+    let is = ImageParts::new(new);
     let texts = if was.repository != is.repository {
         let named = |parts: &ImageParts<'_>, image: &str| {
             let name = parts.repository.rsplit('/').next().unwrap_or_default();
@@ -153,7 +154,8 @@ fn shortened(text: &str) -> String {
     if chars.len() <= VERSION_CHARS_MAX {
         return text.into();
     }
-    let (start, end) = (&chars[..VERSION_CHARS_MAX / 2], &chars[chars.len() - VERSION_CHARS_MAX / 2 + 1..]);
+    let start = &chars[..VERSION_CHARS_MAX / 2];
+    let end = &chars[chars.len() - VERSION_CHARS_MAX / 2 + 1..];
     start.iter().chain(&['…']).chain(end).collect()
 }
 

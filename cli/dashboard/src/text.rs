@@ -23,9 +23,11 @@ pub fn age(start: &str, now: Timestamp) -> String {
 /// Formats a size with two significant digits, or as a whole number: `2.2 GiB`, `181 MiB`.
 pub fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
+    let mut value = bytes as f64;
+    let mut unit = 0;
     while value >= 1000.0 && unit + 1 < UNITS.len() {
-        (value, unit) = (value / 1024.0, unit + 1);
+        value = value / 1024.0;
+        unit = unit + 1;
     }
     let digits = usize::from(unit > 0 && value < 10.0);
     format!("{value:.digits$} {}", UNITS[unit])

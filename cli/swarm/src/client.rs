@@ -334,7 +334,8 @@ fn successful_body(
     method: &Method,
     path: &str,
 ) -> Result<Bytes, ClientError> {
-    let (method, path) = (method.clone(), path.to_owned());
+    let method = method.clone();
+    let path = path.to_owned();
     match received {
         Ok(response) if response.status().is_success() => Ok(response.into_body()),
         Ok(response) => Err(error_from_response(response.status(), response.body())),

@@ -60,7 +60,8 @@ pub fn replace_help(program: clap::Command) -> clap::Command {
 fn help_text(program: &clap::Command) -> String {
     let summary = |command: &clap::Command| command.get_about().map(ToString::to_string).unwrap_or_default();
     // clap removes the escape sequences of these styles if the output is not a terminal.
-    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
     let mut text = format!("{}\n\n{header}Usage:{header:#} swarm [OPTIONS] COMMAND\n", summary(program));
     for (title, names) in GROUPS {
         text.push_str(&format!("\n{header}{title}:{header:#}\n"));

@@ -203,9 +203,10 @@ impl FactBook {
                 None
             }
             Fact::NewerGeneration { generation, .. } => {
-                match generation < self.generation_max() {
-                    true => self.new_facts.push(fact),
-                    false => self.facts_ignored += 1,
+                if generation < self.generation_max() {
+                    self.new_facts.push(fact)
+                } else {
+                    self.facts_ignored += 1
                 }
                 None
             }

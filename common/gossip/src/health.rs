@@ -63,7 +63,8 @@ impl LocalHealth {
         }
         let remembered = now.since(self.late_at) < LATENESS_MEMORY;
         if !remembered || lateness >= self.worst_lateness {
-            (self.worst_lateness, self.late_at) = (lateness, now);
+            self.worst_lateness = lateness;
+            self.late_at = now;
         }
         self.stalls += 1;
         self.lost += lateness;

@@ -64,7 +64,8 @@ impl<K: Ord + Clone> RateLimiter<K> {
     /// Evicts all buckets that are full again. If no bucket is full, evicts the one that was unused for the longest
     /// time.
     fn evict(&mut self, now: Monotonic) {
-        let (per_second, burst) = (self.per_second, self.burst);
+        let per_second = self.per_second;
+        let burst = self.burst;
         let full_after =
             |bucket: &TokenBucket| Duration::from_secs_f64((burst - bucket.left).max(0.0) / per_second);
         self.buckets.retain(|_, bucket| now.since(bucket.at) < full_after(bucket));

@@ -95,7 +95,8 @@ struct CfsslError {
 }
 
 fn body(request: &ExternalCaRequest) -> Vec<u8> {
-    let (unit, id) = (role_unit(request.role), request.node.to_string());
+    let unit = role_unit(request.role);
+    let id = request.node.to_string();
     let mut hosts = vec![unit.to_string(), id.clone()];
     if request.role == NodeRole::Manager {
         hosts.push(AUTHORITY_NAME.into());

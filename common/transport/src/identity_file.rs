@@ -136,7 +136,8 @@ impl StoredIdentity {
     pub fn remove_manager_keys(&mut self) {
         self.data_keys = None;
         if self.identity.role != NodeRole::Manager {
-            (self.lock, self.key_was_unencrypted) = (IdentityLock::default(), false);
+            self.lock = IdentityLock::default();
+            self.key_was_unencrypted = false;
         }
     }
 
@@ -223,7 +224,8 @@ pub fn load(path: &Path) -> Result<Option<IdentityFile>, IdentityFileError> {
         let read = |text| WrappedDataKey::from_bytes(&decoded(text)?);
         section(text, name).map(read).transpose().map_err(data_key)
     };
-    let (current, previous) = (wrapped(DATA_KEY)?, wrapped(PREVIOUS_DATA_KEY)?);
+    let current = wrapped(DATA_KEY)?;
+    let previous = wrapped(PREVIOUS_DATA_KEY)?;
     let need_wrapped =
         |name| wrapped(name)?.ok_or_else(|| IdentityFileError::Missing { path: path.into(), section: name });
     if let Some(locked) = section(text, LOCKED_KEY) {

@@ -79,7 +79,9 @@ pub(crate) fn write_line(into: &mut Vec<u8>, style: LogLineFormat, origin: LogOr
         text.push(b' ');
     }
     if style.details {
-        let (node, service, task) = (origin.node, origin.service, line.task);
+        let node = origin.node;
+        let service = origin.service;
+        let task = line.task;
         let attributes = format!(
             "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={task} "
         );
@@ -120,7 +122,8 @@ fn frame(into: &mut Vec<u8>, style: LogLineFormat, stream: u8, text: &[u8]) {
 
 /// Formats a time with exactly nine decimals, so that the timestamps of all lines have the same length.
 fn format_timestamp(at: Timestamp) -> String {
-    let (seconds, nanoseconds) = (at.0 / 1_000_000_000, at.0 % 1_000_000_000);
+    let seconds = at.0 / 1_000_000_000;
+    let nanoseconds = at.0 % 1_000_000_000;
     let whole = Timestamp(seconds * 1_000_000_000).to_rfc3339();
     format!("{}.{nanoseconds:09}Z", whole.trim_end_matches('Z'))
 }

@@ -138,7 +138,8 @@ impl Router {
         caller: Arc<ApiCaller>,
         id: &str,
     ) -> Response<HttpBody> {
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+        let method = request.method().clone();
+        let path = request.uri().path().to_owned();
         let target = RequestTarget::parse(request.uri());
         let known = target.as_ref().ok().cloned();
         let segments = known.as_ref().map_or(&[][..], |target| &target.segments);

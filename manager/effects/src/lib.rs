@@ -146,7 +146,8 @@ impl EffectRunner {
                 }
             }
             ControlEffect::StartOrder(request) => {
-                let (domain, cleanups) = (request.domain.clone(), self.of_manager.clone());
+                let domain = request.domain.clone();
+                let cleanups = self.of_manager.clone();
                 let order = self.spawn(|steps| CertificateOrder { host, steps, cleanups, request }.run());
                 self.orders.retain(|_, order| !order.task.is_finished());
                 self.orders.insert(domain, order);
@@ -159,7 +160,8 @@ impl EffectRunner {
             }
             ControlEffect::ReplaceNode { program, node, replacement } => {
                 self.spawn(|steps| async move {
-                    let (id, role) = (node.to_string(), replacement.role.to_string());
+                    let id = node.to_string();
+                    let role = replacement.role.to_string();
                     let arguments = [&*id, &replacement.name, &replacement.address, &role];
                     let result = admin_program::run(&program, &arguments, REPLACE_TIME_MAX).await;
                     steps.report(EffectEvent::ReplaceProgramEnded(result)).await;
@@ -191,7 +193,8 @@ impl EffectRunner {
 
     /// Starts an effect that ends with its only event.
     fn request(&self, limit: &Arc<Semaphore>, request: impl Future<Output = EffectEvent> + Send + 'static) {
-        let (limit, sender) = (limit.clone(), self.sender.clone());
+        let limit = limit.clone();
+        let sender = self.sender.clone();
         self.of_term.spawn_until_stopped(async move {
             let _permit = limit.acquire().await;
             let _ = sender.send(request.await).await; // the term may have ended

@@ -64,7 +64,8 @@ impl Compaction {
         let mut state = self.state.lock().expect("no holder panics");
         state.log_bytes += bytes;
         if state.is_due(applied) {
-            (state.covered, state.log_bytes) = (applied, 0);
+            state.covered = applied;
+            state.log_bytes = 0;
             self.due.notify_one();
         }
     }
@@ -77,7 +78,9 @@ impl Compaction {
     /// Records the size of a snapshot from another manager, which contains all entries up to `index`.
     pub fn snapshot_installed(&self, index: u64, bytes: u64) {
         let mut state = self.state.lock().expect("no holder panics");
-        (state.covered, state.log_bytes, state.snapshot_bytes) = (state.covered.max(index), 0, bytes);
+        state.covered = state.covered.max(index);
+        state.log_bytes = 0;
+        state.snapshot_bytes = bytes;
     }
 
     pub fn snapshot_bytes(&self) -> u64 {

@@ -141,7 +141,8 @@ pub fn prepare_next(folder: &Path) -> Result<PathBuf, FolderError> {
 
 /// Atomically replaces the present Raft data with the data that was prepared in the folder from `prepare_next`.
 pub fn replace(folder: &Path) -> Result<(), FolderError> {
-    let (next, old) = (aside(folder, "next"), aside(folder, "old"));
+    let next = aside(folder, "next");
+    let old = aside(folder, "old");
     disk::sync_dir(&next)?;
     fs::rename(folder, &old).map_err(FolderError::io("move aside", folder))?;
     complete_replace(folder)
@@ -150,7 +151,8 @@ pub fn replace(folder: &Path) -> Result<(), FolderError> {
 /// Finishes a replacement of the Raft folder, either as the last step of `replace` or after a crash. If the old data is
 /// still in place, deletes the new data instead.
 fn complete_replace(folder: &Path) -> Result<(), FolderError> {
-    let (next, old) = (aside(folder, "next"), aside(folder, "old"));
+    let next = aside(folder, "next");
+    let old = aside(folder, "old");
     let Some(parent) = folder.parent().filter(|parent| parent.exists()) else { return Ok(()) };
     // `replace` moves the old data aside only when the new data is complete, so the replacement can be completed.
     if !folder.exists() && old.exists() {

@@ -153,7 +153,8 @@ impl RaftHandle {
         let owner = RaftDataOwner { cluster, raft_id };
         let sealer = Arc::new(RecordCipher::from_data_keys(&data_keys));
         let failure = FailureLatch::default();
-        let (sealing, latch) = (sealer.clone(), failure.clone());
+        let sealing = sealer.clone();
+        let latch = failure.clone();
         let opened = move || open(&folder, owner, sealing, snapshots_kept, latch, disk);
         let opened = tokio::task::spawn_blocking(opened).await;
         let (log, snapshots) = opened.map_err(|error| RaftStartError::Raft(error.to_string()))??;
@@ -335,7 +336,8 @@ impl RaftShared {
     /// Starts a background task that publishes the current leader. If openraft fails, the task records this as the
     /// failure of this member.
     fn monitor(self: &Arc<Self>, instance: &RaftInstance) {
-        let (shared, raft) = (self.clone(), instance.raft.clone());
+        let shared = self.clone();
+        let raft = instance.raft.clone();
         instance.tasks.spawn_until_stopped(async move {
             shared.publish_leadership(&raft).await;
             shared.clear_leadership();

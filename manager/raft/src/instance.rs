@@ -88,7 +88,8 @@ impl RaftComponents {
         let config = config(timing, continues)?;
         // The previous openraft instance holds this lock until it has applied its last log entry.
         let position = self.position.clone().lock_owned().await;
-        let (snapshots, compaction) = (self.snapshots.clone(), self.compaction.clone());
+        let snapshots = self.snapshots.clone();
+        let compaction = self.compaction.clone();
         let machine = StateMachine::new(
             self.store.clone(),
             position,
@@ -116,7 +117,9 @@ impl RaftComponents {
         let _ = raft.with_raft_state(|_| ()).await;
         elect_alone(&raft, self.raft_id).await;
         let tasks = self.tasks.child();
-        let (beating, compacting, leader_contact) = (raft.clone(), raft.clone(), self.leader_contact.clone());
+        let beating = raft.clone();
+        let compacting = raft.clone();
+        let leader_contact = self.leader_contact.clone();
         tasks.spawn_until_stopped(async move { beat::run(&beating, timing, &leader_contact).await });
         tasks.spawn_until_stopped(async move { compaction.run(compacting).await });
         let server = RaftServer::new(

@@ -205,7 +205,8 @@ impl LogCache {
             return Err(file.inconsistent(format!("its first entry is {}, expected {due}", cache.first)));
         }
         if cache.next() != marks.next_index {
-            let (found, due) = (cache.next(), marks.next_index);
+            let found = cache.next();
+            let due = marks.next_index;
             return Err(file.inconsistent(format!("it ends before entry {found}, expected {due}")));
         }
         Ok(cache)

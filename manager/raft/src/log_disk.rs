@@ -71,7 +71,8 @@ impl LogDisk {
             (number, Vec::new())
         };
         let pending = Pending { length: length.max(FIRST_PAGE_BYTES), changes };
-        let (disk, pending) = (Box::new(disk), Mutex::new(Some(pending)));
+        let disk = Box::new(disk);
+        let pending = Mutex::new(Some(pending));
         Ok((Self(Arc::new(LogDiskState { disk, pending, closed: AtomicBool::new(false) })), acknowledged))
     }
 
@@ -176,7 +177,8 @@ impl Pending {
         for change in &self.changes {
             match change {
                 DiskChange::Write { offset: start, data } => {
-                    let (from, to) = (place(*start), place(start + data.len() as u64));
+                    let from = place(*start);
+                    let to = place(start + data.len() as u64);
                     let skipped = usize::try_from(offset.saturating_sub(*start)).unwrap_or(usize::MAX);
                     if from < to {
                         out[from..to].copy_from_slice(&data[skipped..][..to - from]);

@@ -232,12 +232,15 @@ impl LogFile {
     /// log.
     pub fn reencrypt(&self, from: u64, bytes_max: usize) -> Result<Option<u64>, LogFileError> {
         let present = self.metadata.lock().expect("no holder panics").clone();
-        let (mut bytes, mut old, mut next) = (0, Vec::new(), None);
+        let mut bytes = 0;
+        let mut old = Vec::new();
+        let mut next = None;
         catch_database_panic(&self.path, || {
             let table = self.read(|transaction| Ok(transaction.open_table(ENTRIES)?))?;
             for item in table.range(from..).map_err(|source| self.database_error("read", source))? {
                 let (key, record) = item.map_err(|source| self.database_error("read", source))?;
-                let (index, record) = (key.value(), record.value());
+                let index = key.value();
+                let record = record.value();
                 if bytes >= bytes_max {
                     next = Some(index);
                     break;
@@ -279,9 +282,10 @@ impl LogFile {
             let is_empty = |table: Result<bool, redb::StorageError>| {
                 table.map_err(|source| self.database_error("read", source))
             };
-            match is_empty(table.is_empty())? && is_empty(entries.is_empty())? {
-                true => Ok(LogMetadata::default()),
-                false => Err(self.inconsistent("its metadata is missing".into())),
+            if is_empty(table.is_empty())? && is_empty(entries.is_empty())? {
+                Ok(LogMetadata::default())
+            } else {
+                Err(self.inconsistent("its metadata is missing".into()))
             }
         })
     }
@@ -321,7 +325,8 @@ impl LogFile {
                         self.inconsistent(format!("entry {} is followed by entry {index}", expected - 1))
                     );
                 }
-                let (place, what) = (RecordLocation::Entry { index }, || format!("entry {index}"));
+                let place = RecordLocation::Entry { index };
+                let what = || format!("entry {index}");
                 let entry: LogEntry = match before.decrypt(place, record.value()) {
                     Ok(plain) => self.decoded(&plain, what)?,
                     Err(_) => self.open_record(place, record.value(), what)?,

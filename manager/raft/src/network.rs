@@ -255,9 +255,10 @@ impl RaftNetworkV2<TypeConfig> for RaftClient {
         Box::pin(async move {
             // Openraft passes a timeout that is meant for heartbeats. Log entries need more time, because the follower
             // can have a slow disk, and because the stream can require a new connection.
-            let time = match self.heartbeats {
-                true => option.soft_ttl(),
-                false => option.soft_ttl().max(self.network.timing.election_max),
+            let time = if self.heartbeats {
+                option.soft_ttl()
+            } else {
+                option.soft_ttl().max(self.network.timing.election_max)
             };
             let stream = match within(time, self.open(StreamKind::RaftAppend)).await {
                 Ok(stream) => stream,

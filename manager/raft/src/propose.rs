@@ -55,7 +55,8 @@ impl RaftHandle {
     ///
     /// The term can still end at any time. `propose_in_term` detects this.
     pub fn leader_term(&self) -> Option<RaftLeaderTerm> {
-        let (shared, instance) = (&self.shared, self.shared.instance());
+        let shared = &self.shared;
+        let instance = self.shared.instance();
         let lead = instance.raft.as_leader().ok()?.to_committed_leader_id();
         // Without a majority, a write blocks and its outcome stays unknown. A majority must therefore have responded
         // within the last 1.5 heartbeat intervals.

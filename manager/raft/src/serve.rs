@@ -206,7 +206,8 @@ impl RaftServer {
         offer: &SnapshotOffer,
         stream: &mut TransportStream,
     ) -> Result<SnapshotFile, ServeError> {
-        let (snapshots, meta) = (self.snapshots.clone(), offer.meta.clone());
+        let snapshots = self.snapshots.clone();
+        let meta = offer.meta.clone();
         let (unfinished, mut writer) = on_disk(move || snapshots.create_unfinished(&meta)).await?;
         loop {
             let frame = read_frame(&mut stream.recv, SNAPSHOT_CHUNK_BYTES);
@@ -245,7 +246,8 @@ impl RaftServer {
         // Use the later values from the log and the metrics of openraft. The log is usually updated first, but while a
         // snapshot is being installed, only the metrics include its entries.
         let (term, last) = self.log.last_term_and_index();
-        let (term, last) = (term.max(metrics.current_term), last.max(metrics.last_log_index));
+        let term = term.max(metrics.current_term);
+        let last = last.max(metrics.last_log_index);
         if hello.acknowledged.is_some_and(|acknowledged| acknowledged.is_lost(term, last)) {
             self.failure.stop(StopReason::Reverted);
         }

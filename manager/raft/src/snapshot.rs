@@ -226,7 +226,8 @@ impl Snapshots {
             // The data key has changed while the file was being written. The old key may be deleted before the file is
             // read, so re-encrypt the file first.
             let file = File::open(&unfinished.path).map_err(SnapshotError::io("open", &unfinished.path))?;
-            let (file, sealer) = (Arc::new(file), unfinished.sealer.clone());
+            let file = Arc::new(file);
+            let sealer = unfinished.sealer.clone();
             let old = SnapshotFile { path: unfinished.path.clone(), file, sealer, unfinished: None };
             self.replace(&self.copy(&old)?, &path)?;
         }

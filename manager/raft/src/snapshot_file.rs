@@ -240,7 +240,8 @@ impl ChunkReader {
     /// sufficient, because all chunks use the same key.
     pub fn is_current(file: Arc<File>, path: &Path, sealer: &RecordCipher) -> Result<bool, SnapshotError> {
         let mut file = FromStart { file, position: HEADER_BYTES as u64 - 16 };
-        let (mut id, mut head) = ([0; 16], [0; 5]);
+        let mut id = [0; 16];
+        let mut head = [0; 5];
         file.read_exact(&mut id).map_err(SnapshotError::io("read", path))?;
         file.read_exact(&mut head).map_err(SnapshotError::io("read", path))?;
         let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]) as usize;

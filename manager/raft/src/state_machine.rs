@@ -141,7 +141,9 @@ impl RaftSnapshotBuilder<TypeConfig> for TablesSnapshotBuilder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let (meta, tables, snapshots) = (self.meta.clone(), self.tables.clone(), self.snapshots.clone());
+        let meta = self.meta.clone();
+        let tables = self.tables.clone();
+        let snapshots = self.snapshots.clone();
         let built = blocking(&self.failure, move || snapshots.build(&meta, &tables)).await?;
         self.compaction.snapshot_created(built.snapshot.bytes()?);
         Ok(built)

@@ -69,11 +69,10 @@ impl EncodedProposal {
     /// Applies the proposal as the log entry at `index`. Returns an error if this program is too old for the entry.
     pub fn apply(&self, store: &ClusterStore, index: u64) -> Result<ApplyResult, FormatError> {
         let level_max = model::program::level_max();
-        match compression::is_compressed(&self.0) {
-            true => {
-                store.apply_entry(index, &compression::decompress(&self.0, PROPOSAL_BYTES_MAX)?, level_max)
-            }
-            false => store.apply_entry(index, &self.0, level_max),
+        if compression::is_compressed(&self.0) {
+            store.apply_entry(index, &compression::decompress(&self.0, PROPOSAL_BYTES_MAX)?, level_max)
+        } else {
+            store.apply_entry(index, &self.0, level_max)
         }
     }
 

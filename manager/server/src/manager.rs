@@ -322,7 +322,8 @@ impl ManagerHandle {
 
     /// Returns a function that identifies nodes by their recorded keys, if their certificates are no longer valid.
     pub fn known_key_lookup(&self) -> KnownKeyLookup {
-        let (store, clock) = (self.forward.store.clone(), self.forward.clock.clone());
+        let store = self.forward.store.clone();
+        let clock = self.forward.clock.clone();
         Arc::new(move |facts| role_by_recorded_key(&store.snapshot(), facts, clock.now()))
     }
 

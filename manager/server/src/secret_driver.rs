@@ -137,7 +137,8 @@ impl SecretDrivers {
         responses: mpsc::Sender<SecretDriverResult>,
     ) {
         let ProviderQuery { driver, request } = &query;
-        let (secret, task) = (&request.secret_name, &request.task_id);
+        let secret = &request.secret_name;
+        let task = &request.task_id;
         let mut backoff = Backoff::new(SECRET_DRIVER_RETRY_MIN, SECRET_DRIVER_RETRY_MAX);
         loop {
             let failed = match self.request_value(driver, request).await {

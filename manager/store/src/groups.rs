@@ -24,7 +24,8 @@ impl Tables {
         &'a self,
         service: &Service,
     ) -> impl Iterator<Item = &'a Arc<Service>> + use<'a> {
-        let (id, main) = (service.id, main_service_name(&service.spec().labels));
+        let id = service.id;
+        let main = main_service_name(&service.spec().labels);
         let members = self.member_services(main.as_deref().unwrap_or(service.name()));
         self.main_service(service.spec()).into_iter().chain(members).filter(move |other| other.id != id)
     }

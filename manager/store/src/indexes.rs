@@ -64,7 +64,8 @@ impl StoreIndexes {
 
     pub(crate) fn service(&mut self, before: Option<&Service>, after: Option<&Service>) {
         let name = |service: &Service| (!service.removed).then(|| key(service.name()));
-        let (old, new) = (before.and_then(name), after.and_then(name));
+        let old = before.and_then(name);
+        let new = after.and_then(name);
         if let Some(service) = after.or(before) {
             self.addresses.set(AddressHolder::Service(service.id), of_service(before), of_service(after));
         }
@@ -90,7 +91,8 @@ impl StoreIndexes {
 
     pub(crate) fn task(&mut self, before: Option<&Task>, after: Option<&Task>) {
         let slot = |task: &Task| (task.service, task.slot, task.id);
-        let (old, new) = (before.map(slot), after.map(slot));
+        let old = before.map(slot);
+        let new = after.map(slot);
         if old != new {
             if let Some(old) = old {
                 self.slots.remove(&old);
@@ -100,7 +102,8 @@ impl StoreIndexes {
             }
         }
         let node = |task: &Task| task.node.map(|node| (node, task.id));
-        let (old, new) = (before.and_then(node), after.and_then(node));
+        let old = before.and_then(node);
+        let new = after.and_then(node);
         if old != new {
             if let Some(old) = old {
                 self.nodes.remove(&old);

@@ -70,7 +70,8 @@ pub(crate) fn check_level_change(
         std::cmp::Ordering::Equal => None,
         std::cmp::Ordering::Less => Some("the feature level of a cluster cannot be lowered".into()),
         std::cmp::Ordering::Greater => tables.managers().find_map(|manager| {
-            let (name, reason) = (manager.hostname_or_id(), objection(manager, after.level)?);
+            let name = manager.hostname_or_id();
+            let reason = objection(manager, after.level)?;
             Some(format!("cannot raise the feature level to {}: manager {name} {reason}", after.level))
         }),
     };

@@ -25,7 +25,8 @@ pub(crate) fn check_new_ports(tables: &Tables, change: &AppliedChange) -> Result
         let mut others = tables.services_publishing(port.protocol, port.published);
         let conflicts = |other: &Service| requested(other).any(|taken| is_conflict(port, taken));
         if let Some(other) = others.find(|other| other.id != service.id && conflicts(other)) {
-            let (id, found) = (other.id.to_string(), other.meta.version);
+            let id = other.id.to_string();
+            let found = other.meta.version;
             return Err(Rejection::Conflict {
                 kind: ObjectKind::Service,
                 id,

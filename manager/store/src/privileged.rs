@@ -16,9 +16,10 @@ pub(crate) fn check_cluster(tables: &Tables, before: &Cluster, after: &Cluster) 
         return Ok(());
     }
     let mut privileged = tables.services.iter().filter(|service| service.is_privileged());
-    match privileged.any(|service| after.stack_access.is_sandboxed(service.owner.as_deref())) {
-        true => Err(sandboxed_stack()),
-        false => Ok(()),
+    if privileged.any(|service| after.stack_access.is_sandboxed(service.owner.as_deref())) {
+        Err(sandboxed_stack())
+    } else {
+        Ok(())
     }
 }
 

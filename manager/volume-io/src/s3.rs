@@ -48,14 +48,15 @@ impl S3Client {
         {
             return Err(S3Error::InvalidUrl);
         }
-        let (bucket, folder) =
-            (parts[0].to_owned(), parts[1..].iter().map(|part| format!("{part}/")).collect());
+        let bucket = parts[0].to_owned();
+        let folder = parts[1..].iter().map(|part| format!("{part}/")).collect();
         Ok(Self { server: S3Server::new(location, &url).await?, bucket, folder })
     }
 
     /// Returns the names and sizes of the backups with this prefix.
     pub async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, S3Error> {
-        let (mut files, mut token) = (Vec::new(), None);
+        let mut files = Vec::new();
+        let mut token = None;
         for _ in 0..PAGES_MAX {
             let mut query = vec![("list-type", "2".into()), ("prefix", format!("{}{prefix}", self.folder))];
             query.extend(token.map(|token| ("continuation-token", token)));
@@ -88,9 +89,10 @@ impl S3Client {
             .send(S3Request { range, ..self.object(Method::Get, name, Vec::new()) })
             .await?
             .into_body();
-        match body.len() as u64 == length {
-            true => Ok(body.into()),
-            false => Err(S3Error::WrongLength { received: body.len(), length }),
+        if body.len() as u64 == length {
+            Ok(body.into())
+        } else {
+            Err(S3Error::WrongLength { received: body.len(), length })
         }
     }
 

@@ -186,7 +186,8 @@ impl S3Request {
 ///
 /// The parser of rusty-s3 0.12 rejects responses without Amazon's XML namespace, and accepts a truncated list.
 pub fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let (start, end) = (format!("<{name}>"), format!("</{name}>"));
+    let start = format!("<{name}>");
+    let end = format!("</{name}>");
     let found: Vec<_> = xml.split(&start).skip(1).filter_map(|rest| Some(rest.split_once(&end)?.0)).collect();
     found.into_iter()
 }

@@ -152,8 +152,8 @@ impl RemoteFolder<'_> {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<(String, u64)>, BackupStorageError> {
-        let (mut order, mut files) =
-            (self.order(FolderAction::List { prefix: prefix.into() }).await?, Vec::new());
+        let mut order = self.order(FolderAction::List { prefix: prefix.into() }).await?;
+        let mut files = Vec::new();
         loop {
             match order.next().await? {
                 VolumeReport::Stored { backup, size_bytes }

@@ -35,7 +35,8 @@ impl TrafficRelays {
     /// Rejects new connections to the task, and waits until all open ones have ended or the time is up. Returns the
     /// number of connections that are still open.
     pub async fn drain(&self, task: TaskId, time: Duration) -> usize {
-        let (relays, request) = (self.connected().await, TrafficRequest::Drain { task, time });
+        let relays = self.connected().await;
+        let request = TrafficRequest::Drain { task, time };
         let wait = time.saturating_add(TRAFFIC_ANSWER_WAIT);
         let open = join_all(relays.iter().map(|relay| orders::ask(relay, &request, wait))).await;
         open.into_iter().flatten().fold(0, usize::saturating_add)

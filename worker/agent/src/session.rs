@@ -233,7 +233,8 @@ impl LeaderSession {
             }
         };
         let writing = async {
-            let (mut reports_at, mut resync_at) = (Instant::now(), Instant::now());
+            let mut reports_at = Instant::now();
+            let mut resync_at = Instant::now();
             loop {
                 // `reports` and `resync` first wait for their event and only then for a timer, so that an idle session
                 // has no timers.

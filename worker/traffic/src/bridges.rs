@@ -43,7 +43,8 @@ fn own_addresses() -> Option<impl Iterator<Item = (IpAddr, Option<Cidr>)>> {
         (_, address) => address.map(|address| IpAddr::V6(address.ip())),
     };
     Some(nix::ifaddrs::getifaddrs().ok()?.filter_map(move |found| {
-        let (address, length) = (ip(found.address?)?, to_number(ip(found.netmask?)?).count_ones() as u8);
+        let address = ip(found.address?)?;
+        let length = to_number(ip(found.netmask?)?).count_ones() as u8;
         Some((address, Cidr::around(address, length).filter(|_| is_container_bridge(&found.interface_name))))
     }))
 }

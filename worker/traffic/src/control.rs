@@ -55,7 +55,8 @@ async fn follow_orders(
     for (id, files) in listeners {
         channel.send(&TrafficGreeting::Listener(id), &files).await?;
     }
-    let (program, pid) = (inner.program.clone(), nix::unistd::getpid().as_raw());
+    let program = inner.program.clone();
+    let pid = nix::unistd::getpid().as_raw();
     channel.send(&TrafficGreeting::Ready { node: inner.node, program, pid }, &[]).await?;
     let mut change = MeshChange::default();
     loop {
@@ -171,7 +172,8 @@ async fn close(inner: &TrafficState, id: ListenerId) {
 fn attach(inner: &Arc<TrafficState>, files: Vec<OwnedFd>) -> io::Result<()> {
     let [socket, log] = listen::expect_files(files)?;
     (inner.redirect_log)(log);
-    let (socket, relay) = (UnixStream::from_std(socket.into())?, Mux::new(MuxRole::Server));
+    let socket = UnixStream::from_std(socket.into())?;
+    let relay = Mux::new(MuxRole::Server);
     inner.daemon.set(relay.clone());
     let state = inner.clone();
     inner.tasks.spawn_until_stopped(async move {

@@ -237,7 +237,9 @@ impl TrafficState {
     fn begin_link(self: &Arc<Self>, node: NodeId, thread: usize) {
         let mut table = self.links.lock();
         let (Some((_, tls)), Some(known)) = (&table.identity, table.nodes.get(&node)) else { return };
-        let (tls, peer, now) = (tls.clone(), Peer { node, addr: known.addr }, Instant::now());
+        let tls = tls.clone();
+        let peer = Peer { node, addr: known.addr };
+        let now = Instant::now();
         let outgoing = table.outgoing.entry((node, thread)).or_default().clone();
         let is_due = outgoing.send_if_modified(|state| {
             let is_due = state.connecting_since.is_none() && state.retry_at.is_none_or(|at| now >= at);
@@ -264,7 +266,8 @@ impl TrafficState {
         let io = connect(LinkPurpose::Main(key.1)).await;
         let opened = io.and_then(|io| Some((io, self.links.add(key, MuxRole::Client, usize::MAX)?)));
         let Some((io, link)) = opened else {
-            let (failures, retry_at) = (outgoing.borrow().failures + 1, Some(Instant::now() + RETRY_PAUSE));
+            let failures = outgoing.borrow().failures + 1;
+            let retry_at = Some(Instant::now() + RETRY_PAUSE);
             outgoing.send_replace(OutgoingLink { failures, retry_at, ..OutgoingLink::default() });
             return;
         };

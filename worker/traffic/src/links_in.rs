@@ -47,7 +47,8 @@ pub async fn accept(inner: Arc<TrafficState>, listener: TcpListener) {
 }
 
 async fn serve_link(inner: &Arc<TrafficState>, requested: RequestedLink) -> io::Result<()> {
-    let (node, denied) = (requested.from.node, || io::Error::from(io::ErrorKind::PermissionDenied));
+    let node = requested.from.node;
+    let denied = || io::Error::from(io::ErrorKind::PermissionDenied);
     let key = match requested.purpose {
         LinkPurpose::Probe if inner.links.permits(node) => return requested.confirm().await.map(drop),
         LinkPurpose::Probe => return Err(denied()),
@@ -65,7 +66,8 @@ async fn serve_link(inner: &Arc<TrafficState>, requested: RequestedLink) -> io::
     let serving = async {
         while let Some(stream) = link.mux.accept().await {
             // A traffic process never acts as a manager, whatever the role of its node is.
-            let (state, from) = (inner.clone(), MeshSender { node, is_manager: false });
+            let state = inner.clone();
+            let from = MeshSender { node, is_manager: false };
             inner.tasks.spawn_until_stopped(async move { serve::serve(&state, from, stream).await });
         }
     };

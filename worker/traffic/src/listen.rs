@@ -65,8 +65,8 @@ pub fn start(inner: &Arc<TrafficState>, id: ListenerId, files: Vec<OwnedFd>) -> 
         }
         ListenerId::Dns((_, caller)) => {
             let [socket, listener] = expect_files(files)?;
-            let (socket, listener) =
-                (UdpSocket::from_std(socket.into())?, TcpListener::from_std(listener.into())?);
+            let socket = UdpSocket::from_std(socket.into())?;
+            let listener = TcpListener::from_std(listener.into())?;
             Dns::serve(dns_settings(inner, socket.local_addr()?, caller), socket, listener, &tasks)?;
         }
     }

@@ -396,7 +396,8 @@ impl Zone {
             Some(known) => self.services.insert(id, known.clone()),
             None => self.services.remove(&id),
         };
-        let (before, now) = (before.as_deref(), known.map(Arc::as_ref));
+        let before = before.as_deref();
+        let now = known.map(Arc::as_ref);
         for name in before.into_iter().flat_map(|before| names(&before.service)) {
             take_out(&mut self.by_name, &name, &id);
         }
@@ -488,7 +489,8 @@ impl<'a> VisibleService<'a> {
     /// Returns the visible tasks that `part` refers to. For a service with more than `DNS_ANSWER_RECORDS_MAX` tasks,
     /// returns at most this number of them, starting with a task that depends on `seed`.
     fn tasks(&self, part: &NameSubject, seed: u64) -> impl Iterator<Item = &RoutedEndpoint> {
-        let (all, is_one) = (self.endpoints, part.names_one_task());
+        let all = self.endpoints;
+        let is_one = part.names_one_task();
         let (from, most) = match all.len() as u64 {
             many if many > DNS_ANSWER_RECORDS_MAX as u64 && !is_one => (seed % many, DNS_ANSWER_RECORDS_MAX),
             _ => (0, all.len()),

@@ -33,7 +33,8 @@ pub fn header(version: ProxyProtocol, client: SocketAddr, task: SocketAddr) -> V
     match version {
         ProxyProtocol::V1 => {
             let family = if client.is_ipv4() { "TCP4" } else { "TCP6" };
-            let (from, to) = (client.ip(), task.ip());
+            let from = client.ip();
+            let to = task.ip();
             format!("PROXY {family} {from} {to} {} {}\r\n", client.port(), task.port()).into_bytes()
         }
         ProxyProtocol::V2 => {

@@ -28,7 +28,8 @@ pub async fn exchange(
     let ForwardedQuery { client, resolver, protocol, message } = query;
     let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
     let IpAddr::V4(address) = resolver.ip() else { return Err(refused()) };
-    let (wanted, client) = (SocketAddrV4::new(address, resolver.port()), SocketAddr::new(client, 0));
+    let wanted = SocketAddrV4::new(address, resolver.port());
+    let client = SocketAddr::new(client, 0);
     let (route, seen) =
         inlet::redirected(&inner, caller, protocol, wanted, client).await.ok_or_else(refused)?;
     let share = inner.admit(route, seen).ok_or_else(refused)?;

@@ -219,7 +219,8 @@ fn source_address(request: &MeshRequest, addresses: &TaskAddresses) -> Option<Ip
 }
 
 fn dial_target(inner: &TrafficState, from: MeshSender, request: &MeshRequest) -> Option<DialTarget> {
-    let (task, table) = (inner.local_task(request.task)?, inner.table.borrow());
+    let task = inner.local_task(request.task)?;
+    let table = inner.table.borrow();
     let is_published = table.publishes(request.service, request.protocol, request.target)
         || task.published.contains(&(request.protocol, request.target));
     Some(DialTarget {

@@ -65,7 +65,9 @@ pub fn receiver(protocol: PortProtocol, address: SocketAddr) -> Option<u64> {
     message.truncate(HEADER_BYTES + 10);
     message.extend([&address.port().to_be_bytes()[..], &ip, &ip, &[0; 4], &[0xff; 8]].concat());
     KERNEL.with(|kernel| {
-        let (kernel, mut response, mut sockets) = (kernel.as_ref()?.as_raw_fd(), [0; 1024], Vec::new());
+        let kernel = kernel.as_ref()?.as_raw_fd();
+        let mut response = [0; 1024];
+        let mut sockets = Vec::new();
         send(kernel, &message, MsgFlags::empty()).ok()?;
         let length = recv(kernel, &mut response, MsgFlags::empty()).ok()?;
         read_response(&response[..length], &mut sockets).ok()?;
@@ -196,7 +198,9 @@ fn read_table(path: &str) -> Option<String> {
 fn listed(table: &str, protocol: PortProtocol, port: u16) -> Vec<BoundSocket> {
     let socket = |line: &str| {
         let mut fields = line.split_whitespace().skip(1);
-        let (local, _remote, state) = (fields.next()?, fields.next()?, fields.next()?);
+        let local = fields.next()?;
+        let _remote = fields.next()?;
+        let state = fields.next()?;
         let (address, local_port) = local.rsplit_once(':')?;
         let is_bound = protocol != PortProtocol::Tcp || state == "0A";
         let is_port = u16::from_str_radix(local_port, 16).ok()? == port || port == 0;

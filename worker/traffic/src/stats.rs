@@ -348,13 +348,15 @@ impl ConnectTimes {
     /// Estimates a quantile of the connect times from the histogram. `share` is between 0 and 1.
     pub fn quantile(&self, share: f64) -> Duration {
         let rank = share * self.count() as f64;
-        let (mut below, mut begin) = (0, 0);
+        let mut below = 0;
+        let mut begin = 0;
         for (count, end) in self.ranges.into_iter().zip(CONNECT_TIME_BUCKETS_US) {
             if count > 0 && (below + count) as f64 >= rank {
                 let part = ((rank - below as f64) / count as f64).clamp(0.0, 1.0);
                 return Duration::from_micros(begin + (part * (end - begin) as f64) as u64);
             }
-            (below, begin) = (below + count, end);
+            below = below + count;
+            begin = end;
         }
         // The last bucket has no upper limit, so the result is its lower limit.
         Duration::from_micros(if self.count() == 0 { 0 } else { begin })

@@ -162,7 +162,8 @@ impl MeshTable {
             self.services().flat_map(|known| known.service.ports.iter().map(move |port| (known, port)));
         let mut found = ports.filter(|(_, port)| (port.protocol, port.published) == (protocol, published));
         let (known, port) = found.next()?;
-        let (service, through) = (known.service.id, MeshAccess::Published);
+        let service = known.service.id;
+        let through = MeshAccess::Published;
         Some(MeshRoute { service, task: None, through, target: port.target, protocol })
     }
 
@@ -259,7 +260,8 @@ impl MeshTable {
             let place = draw() % candidates.len().max(1) as u64;
             candidates.get(place as usize).map(|(_, endpoint)| *endpoint)
         };
-        let (first, second) = (one()?, one()?);
+        let first = one()?;
+        let second = one()?;
         Some(if busy(second.task) < busy(first.task) { second } else { first })
     }
 

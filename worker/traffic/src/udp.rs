@@ -71,7 +71,8 @@ pub async fn listen(inner: &Arc<TrafficState>, socket: UdpSocket, inlet: Listene
             }
             let (sender, datagrams) = mpsc::channel(MESH_UDP_WAITING_MAX);
             clients.insert(path, sender);
-            let (carrier, socket) = (inner.clone(), socket.clone());
+            let carrier = inner.clone();
+            let socket = socket.clone();
             inner.tasks.spawn_until_stopped(async move {
                 if let Err(error) = serve_client(&carrier, &socket, path, &inlet, datagrams).await {
                     debug!(%inlet, client = %path.client, %error, "forwarding of datagrams failed");
@@ -92,7 +93,8 @@ async fn serve_client(
     inlet: &ListenerKind,
     mut datagrams: mpsc::Receiver<Vec<u8>>,
 ) -> Result<(), MessageError> {
-    let (arrived, client) = (Instant::now(), path.client);
+    let arrived = Instant::now();
+    let client = path.client;
     let seen = SocketAddr::new(client.ip().to_canonical(), client.port());
     let Some((way, seen)) = inlet.route_of_datagram(inner, socket, seen).await else { return Err(refused()) };
     let Some(share) = inner.admit(way, seen) else { return Err(refused()) };

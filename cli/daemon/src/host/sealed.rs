@@ -12,9 +12,12 @@ use crate::restore::restore;
 
 impl NodeHost {
     pub(super) async fn unlock_with(&self, locked: &LockedState, key: &UnlockKey) -> Result<(), ApiError> {
-        let stored = locked.identity.unlock(key).map_err(|error| match error.is_wrong_key() {
-            true => ApiError::wrong_unlock_key(),
-            false => ApiError::internal(Report(&error).to_string()),
+        let stored = locked.identity.unlock(key).map_err(|error| {
+            if error.is_wrong_key() {
+                ApiError::wrong_unlock_key()
+            } else {
+                ApiError::internal(Report(&error).to_string())
+            }
         })?;
         *self.shared.unlocked_by.lock().expect("no holder panics") = Some(key.clone());
         let phase = self.resume_membership(locked.file.clone(), stored).await;

@@ -18,7 +18,8 @@ impl RunningNode {
                 running.describe();
             }
         };
-        let (me, gossip) = (self.node, self.gossip.clone());
+        let me = self.node;
+        let gossip = self.gossip.clone();
         let contact = move |leader: Option<NodeId>| {
             let is_alive = |node| {
                 node == me || gossip.member(node).is_some_and(|member| member.state == MemberState::Alive)
@@ -27,9 +28,10 @@ impl RunningNode {
                 return NodeContact::Leader;
             }
             let mut others = gossip.members().into_iter().filter(|member| member.id.node != me);
-            match others.any(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect)) {
-                true => NodeContact::OtherNodes,
-                false => NodeContact::Nobody,
+            if others.any(|member| matches!(member.state, MemberState::Alive | MemberState::Suspect)) {
+                NodeContact::OtherNodes
+            } else {
+                NodeContact::Nobody
             }
         };
         let network = self.setup.entry_network.clone();

@@ -86,7 +86,8 @@ impl RunningNode {
 
     /// Returns the function with which the manager on this node opens streams to the other parts of the node.
     pub(super) fn local_opener(&self) -> OpenLocalStream {
-        let (streams, tasks) = (self.task_streams(), self.tasks.clone());
+        let streams = self.task_streams();
+        let tasks = self.tasks.clone();
         let sender = MeshSender { node: self.node, is_manager: true };
         Arc::new(move |kind| {
             let (near, far) = tokio::io::duplex(LOCAL_STREAM_BYTES);
@@ -98,10 +99,15 @@ impl RunningNode {
     /// Lets the volume exchange open transfers to other nodes, and to this node for a clone.
     pub(super) fn connect_volumes(&self) {
         let Some(volumes) = &self.volumes else { return };
-        let (me, own, tasks) = (self.node, Arc::downgrade(volumes), self.tasks.clone());
-        let (transport, gossip) = (self.transport.clone(), self.gossip.clone());
+        let me = self.node;
+        let own = Arc::downgrade(volumes);
+        let tasks = self.tasks.clone();
+        let transport = self.transport.clone();
+        let gossip = self.gossip.clone();
         volumes.connect(Arc::new(move |node| {
-            let (own, transport, member) = (own.upgrade(), transport.clone(), gossip.member(node));
+            let own = own.upgrade();
+            let transport = transport.clone();
+            let member = gossip.member(node);
             let tasks = tasks.clone();
             Box::pin(async move {
                 if let Some(own) = own.filter(|_| node == me) {

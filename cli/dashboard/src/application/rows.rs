@@ -113,8 +113,10 @@ pub fn job(job: &ScheduledJob, now: Timestamp) -> PartRow {
 fn last_run(runs: &[JobRunStatus], now: Timestamp) -> Cell {
     let failed = runs.iter().find(|run| run.state.parse() == Ok(JobRunState::Failed));
     let Some(run) = failed.or(runs.first()) else { return Cell::Text("none yet".into()) };
-    let (number, reason) = (run.number, &run.reason);
-    let (started, ended) = (ago(&run.started_at, now), ago(&run.ended_at, now));
+    let number = run.number;
+    let reason = &run.reason;
+    let started = ago(&run.started_at, now);
+    let ended = ago(&run.ended_at, now);
     match run.state.parse() {
         Ok(JobRunState::Running) => {
             state(Shape::HalfCircle, Tone::Busy, format!("Run {number} started {started}"))

@@ -91,7 +91,8 @@ fn labels(node: &Node) -> String {
 }
 
 fn system(node: &Node) -> String {
-    let (platform, resources) = (&node.description.platform, &node.description.resources);
+    let platform = &node.description.platform;
+    let resources = &node.description.resources;
     let memory = u64::try_from(resources.memory_bytes).unwrap_or_default();
     let parts = [
         platform.os.clone(),

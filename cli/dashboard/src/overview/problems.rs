@@ -114,7 +114,8 @@ pub fn part(data: &ClusterOverview, filter: &str, context: &PageContext) -> Part
 fn summary(data: &ClusterOverview) -> String {
     let total = data.nodes.len() as u64;
     let ready = data.nodes.iter().filter(|node| node.state == "ready").count() as u64;
-    let (running, desired) = (data.running_tasks, data.desired_tasks);
+    let running = data.running_tasks;
+    let desired = data.desired_tasks;
     let nodes = if ready < total {
         format!("{ready} of {} ready", text::count(total, "node"))
     } else {

@@ -162,9 +162,10 @@ fn row<'a>(service: &'a ServiceOverview, problems: &[Problem], now: Timestamp) -
 }
 
 fn version(service: &ServiceOverview, is_updating: bool) -> VersionCell {
-    let progress = match is_updating {
-        true => format!("{}/{}", service.updated_tasks, service.desired_tasks),
-        false => String::new(),
+    let progress = if is_updating {
+        format!("{}/{}", service.updated_tasks, service.desired_tasks)
+    } else {
+        String::new()
     };
     match name::version_change(&service.previous_image, &service.image).filter(|_| is_updating) {
         Some((old, new)) => VersionCell { old, new, progress },

@@ -131,7 +131,8 @@ fn usage(used: Option<String>, reserved: Option<String>) -> String {
 }
 
 fn actions(data: &ServiceData) -> Vec<Action> {
-    let (name, status) = (data.name(), &data.explanation.service_status);
+    let name = data.name();
+    let status = &data.explanation.service_status;
     let replicated = data.service.spec.mode.replicated.as_ref().map(|mode| mode.replicas.unwrap_or(1));
     // The table about automatic scaling has its own button.
     let scale = replicated.filter(|_| data.explanation.scaling.is_empty()).map(|replicas| Action {
@@ -147,9 +148,10 @@ fn actions(data: &ServiceData) -> Vec<Action> {
         key: 'r',
         title: if data.kind().is_job() { "Run again" } else { "Restart" }.into(),
         line: format!("swarm service update --force {name}"),
-        effect: match data.kind().is_job() {
-            true => "Runs the job again. Tasks that are still running are stopped.".into(),
-            false => format!("Replaces {}, {}.", tasks(status.desired_tasks), pace(data)),
+        effect: if data.kind().is_job() {
+            "Runs the job again. Tasks that are still running are stopped.".into()
+        } else {
+            format!("Replaces {}, {}.", tasks(status.desired_tasks), pace(data))
         },
         number: None,
     });
@@ -158,12 +160,11 @@ fn actions(data: &ServiceData) -> Vec<Action> {
         key: 'b',
         title: "Roll back".into(),
         line: format!("swarm service rollback {name}"),
-        effect: match previous.image == data.image() {
-            true => format!("Returns to version {} of the spec.", previous.number),
-            false => {
-                let image = name::version(&previous.image, previous.number);
-                format!("Returns to version {} of the spec, with image {image}.", previous.number)
-            }
+        effect: if previous.image == data.image() {
+            format!("Returns to version {} of the spec.", previous.number)
+        } else {
+            let image = name::version(&previous.image, previous.number);
+            format!("Returns to version {} of the spec, with image {image}.", previous.number)
         },
         number: None,
     });
@@ -193,13 +194,10 @@ fn promote_and_abort(data: &ServiceData) -> Vec<Action> {
 fn pause_or_resume(data: &ServiceData) -> Option<Action> {
     let state = data.update_state().filter(|state| state.is_unfinished())?;
     let kind = if state.is_rollback() { "rollback" } else { "update" };
-    let (title, command, effect) = match state.is_paused() {
-        true => ("Resume", "resume", explain::next_tasks(data, kind)),
-        false => (
-            "Pause",
-            "pause",
-            "Finishes the tasks that are being replaced. All others stay unchanged.".into(),
-        ),
+    let (title, command, effect) = if state.is_paused() {
+        ("Resume", "resume", explain::next_tasks(data, kind))
+    } else {
+        ("Pause", "pause", "Finishes the tasks that are being replaced. All others stay unchanged.".into())
     };
     Some(Action {
         key: 'p',

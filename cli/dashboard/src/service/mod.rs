@@ -153,7 +153,8 @@ pub fn page(data: &ServiceData, context: &PageContext) -> Page {
         (Some(causes), Some(pending)) => rows.push(Row::EvenHalves(pending, causes)),
         (causes, pending) => rows.extend(causes.or(pending).map(Row::Full)),
     }
-    let (explain, tasks) = (explain::part(data, context), tasks::part(data, context));
+    let explain = explain::part(data, context);
+    let tasks = tasks::part(data, context);
     let history = history::part(data, context);
     match rollout::part(data, context) {
         Some(rollout) => rows.extend([Row::EvenHalves(rollout, explain), Row::Halves(tasks, history)]),

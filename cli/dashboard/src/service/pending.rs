@@ -151,7 +151,8 @@ fn node_rows(nodes: &[&NodeVerdict], scarce: ScarceResource) -> Vec<NodeRow> {
     let scale = BAR_WIDTH / nodes.iter().map(end).fold(f64::MIN_POSITIVE, f64::max);
     let width = |amount: f64| format!("{:.1}", amount.max(0.0) * scale);
     let row = |node: &&NodeVerdict| {
-        let (free, total) = (scarce.free(node), scarce.total(node));
+        let free = scarce.free(node);
+        let total = scarce.total(node);
         let amounts = [total - free, total, needed].map(|amount| scarce.format(amount));
         NodeRow {
             link: link::node(&node.node_id),
@@ -163,9 +164,10 @@ fn node_rows(nodes: &[&NodeVerdict], scarce: ScarceResource) -> Vec<NodeRow> {
                 need: width(needed),
             },
             free: scarce.format(free),
-            verdict: match node.suitable {
-                true => "Yes".into(),
-                false => format!("No, {} short", scarce.format(needed - free)),
+            verdict: if node.suitable {
+                "Yes".into()
+            } else {
+                format!("No, {} short", scarce.format(needed - free))
             },
         }
     };

@@ -184,7 +184,9 @@ pub fn updating() -> ServiceData {
     data.explanation.verdict = verdict(ServiceState::Updating, 202);
     data.explanation.update_progress = Some(UpdateProgress { updated_tasks: 3, failed_tasks: 0 });
     for task in data.explanation.tasks.iter_mut().take(3) {
-        (task.spec_number, task.updated, task.since) = (14, true, ago(130));
+        task.spec_number = 14;
+        task.updated = true;
+        task.since = ago(130);
     }
     for version in &mut data.history {
         (version.current, version.previous) = (false, version.number == 13);

@@ -76,7 +76,8 @@ pub fn summary(data: &StackPageData) -> (Mark, String) {
     let states: Vec<Mark> =
         data.overview.services.iter().map(|service| state(service, &data.overview.problems).0).collect();
     let count = |tones: &[Tone]| states.iter().filter(|mark| tones.contains(&mark.tone)).count() as u64;
-    let (deviating, busy) = (count(&[Tone::Bad, Tone::Warn]), count(&[Tone::Busy]));
+    let deviating = count(&[Tone::Bad, Tone::Warn]);
+    let busy = count(&[Tone::Busy]);
     if deviating > 0 {
         let is_failure = count(&[Tone::Bad]) > 0;
         let (shape, tone) =

@@ -113,7 +113,8 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         None => Ok(String::new()),
         Some(text) => moment::parse(text, now).map_err(CommandFailure::usage),
     };
-    let (since, until) = (read(&args.since)?, read(&args.until)?);
+    let since = read(&args.since)?;
+    let until = read(&args.until)?;
     let mut cursor = AuditCursor { since, limit: args.limit, has_printed: false, printed: Vec::new() };
     let mut reported: Vec<String> = Vec::new();
     let mut answer: AuditAnswer = client.get(&path(&args, &cursor, &until)).await?;
@@ -217,7 +218,8 @@ fn row(record: &AuditRecord, format: &ListFormat) -> anyhow::Result<Value> {
     if matches!(format, ListFormat::Json) {
         return Ok(row);
     }
-    let (who, object) = (&record.who, &record.object);
+    let who = &record.who;
+    let object = &record.object;
     let name = if who.name.is_empty() { &who.kind } else { &who.name };
     row["Who"] = name.as_str().into();
     row["Role"] = who.role.as_str().into();

@@ -200,7 +200,8 @@ async fn download_backup(
     let (salt, rounds);
     let mut headers = vec![("Swarm-Backup-Key", key.reveal())];
     if let KeySource::Passphrase { salt: bytes, rounds: number } = sealing.source {
-        (salt, rounds) = (BASE64.encode(bytes), number.to_string());
+        salt = BASE64.encode(bytes);
+        rounds = number.to_string();
         headers.push(("Swarm-Backup-Salt", &salt));
         headers.push(("Swarm-Backup-Rounds", &rounds));
     }

@@ -182,7 +182,8 @@ fn create(args: &CreateContextArgs, store: &ContextStore) -> anyhow::Result<()> 
 }
 
 fn parse_docker_endpoint(text: &str) -> anyhow::Result<(KnownMachines, TlsContent)> {
-    let (mut addresses, mut tls) = (Vec::new(), TlsContent::default());
+    let mut addresses = Vec::new();
+    let mut tls = TlsContent::default();
     let usage = |text: String| anyhow::Error::from(CommandFailure::usage(text));
     for field in csv::fields(text).map_err(usage)? {
         let (key, value) =

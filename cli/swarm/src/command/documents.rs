@@ -91,10 +91,12 @@ fn manual_pages() -> anyhow::Result<Vec<(String, Vec<u8>)>> {
     let mut program =
         arguments::tree().mut_subcommand("help", |help| help.mut_subcommands(|topic| topic.hide(true)));
     program.build();
-    let (mut waiting, mut pages) = (vec![&program], Vec::new());
+    let mut waiting = vec![&program];
+    let mut pages = Vec::new();
     while let Some(command) = waiting.pop() {
         waiting.extend(command.get_subcommands().filter(|command| !command.is_hide_set()));
-        let (page, mut text) = (clap_mangen::Man::new(command.clone()), Vec::new());
+        let page = clap_mangen::Man::new(command.clone());
+        let mut text = Vec::new();
         page.render(&mut text)?;
         pages.push((page.get_filename(), text));
     }

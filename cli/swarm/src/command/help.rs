@@ -113,11 +113,12 @@ pub fn run(args: Args) -> anyhow::Result<()> {
 fn overview() -> StyledStr {
     let mut program = arguments::tree();
     let mut text = program.render_help().ansi().to_string();
-    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
     text.push_str(&format!("\n{header}User guide (swarm help TOPIC):{header:#}\n"));
     for topic in topics(&program) {
-        let (name, about) =
-            (topic.get_name(), topic.get_about().map(ToString::to_string).unwrap_or_default());
+        let name = topic.get_name();
+        let about = topic.get_about().map(ToString::to_string).unwrap_or_default();
         text.push_str(&format!("  {literal}{name:<17}{literal:#}{about}\n"));
     }
     text.into()

@@ -20,7 +20,8 @@ impl InspectedObjects {
         references: &[String],
         request_one: impl AsyncFn(&str) -> anyhow::Result<Bytes>,
     ) -> Self {
-        let (mut bodies, mut errors) = (Vec::new(), Vec::new());
+        let mut bodies = Vec::new();
+        let mut errors = Vec::new();
         for reference in references {
             match request_one(reference).await {
                 Ok(body) => bodies.push(body),

@@ -77,7 +77,8 @@ impl SshAddress {
             })?;
         let output = BufReader::new(child.stdout.take().expect("the output is a pipe"));
         let mut stream = SshStream { input: UnixStream::from_std(input)?, output, child };
-        let (mut limited, mut text) = ((&mut stream.output).take(TEXT_BYTES_MAX), Vec::new());
+        let mut limited = (&mut stream.output).take(TEXT_BYTES_MAX);
+        let mut text = Vec::new();
         while limited.read_until(b'\n', &mut text).await? > 0 {
             if text.ends_with(START_LINE.as_bytes()) {
                 return Ok(stream);

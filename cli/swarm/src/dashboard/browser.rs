@@ -53,7 +53,8 @@ fn owner(sockets: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<u32
     let hex = |address: SocketAddrV4| {
         format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
     };
-    let (local, remote) = (hex(local), hex(remote));
+    let local = hex(local);
+    let remote = hex(remote);
     sockets.lines().find_map(|line| {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let is_found = columns.get(1) == Some(&&*local) && columns.get(2) == Some(&&*remote);

@@ -201,9 +201,10 @@ async fn shell_input(dashboard: &Dashboard, session: &str, body: Incoming) -> Re
     let body = Limited::new(body, DASHBOARD_REQUEST_BYTES_MAX).collect().await;
     let inputs = body.ok().and_then(|body| serde_json::from_slice(&body.to_bytes()).ok());
     let Some(inputs) = inputs else { return text(StatusCode::BAD_REQUEST, "Invalid input.") };
-    match dashboard.shells.send(session, inputs).await {
-        true => text(StatusCode::OK, ""),
-        false => text(StatusCode::GONE, "The shell has ended."),
+    if dashboard.shells.send(session, inputs).await {
+        text(StatusCode::OK, "")
+    } else {
+        text(StatusCode::GONE, "The shell has ended.")
     }
 }
 

@@ -20,11 +20,10 @@ const DASHBOARD_SERVICE_TASKS_MAX: usize = 50;
 /// connected manager has stored, so that the page also works without a quorum.
 pub async fn request(client: &ApiClient, name: &str) -> Result<Option<ServiceData>, ClientError> {
     let name = escape(name);
-    let (inspect, explain, history) = (
-        format!("/services/{name}?insertDefaults=true&consistency=local"),
-        format!("/swarm/x/services/{name}/explain?limit={DASHBOARD_SERVICE_TASKS_MAX}&consistency=local"),
-        format!("/swarm/x/services/{name}/history?consistency=local"),
-    );
+    let inspect = format!("/services/{name}?insertDefaults=true&consistency=local");
+    let explain =
+        format!("/swarm/x/services/{name}/explain?limit={DASHBOARD_SERVICE_TASKS_MAX}&consistency=local");
+    let history = format!("/swarm/x/services/{name}/history?consistency=local");
     let responses = tokio::try_join!(
         client.get::<Service>(&inspect),
         client.get::<Explanation>(&explain),

@@ -37,7 +37,8 @@ fn select(selected: Option<LabName>, existing: Vec<LabName>) -> Result<LabName, 
         (None, []) => Ok(default),
         (None, several) if several.contains(&default) => Ok(default),
         (None, several) => {
-            let (names, first) = (record::list(several), &several[0]);
+            let names = record::list(several);
+            let first = &several[0];
             let text = format!("several labs exist: {names}. Select one, for example with `--name {first}`");
             Err(CommandFailure::new(ExitReason::Usage, text))
         }

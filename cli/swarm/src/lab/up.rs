@@ -48,8 +48,8 @@ pub struct Args {
 
 pub async fn run(args: Args) -> anyhow::Result<()> {
     let name = &args.name;
-    let (managers, count) =
-        (usize::from(args.managers), usize::from(args.managers) + usize::from(args.workers));
+    let managers = usize::from(args.managers);
+    let count = usize::from(args.managers) + usize::from(args.workers);
     if count > LAB_NODES_MAX {
         return Err(
             CommandFailure::usage(format!("a lab has at most {LAB_NODES_MAX} nodes, not {count}")).into()
@@ -310,7 +310,8 @@ fn log_tail(log: &Path) -> String {
 }
 
 fn usage_hints(args: &Args, record: &LabRecord, answers_at: Option<&str>) -> String {
-    let (name, program) = (&args.name, record::program());
+    let name = &args.name;
+    let program = record::program();
     let host = record.nodes[0].host();
     let service = answers_at
         .map_or_else(String::new, |url| format!("  {program} service ps {}\n  curl {url}\n", hello::NAME));

@@ -73,9 +73,10 @@ fn position(state: &TopState, data: &TopData, first: usize, shown: usize) -> Str
         LoadSubject::Tasks => ("Tasks", data.tasks.len()),
     };
     let nodes = data.cluster.nodes.len();
-    let part = match state.subject == LoadSubject::Tasks && data.nodes_with_tasks < nodes {
-        true => format!(" on {} of {nodes} nodes", data.nodes_with_tasks),
-        false => String::new(),
+    let part = if state.subject == LoadSubject::Tasks && data.nodes_with_tasks < nodes {
+        format!(" on {} of {nodes} nodes", data.nodes_with_tasks)
+    } else {
+        String::new()
     };
     let range = if shown == 0 { "0".into() } else { format!("{}-{}", first + 1, first + shown) };
     format!("{subject}: {range} of {rows}{part}. Press h for help, q to quit.")

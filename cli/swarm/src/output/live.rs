@@ -22,9 +22,10 @@ impl LiveOutput {
 
     /// Displays `text`. Returns `false` if the reader has closed the pipe.
     pub fn show(&self, text: &str) -> io::Result<bool> {
-        match self.replaces_text {
-            true => print_until_closed(&fit_to_terminal(text, terminal_size())),
-            false => print_until_closed(text),
+        if self.replaces_text {
+            print_until_closed(&fit_to_terminal(text, terminal_size()))
+        } else {
+            print_until_closed(text)
         }
     }
 }

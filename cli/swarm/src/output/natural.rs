@@ -3,7 +3,8 @@
 use std::cmp::Ordering;
 
 pub fn compare(left: &str, right: &str) -> Ordering {
-    let (mut a, mut b) = (left.as_bytes(), right.as_bytes());
+    let mut a = left.as_bytes();
+    let mut b = right.as_bytes();
     loop {
         match (a.first(), b.first()) {
             (Some(x), Some(y)) if x.is_ascii_digit() && y.is_ascii_digit() => {

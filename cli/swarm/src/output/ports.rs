@@ -17,7 +17,9 @@ pub fn show(ports: &[Port], at: impl Fn(u32) -> String) -> String {
     });
     let mut ranges: Vec<Range<'_>> = Vec::new();
     for port in sorted {
-        let (at, published, target) = (at(port.published_port), port.published_port, port.target_port);
+        let at = at(port.published_port);
+        let published = port.published_port;
+        let target = port.target_port;
         let last = ranges.last_mut().filter(|range| {
             let is_range = range.target.0 != range.target.1;
             let follows = |number: u32, last: u32| number.wrapping_sub(last) <= 1;

@@ -56,7 +56,8 @@ pub fn parse(text: &str) -> Result<PublishOption, String> {
 }
 
 fn long(text: &str) -> Result<PublishedPortOption, String> {
-    let (protocol, mode) = ("tcp".into(), "ingress".into());
+    let protocol = "tcp".into();
+    let mode = "ingress".into();
     let mut port = PublishedPortOption { protocol, target: 0, published: 0, mode, host_ip: None };
     for field in csv::fields(text)? {
         let lower = field.to_lowercase();
@@ -144,7 +145,8 @@ fn short(text: &str) -> Result<Vec<PublishedPortOption>, String> {
 /// Parses a port or a range of ports, such as `80` or `80-90`, and returns the first and last port. Port 0 is invalid.
 fn range(text: &str) -> Option<(u64, u64)> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
-    let (first, last) = (number::decimal(first, 16).ok()?, number::decimal(last, 16).ok()?);
+    let first = number::decimal(first, 16).ok()?;
+    let last = number::decimal(last, 16).ok()?;
     (0 < first && first <= last).then_some((first, last))
 }
 

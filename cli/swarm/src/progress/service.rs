@@ -95,14 +95,16 @@ fn running(seen: &Explanation) -> u64 {
 fn overall(seen: &Explanation) -> Vec<ProgressLine> {
     let status = &seen.service_status;
     if seen.completions > 0 {
-        let (complete, total) = (status.completed_tasks, seen.completions);
+        let complete = status.completed_tasks;
+        let total = seen.completions;
         let digits = total.to_string().len();
         let mut job =
             ProgressLine::new("job progress", format!("{complete:>digits$} out of {total} complete"));
         let steps = u32::try_from(total).ok();
         // More than `total` tasks can be complete, so the bar is limited to its full length.
         job.bar = steps.map(|steps| (u32::try_from(complete).unwrap_or(steps).min(steps), steps));
-        let (active, of) = (status.running_tasks, status.desired_tasks.min(total.saturating_sub(complete)));
+        let active = status.running_tasks;
+        let of = status.desired_tasks.min(total.saturating_sub(complete));
         let digits = active.max(of).to_string().len();
         let text = format!("{active:>digits$} out of {of:>digits$} tasks");
         return vec![job, ProgressLine::new("active tasks", text)];

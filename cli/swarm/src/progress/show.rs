@@ -25,9 +25,10 @@ const ERROR_CHARS_MAX: usize = 75;
 /// Shortens an error message so that it fits on one line.
 pub fn shorten_error(error: &str) -> String {
     let line = error.replace(['\n', '\r'], " ");
-    match line.chars().count() > ERROR_CHARS_MAX {
-        true => line.chars().take(ERROR_CHARS_MAX - 1).chain(['…']).collect(),
-        false => line,
+    if line.chars().count() > ERROR_CHARS_MAX {
+        line.chars().take(ERROR_CHARS_MAX - 1).chain(['…']).collect()
+    } else {
+        line
     }
 }
 

@@ -18,9 +18,10 @@ pub fn update_capabilities(container: &mut ContainerSpec, added: &[String], drop
     }
     let normalized =
         |names: &[String]| -> BTreeSet<String> { names.iter().map(|name| capability(name)).collect() };
-    let (mut added, mut dropped) = (normalized(added), normalized(dropped));
-    let (mut is_added, mut is_dropped) =
-        (normalized(&container.capability_add), normalized(&container.capability_drop));
+    let mut added = normalized(added);
+    let mut dropped = normalized(dropped);
+    let mut is_added = normalized(&container.capability_add);
+    let mut is_dropped = normalized(&container.capability_drop);
     if added.remove("RESET") {
         is_added.clear();
     }

@@ -228,7 +228,8 @@ impl SetupProgress {
             self.show(machine, text);
             step(machine).await.with_context(|| machine.server.address.to_string())
         };
-        let (mut values, mut errors) = (Vec::new(), Vec::new());
+        let mut values = Vec::new();
+        let mut errors = Vec::new();
         for result in join_all(machines.into_iter().map(&run)).await {
             match result {
                 Ok(value) => values.push(value),

@@ -15,7 +15,8 @@ pub fn parse(text: &str, environment: &Variables, variables: &mut Variables) -> 
     let mut known = variables.clone();
     known.extend(environment.clone());
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    let (mut at, mut line) = (0, 0);
+    let mut at = 0;
+    let mut line = 0;
     while at < text.len() {
         let current = text[at..].split('\n').next().unwrap_or_default();
         let line_end = at + current.len();

@@ -227,7 +227,8 @@ impl<'a> Loader<'a> {
         if self.request.interpolate {
             Interpolation::new(scope.variables).node(&mut node, &mut self.problems);
         }
-        let (at, kind) = (node.at, node.kind());
+        let at = node.at;
+        let kind = node.kind();
         let YamlValue::Map(mut file) = node.value else {
             self.problems.error(at, format!("the file must contain `services`, but is {kind}"));
             return None;

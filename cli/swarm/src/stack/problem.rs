@@ -86,7 +86,8 @@ impl Problems {
             let number = at.line.to_string();
             // Copies the tabs of the line, so that the `^` is below the correct character.
             let indent = line.chars().take(at.column - 1).map(|c| if c == '\t' { '\t' } else { ' ' });
-            let (margin, indent) = (" ".repeat(number.len()), indent.collect::<String>());
+            let margin = " ".repeat(number.len());
+            let indent = indent.collect::<String>();
             message.push_str(&format!("\n  {number} | {line}\n  {margin} | {indent}^"));
         }
         message

@@ -91,7 +91,8 @@ impl LocalContent {
 
 impl Project {
     pub(super) fn new(loaded: &LoadedStack, stack: &str) -> Self {
-        let (mut positions, mut never_created) = (BTreeMap::new(), BTreeSet::new());
+        let mut positions = BTreeMap::new();
+        let mut never_created = BTreeSet::new();
         for (_, service) in members(&loaded.file, "services") {
             for mount in service.get("volumes").map_or(&[][..], YamlNode::items) {
                 let source = mount.text_of("source").unwrap_or_default();
@@ -203,7 +204,8 @@ impl Project {
     }
 
     pub fn add_config(&self, request: &mut StackDeployRequest, path: &ProjectPath, archive: &[u8]) {
-        let (name, data) = (path.name.clone(), Some(Sensitive::new(STANDARD.encode(archive))));
+        let name = path.name.clone();
+        let data = Some(Sensitive::new(STANDARD.encode(archive)));
         request.configs.push(PayloadSpec { name, labels: self.labels(path), data, ..PayloadSpec::default() });
     }
 

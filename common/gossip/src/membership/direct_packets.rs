@@ -76,12 +76,14 @@ impl GossipMembership {
         if buckets.is_empty() || self.lists_paid_until > now.plus(LISTS_AHEAD_MAX) {
             return;
         }
-        let (me, book) = (self.me().node, self.book.open());
+        let me = self.me().node;
+        let book = self.book.open();
         let listed = self.foca.iter_membership_state().filter(|member| {
             let node = member.id().node;
             buckets.contains(node) && node != dst.node && node != me
         });
-        let (mut leave_messages, mut members) = (Vec::new(), Vec::new());
+        let mut leave_messages = Vec::new();
+        let mut members = Vec::new();
         for member in listed {
             let active = member.state() != State::Down;
             leave_messages.extend(book.leave_message(member.id().node).filter(|_| !active));

@@ -261,7 +261,8 @@ impl GossipMembership {
     /// Removes the timeouts of probes that have been answered, and outdated timers of periodic tasks, so that the node
     /// does not wake up for them.
     fn remove_pointless_timers(&mut self) {
-        let (awaiting_response, periodic_deadlines) = (&self.awaiting_response, &self.periodic_deadlines);
+        let awaiting_response = &self.awaiting_response;
+        let periodic_deadlines = &self.periodic_deadlines;
         self.timers.remove_pointless(|due| match due {
             MembershipTimer::WatchTimeout { member, .. } => {
                 awaiting_response.get(&member.node) != Some(&member.generation)
@@ -396,7 +397,8 @@ impl GossipMembership {
 
     pub fn counters(&self) -> GossipCounters {
         let facts_ignored = self.book.open().facts_ignored;
-        let (stalls, suspicions) = (self.health.stalls(), self.roster.suspicions);
+        let stalls = self.health.stalls();
+        let suspicions = self.roster.suspicions;
         GossipCounters { facts_ignored, stalls, suspicions, ..self.counters }
     }
 

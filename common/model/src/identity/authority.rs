@@ -85,7 +85,8 @@ impl RootAuthority {
         let certificate = params.self_signed(&pair);
         pair.zeroize();
         let certificate = certificate.map_err(AuthorityError::Root)?;
-        let (certificate_pem, certificate) = (certificate.pem(), certificate.der().clone());
+        let certificate_pem = certificate.pem();
+        let certificate = certificate.der().clone();
         Ok(Self { certificate_pem, certificate, key: key.to_pem() })
     }
 

@@ -60,7 +60,8 @@ pub fn self_signed(
     domain: &str,
     key_authorization: Option<&str>,
 ) -> Option<(CertificateDer<'static>, NodeKey)> {
-    let (key, mut params) = (NodeKey::generate().ok()?, params_for(domain)?);
+    let key = NodeKey::generate().ok()?;
+    let mut params = params_for(domain)?;
     let proof = key_authorization.map(|text| digest(&SHA256, text.as_bytes()));
     params.custom_extensions.extend(proof.map(|proof| CustomExtension::new_acme_identifier(proof.as_ref())));
     params.distinguished_name.push(rcgen::DnType::CommonName, "Swarm has no certificate for this domain");
@@ -69,7 +70,8 @@ pub fn self_signed(
 
 /// Returns a signing request for a domain, in DER format.
 pub fn signing_request(key: &NodeKey, domain: &str) -> Option<Vec<u8>> {
-    let (params, mut pair) = (params_for(domain)?, key.pair());
+    let params = params_for(domain)?;
+    let mut pair = key.pair();
     let request = params.serialize_request(&pair);
     pair.zeroize();
     Some(request.ok()?.der().to_vec())

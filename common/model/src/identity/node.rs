@@ -170,8 +170,10 @@ pub fn check_chain(
 ) -> Result<(), webpki::Error> {
     let anchors: Vec<_> =
         roots.iter().filter_map(|root| webpki::anchor_from_trusted_cert(root).ok()).collect();
-    let (leaf, time) = (EndEntityCert::try_from(&chain[0])?, valid_from(chain));
-    let (algorithms, usage) = (webpki::ALL_VERIFICATION_ALGS, KeyUsage::server_auth());
+    let leaf = EndEntityCert::try_from(&chain[0])?;
+    let time = valid_from(chain);
+    let algorithms = webpki::ALL_VERIFICATION_ALGS;
+    let usage = KeyUsage::server_auth();
     leaf.verify_for_usage(algorithms, &anchors, &chain[1..], time, usage, None, None)?;
     let name = ServerName::try_from(role_unit(facts.role)).expect("the name of a role is a valid DNS name");
     leaf.verify_is_valid_for_subject_name(&name)

@@ -30,7 +30,8 @@ impl TrafficIdentity {
         let key = NodeKey::generate()?;
         let mut params = CertificateParams::new([TRAFFIC_NAME.to_owned()]).map_err(KeyError::Generate)?;
         params.distinguished_name.push(DnType::CommonName, TRAFFIC_NAME);
-        let (mut own, mut signer) = (key.pair(), node.key().pair());
+        let mut own = key.pair();
+        let mut signer = node.key().pair();
         let certificate = params.signed_by(&own, &Issuer::new(CertificateParams::default(), &signer));
         own.zeroize();
         signer.zeroize();

@@ -68,7 +68,8 @@ impl BackupName {
 
 impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (stamp, kind) = (self.time.to_compact(), if self.is_dump { "dump" } else { "files" });
+        let stamp = self.time.to_compact();
+        let kind = if self.is_dump { "dump" } else { "files" };
         let manual = if self.is_manual { MANUAL } else { "" };
         write!(f, "{}/{stamp}_{}_{:016x}{manual}.{kind}.age", self.folder(), self.user, self.history)
     }

@@ -82,9 +82,10 @@ pub fn to_number(address: IpAddr) -> u128 {
 
 /// Converts a number to an address. Returns `None` if the number is too large for IPv4.
 pub fn from_number(is_ipv4: bool, number: u128) -> Option<IpAddr> {
-    match is_ipv4 {
-        true => u32::try_from(number).ok().map(|number| IpAddr::V4(number.into())),
-        false => Some(IpAddr::V6(number.into())),
+    if is_ipv4 {
+        u32::try_from(number).ok().map(|number| IpAddr::V4(number.into()))
+    } else {
+        Some(IpAddr::V6(number.into()))
     }
 }
 

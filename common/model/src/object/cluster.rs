@@ -226,7 +226,8 @@ impl Authority {
         worker_token: Sensitive,
         manager_token: Sensitive,
     ) -> Self {
-        let (rotation, intermediates) = (None, Vec::new());
+        let rotation = None;
+        let intermediates = Vec::new();
         Self { certificate_pem, key_pem, worker_token, manager_token, rotation, intermediates }
     }
 

@@ -253,7 +253,8 @@ fn parse_value(value: &str) -> Result<Box<str>, ConstraintError> {
 /// only the last `*` is extended, never an earlier one. The time is therefore at most proportional to the product of
 /// both lengths.
 fn matches_pattern(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut at, mut from) = (0, 0);
+    let mut at = 0;
+    let mut from = 0;
     let mut star: Option<(usize, usize)> = None;
     while from < text.len() {
         match pattern.get(at) {
@@ -269,7 +270,8 @@ fn matches_pattern(pattern: &[u8], text: &[u8]) -> bool {
                 None => return false,
                 Some((star_at, taken_to)) => {
                     *taken_to += 1;
-                    (at, from) = (*star_at + 1, *taken_to);
+                    at = *star_at + 1;
+                    from = *taken_to;
                 }
             },
         }

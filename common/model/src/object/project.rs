@@ -91,7 +91,8 @@ impl ProjectFolderName {
 
 /// Includes the access, so that a read-only mount never gets a folder that tasks have changed.
 fn content_digest(target: &str, read_only: bool, archive: &[u8]) -> String {
-    let (salt, mut derived) = (format!("project {target} {read_only}"), [0; CONTENT_DIGITS / 2]);
+    let salt = format!("project {target} {read_only}");
+    let mut derived = [0; CONTENT_DIGITS / 2];
     let secret = digest(&SHA256, archive);
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA256,
@@ -133,7 +134,8 @@ impl ChangedFiles {
             let end = (0..=CHANGED_NAME_BYTES_MAX.min(name.len())).rfind(|end| name.is_char_boundary(*end));
             name[..end.unwrap_or_default()].to_owned()
         };
-        let (mut folders, mut bytes) = (BTreeMap::new(), 0);
+        let mut folders = BTreeMap::new();
+        let mut bytes = 0;
         for (folder, files) in self.folders.iter().take(WRITABLE_MOUNTS_MAX) {
             let mut kept: Vec<String> = Vec::new();
             for file in files.iter().take(CHANGED_FILES_MAX).map(cut) {

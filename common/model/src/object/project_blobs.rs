@@ -46,7 +46,8 @@ impl ProjectArchive {
         if files().map(<[u8]>::len).sum::<usize>() <= INLINE_BYTES_MAX {
             return Vec::new();
         }
-        let (mut blobs, mut file_digests) = (Vec::<Vec<u8>>::new(), Vec::new());
+        let mut blobs = Vec::<Vec<u8>>::new();
+        let mut file_digests = Vec::new();
         for entry in self.entries.values_mut() {
             let Some(mut left) = entry.content.inline_bytes() else { continue };
             while !left.is_empty() {

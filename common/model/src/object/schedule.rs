@@ -51,7 +51,8 @@ impl CronSchedule {
     /// search, because a clock that jumps can skip millions of times.
     pub fn last_between(&self, after: Timestamp, until: Timestamp) -> Option<Timestamp> {
         let next = |time| self.next_after(time).filter(|next| *next <= until);
-        let (mut last, mut end) = (next(after)?, until);
+        let mut last = next(after)?;
+        let mut end = until;
         while let Some(following) = next(last) {
             let middle = Timestamp(following.0.midpoint(end.0));
             (last, end) = next(middle).map_or((following, middle), |later| (later, end));

@@ -172,7 +172,8 @@ impl Service {
     pub fn replace_spec(&mut self, spec: Arc<ServiceSpec>, at: Timestamp) {
         let number = self.newest_number().saturating_add(1);
         let before = std::mem::replace(&mut self.current, ServiceSpecVersion::new(number, spec, at));
-        (self.previous, self.is_halted) = (Some(before.number), false);
+        self.previous = Some(before.number);
+        self.is_halted = false;
         self.earlier.insert(before.number, before);
     }
 
@@ -180,12 +181,14 @@ impl Service {
     /// stored.
     pub fn restore_spec(&mut self, number: u64, at: Timestamp) -> bool {
         let Some(mut next) = self.earlier.remove(&number) else { return false };
-        (next.at, next.author) = (at, String::new());
+        next.at = at;
+        next.author = String::new();
         if ReplicaRange::of(&next.spec).is_some() {
             scaling::set_scaled_replicas(Arc::make_mut(&mut next.spec), scaling::replicas(self.spec()));
         }
         let before = std::mem::replace(&mut self.current, next);
-        (self.previous, self.is_halted) = (Some(before.number), false);
+        self.previous = Some(before.number);
+        self.is_halted = false;
         self.earlier.insert(before.number, before);
         true
     }

@@ -28,12 +28,14 @@ impl TimeZone {
     /// Returns the first time at which the clocks of the zone show `local`. If the clocks skip `local`, returns the time
     /// of that change.
     pub fn first_time_of(&self, local: i64) -> i64 {
-        let (before, after) = (self.offset_at(local - DAY_SECONDS), self.offset_at(local + DAY_SECONDS));
+        let before = self.offset_at(local - DAY_SECONDS);
+        let after = self.offset_at(local + DAY_SECONDS);
         let is_valid = |offset: &i64| self.offset_at(local - offset) == *offset;
         if let Some(offset) = [before, after].into_iter().find(is_valid) {
             return local - offset;
         }
-        let (mut old, mut new) = (local - after, local - before);
+        let mut old = local - after;
+        let mut new = local - before;
         while new - old > 1 {
             let middle = old.midpoint(new);
             if self.offset_at(middle) == before { old = middle } else { new = middle }

@@ -62,7 +62,9 @@ impl UpdateStatus {
             | UpdateState::RollbackPaused
             | UpdateState::RollbackCompleted => return false,
         };
-        (self.state, self.message, self.progress_at) = (state, format!("{kind} paused by {user}"), now);
+        self.state = state;
+        self.message = format!("{kind} paused by {user}");
+        self.progress_at = now;
         self.cause = Some(UpdateCause::User(user.into()));
         true
     }
@@ -87,8 +89,11 @@ impl UpdateStatus {
             | UpdateState::RollbackStarted
             | UpdateState::RollbackCompleted => return false,
         };
-        (self.state, self.message, self.cause) = (state, format!("{kind} resumed by {user}"), None);
-        (self.failed, self.progress_at) = (0, now);
+        self.state = state;
+        self.message = format!("{kind} resumed by {user}");
+        self.cause = None;
+        self.failed = 0;
+        self.progress_at = now;
         true
     }
 }

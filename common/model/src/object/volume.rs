@@ -118,7 +118,9 @@ impl VolumeCopy {
 
     /// Makes an outdated copy the current one. It lacks the later changes of other copies, so it needs a new history.
     pub fn revive(&mut self, history: u64) {
-        (self.is_outdated, self.is_standby, self.copied_at) = (false, false, None);
+        self.is_outdated = false;
+        self.is_standby = false;
+        self.copied_at = None;
         self.inherited_history = Some(history);
     }
 

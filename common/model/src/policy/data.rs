@@ -123,11 +123,12 @@ pub fn lost_data_policy(spec: &ServiceSpec, data: &LocalData) -> LostDataPolicy 
         return spec.policy().data.lost.unwrap_or(LostDataPolicy::Empty);
     }
     let mut mounts = spec.task.container.mounts.iter();
-    match is_temporary_folder(data.name())
+    if is_temporary_folder(data.name())
         || mounts.any(|mount| may_be_lost(mount) && can_expand_to(spec, &mount.source, data.name()))
     {
-        true => LostDataPolicy::Empty,
-        false => LostDataPolicy::Wait,
+        LostDataPolicy::Empty
+    } else {
+        LostDataPolicy::Wait
     }
 }
 

@@ -77,7 +77,8 @@ pub fn parse_headers(value: &str) -> Option<Vec<(String, String)>> {
 }
 
 pub fn parse_header(name: &str, value: &str) -> Option<(String, String)> {
-    let (name, value) = (name.parse::<HeaderName>().ok()?, value.trim());
+    let name = name.parse::<HeaderName>().ok()?;
+    let value = value.trim();
     let is_valid = !RESERVED_HEADERS.contains(&name.as_str()) && value.parse::<HeaderValue>().is_ok();
     is_valid.then(|| (name.to_string(), value.into()))
 }

@@ -26,9 +26,12 @@ impl Labels {
     pub fn policy(&self) -> &Policy {
         // Most objects have no such labels, and need no memory for a policy.
         static EMPTY: LazyLock<Arc<Policy>> = LazyLock::new(Arc::default);
-        self.policy.get_or_init(|| match self.values.keys().any(|name| name.starts_with(RESERVED_PREFIX)) {
-            true => Arc::new(Policy::read(&self.values)),
-            false => EMPTY.clone(),
+        self.policy.get_or_init(|| {
+            if self.values.keys().any(|name| name.starts_with(RESERVED_PREFIX)) {
+                Arc::new(Policy::read(&self.values))
+            } else {
+                EMPTY.clone()
+            }
         })
     }
 

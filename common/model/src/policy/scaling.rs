@@ -199,7 +199,8 @@ impl ScalePolicy {
     pub fn of(spec: &ServiceSpec) -> Option<Self> {
         let range = ReplicaRange::of(spec)?;
         let labels = &spec.policy().scaling;
-        let (reserved, limits) = (&spec.task.resources.reservations, &spec.task.resources.limits);
+        let reserved = &spec.task.resources.reservations;
+        let limits = &spec.task.resources.limits;
         let cpus = first_set([reserved.nano_cpus, limits.nano_cpus]).map_or(1.0, |nano| nano / 1e9);
         let memory = first_set([reserved.memory_bytes, limits.memory_bytes]);
         let targets = [

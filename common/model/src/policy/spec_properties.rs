@@ -72,7 +72,8 @@ impl SpecProperty {
     /// empty if the property has none. `job` is the policy of a scheduled job.
     pub(super) fn find(self, spec: &ServiceSpec, job: Option<&JobPolicy>) -> Option<String> {
         let policy = spec.policy();
-        let (scaling, rollout) = (&policy.scaling, &policy.rollout);
+        let scaling = &policy.scaling;
+        let rollout = &policy.rollout;
         let mut mounts = spec.task.container.mounts.iter();
         let holds = match self {
             Self::NotReplicated => !matches!(spec.mode, ServiceMode::Replicated { .. }),
@@ -190,7 +191,8 @@ fn can_wake(spec: &ServiceSpec) -> bool {
 }
 
 fn setting_of_main(spec: &ServiceSpec) -> Option<String> {
-    let (policy, placement) = (spec.policy(), &spec.task.placement);
+    let policy = spec.policy();
+    let placement = &spec.task.placement;
     let label =
         [SCALE_LABEL, CANARY_LABEL, ORDER_LABEL].into_iter().find_map(|name| policy.first_label(name));
     label.map(|label| format!("the label {label}")).or_else(|| {
@@ -205,7 +207,8 @@ fn setting_of_main(spec: &ServiceSpec) -> Option<String> {
 }
 
 fn setting_of_shared_namespace(spec: &ServiceSpec) -> Option<String> {
-    let (policy, container) = (spec.policy(), &spec.task.container);
+    let policy = spec.policy();
+    let container = &spec.task.container;
     let of_network = first_setting(&[
         (!spec.task.networks.is_empty(), "networks"),
         (spec.endpoint.as_ref().is_some_and(|endpoint| !endpoint.ports.is_empty()), "published ports"),

@@ -31,7 +31,8 @@ impl BlobFolder {
 
     /// Reads and verifies a blob. Deletes a damaged file, so that an intact copy from another node can replace it.
     pub fn read(&self, digest: &BlobDigest) -> io::Result<Vec<u8>> {
-        let (path, mut blob) = (self.path(digest), Vec::new());
+        let path = self.path(digest);
+        let mut blob = Vec::new();
         let read =
             File::open(&path).and_then(|file| file.take(BLOB_BYTES_MAX as u64 + 1).read_to_end(&mut blob));
         read.map_err(|error| {
@@ -91,9 +92,11 @@ impl BlobFolder {
     fn check_space(&self) -> io::Result<()> {
         let disk = statvfs(&self.0)?;
         let bytes = |blocks| u64::from(blocks).saturating_mul(u64::from(disk.fragment_size()));
-        let (free, reserve) = (bytes(disk.blocks_available()), RESERVE_BYTES.min(bytes(disk.blocks()) / 20));
+        let free = bytes(disk.blocks_available());
+        let reserve = RESERVE_BYTES.min(bytes(disk.blocks()) / 20);
         if free < reserve + BLOB_BYTES_MAX as u64 {
-            let (folder, free) = (self.0.display(), free / 1_000_000);
+            let folder = self.0.display();
+            let free = free / 1_000_000;
             return Err(io::Error::other(format!("the disk of {folder} only has {free} MB of free space")));
         }
         Ok(())

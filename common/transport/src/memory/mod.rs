@@ -394,7 +394,8 @@ impl MemoryTransport {
             return Err(unreachable("this is the node itself"));
         }
         let Some(target) = state.nodes.get(&addr) else { return Ok(None) };
-        let (near, far) = (own.identity.node, target.identity.node);
+        let near = own.identity.node;
+        let far = target.identity.node;
         if state.is_cut(near, far) || state.is_cut(far, near) {
             return Ok(None);
         }
@@ -453,7 +454,8 @@ impl Transport for MemoryTransport {
 
     fn datagram(&self, peer: Peer, payload: Bytes) {
         let Ok(Some((own, target))) = self.target(peer) else { return };
-        let (near, far) = (own.identity.node, target.identity.node);
+        let near = own.identity.node;
+        let far = target.identity.node;
         let mut state = self.network.state();
         let quality = state.quality(near, far);
         if payload.len() > GOSSIP_DATAGRAM_BYTES_MAX
@@ -471,7 +473,9 @@ impl Transport for MemoryTransport {
         }
         state.under_way += 1;
         drop(state);
-        let (network, addr, due) = (self.network.clone(), peer.addr, Instant::now() + delay);
+        let network = self.network.clone();
+        let addr = peer.addr;
+        let due = Instant::now() + delay;
         // The background task does not belong to the sending node, because a datagram in transit arrives even if the
         // sender has stopped.
         BackgroundTasks::new().spawn(async move {
@@ -487,7 +491,8 @@ impl Transport for MemoryTransport {
 
     fn round_trip(&self, node: NodeId) -> Option<Duration> {
         let state = self.network.state();
-        let (near, far) = (self.own(&state)?.identity.node, state.find(node)?.identity.node);
+        let near = self.own(&state)?.identity.node;
+        let far = state.find(node)?.identity.node;
         let cut = state.is_cut(near, far) || state.is_cut(far, near);
         (!cut).then(|| state.quality(near, far).delay + state.quality(far, near).delay)
     }

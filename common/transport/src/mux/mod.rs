@@ -135,9 +135,11 @@ impl Mux {
     }
 
     async fn receive(&self, mut recv: impl AsyncRead + Unpin) -> io::Result<()> {
-        let (mut parser, mut buffer) = (FrameParser::default(), vec![0; READ_BYTES]);
+        let mut parser = FrameParser::default();
+        let mut buffer = vec![0; READ_BYTES];
         while let count @ 1.. = recv.read(&mut buffer).await? {
-            let (mut bytes, mut state) = (&buffer[..count], self.state());
+            let mut bytes = &buffer[..count];
+            let mut state = self.state();
             while let Some(frame) = parser.next(&mut bytes).map_err(io::Error::other)? {
                 state.receive(&frame).map_err(io::Error::other)?;
             }
@@ -215,8 +217,10 @@ impl AsyncWrite for MuxHalf {
 
 /// Applies bytes from an untrusted peer to a server that echoes each stream. For fuzzing and property tests.
 pub fn echo_untrusted(mut bytes: &[u8]) {
-    let (mut state, mut parser) = (MuxState::new(MuxRole::Server), FrameParser::default());
-    let (waker, mut streams) = (std::task::Waker::noop(), Vec::new());
+    let mut state = MuxState::new(MuxRole::Server);
+    let mut parser = FrameParser::default();
+    let waker = std::task::Waker::noop();
+    let mut streams = Vec::new();
     state.connect(MuxLane::Bulk);
     while let Ok(Some(frame)) = parser.next(&mut bytes) {
         if state.receive(&frame).is_err() {

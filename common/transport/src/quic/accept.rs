@@ -52,7 +52,8 @@ pub(super) async fn accept(shared: Arc<QuicShared>) {
             let _ = incoming.retry();
             continue;
         }
-        let (task, join_connections) = (shared.clone(), join_connections.clone());
+        let task = shared.clone();
+        let join_connections = join_connections.clone();
         shared.tasks.spawn_until_stopped(async move {
             // Read the epoch before the handshake, which presents the current certificate of this node. If the node's
             // identity changes during the handshake, the epoch changes, and `Peers::add` rejects the connection.

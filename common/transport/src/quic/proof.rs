@@ -55,12 +55,11 @@ pub(super) fn verify_peer(
         let current = shared.current.read().expect("no holder panics");
         now <= facts.not_after && current.configs.is_good(connection, now)
     };
-    let (role, proved) = match regular {
-        true => (facts.role, PeerProof { until: facts.not_after, key_only: false }),
-        false => {
-            let role = shared.key_lookup.role_of(&facts).ok_or(CloseReason::Expired)?;
-            (role, PeerProof { until: now.plus(KEY_PROOF_TIME), key_only: true })
-        }
+    let (role, proved) = if regular {
+        (facts.role, PeerProof { until: facts.not_after, key_only: false })
+    } else {
+        let role = shared.key_lookup.role_of(&facts).ok_or(CloseReason::Expired)?;
+        (role, PeerProof { until: now.plus(KEY_PROOF_TIME), key_only: true })
     };
     let identity = PeerIdentity { node: facts.node, role, cluster };
     Ok(VerifiedPeer { identity, proved })

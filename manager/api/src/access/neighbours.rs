@@ -29,7 +29,8 @@ pub(super) fn check_change(before: &Tables, after: &Tables, change: &ProposedCha
 }
 
 fn check_address_space(tables: &Tables, new: &Network) -> Result<(), ApiError> {
-    let (mut of_stack, mut of_operators) = (0, 0);
+    let mut of_stack = 0;
+    let mut of_operators = 0;
     for network in
         tables.networks.iter().filter(|network| tables.stack_access().is_sandboxed(network.owner.as_deref()))
     {

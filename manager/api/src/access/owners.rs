@@ -72,7 +72,8 @@ fn first_owner(
     name: &str,
     requested: Option<&str>,
 ) -> Result<Option<String>, ApiError> {
-    let (access, is_admin) = (tables.stack_access(), proposer.role == AccessRole::Admin);
+    let access = tables.stack_access();
+    let is_admin = proposer.role == AccessRole::Admin;
     let reserved = access.stack_of_name(name);
     let mut prefixes = name.match_indices('_').map(|(end, _)| &name[..end]);
     let owner = requested

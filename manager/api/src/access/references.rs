@@ -18,7 +18,8 @@ pub(super) fn check_changes(
     after: &Tables,
     changes: &mut [ProposedChange],
 ) -> Result<(), ApiError> {
-    let (mut refused, mut user) = (BTreeSet::new(), None);
+    let mut refused = BTreeSet::new();
+    let mut user = None;
     for next in written_services(changes).filter(|next| !next.removed) {
         let stored = before.services.get(next.id).map(|stored| &**stored.spec());
         let found = forbidden_references(after, next, next.spec());
@@ -92,8 +93,9 @@ pub fn describe(reference: &ObjectReference<'_>, separator: char) -> String {
 /// Returns the reference as an argument for a shell.
 fn argument(reference: &ObjectReference<'_>) -> String {
     let text = describe(reference, '=');
-    match text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"=-_.:/".contains(&byte)) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', "")),
+    if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"=-_.:/".contains(&byte)) {
+        text
+    } else {
+        format!("'{}'", text.replace('\'', ""))
     }
 }

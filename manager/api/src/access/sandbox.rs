@@ -162,7 +162,8 @@ pub(super) fn mark_services(
 
 /// Gives the current spec a new number. A rollback by a user keeps its target.
 fn repeat_spec(service: &mut Service, now: Timestamp) {
-    let (previous, is_halted) = (service.previous, service.is_halted);
+    let previous = service.previous;
+    let is_halted = service.is_halted;
     service.replace_spec(service.spec().clone(), now.max(service.current.at));
     service.previous = previous.or(service.previous);
     service.is_halted = is_halted;

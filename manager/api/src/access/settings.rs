@@ -96,12 +96,13 @@ fn check_payload(tables: &Tables, next: &Payload) -> Result<(), ApiError> {
         ));
     }
     let is_unchanged = tables.payloads.get(next.id).is_some_and(|stored| stored.spec == next.spec);
-    match next.spec.driver.is_none() || is_unchanged {
-        true => Ok(()),
-        false => Err(needs_admin(
+    if next.spec.driver.is_none() || is_unchanged {
+        Ok(())
+    } else {
+        Err(needs_admin(
             "a secret with a driver",
             "its name and labels can select its value among all values of the provider",
-        )),
+        ))
     }
 }
 

@@ -55,7 +55,8 @@ pub fn check_of(line: &str) -> Option<LineChecksum> {
 fn split(line: &str) -> Option<(&str, LineChecksum)> {
     let rest = line.strip_suffix(END)?;
     let at = rest.len().checked_sub(CHECK_DIGITS)?;
-    let (body, check) = (rest.get(..at)?, rest.get(at..)?);
+    let body = rest.get(..at)?;
+    let check = rest.get(at..)?;
     let good = check.bytes().all(|byte| byte.is_ascii_hexdigit());
     Some((body.strip_suffix(MEMBER)?, LineChecksum(check.into()))).filter(|_| good)
 }

@@ -149,7 +149,8 @@ pub fn read(log: &Path, selection: &AuditFilter) -> AuditAnswer {
             }
         };
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        let (mut damaged, mut gaps) = (Vec::new(), Vec::new());
+        let mut damaged = Vec::new();
+        let mut gaps = Vec::new();
         for (index, line) in lines.enumerate() {
             let Ok(line) = line else {
                 damaged.push(index + 1);

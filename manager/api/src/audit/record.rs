@@ -99,7 +99,8 @@ impl PendingAuditRecord {
         .into();
         self.record.duration = SystemClock.monotonic().since(self.began).as_secs_f64() * 1_000.0;
         if let Some(CreatedObjectId(id)) = made {
-            let (given, kind) = (id.as_str(), self.record.object.kind.clone());
+            let given = id.as_str();
+            let kind = self.record.object.kind.clone();
             self.record.object = find_object(&kind, given, tables);
         }
     }

@@ -42,7 +42,8 @@ impl AuditFilter {
 
     pub fn matches(&self, record: &AuditRecord) -> bool {
         let at = Timestamp::from_rfc3339(&record.time);
-        let (who, object) = (&record.who, &record.object);
+        let who = &record.who;
+        let object = &record.object;
         let is_user = || {
             who.name == self.user
                 || who.serial == self.user

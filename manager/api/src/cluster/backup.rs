@@ -54,7 +54,8 @@ const INCOMPLETE: &str = "swarm-backup-incomplete";
 const OUT_BYTES: usize = 64 << 10;
 
 pub(crate) async fn take(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let (key, source) = (key(&call)?, source(&call)?);
+    let key = key(&call)?;
+    let source = source(&call)?;
     let turn = acquire_permit(context)?;
     let control = context.control()?;
     let tables = control.read().await?;

@@ -34,7 +34,8 @@ async fn usage_of(context: &ApiContext, control: &dyn ClusterControl, node: &Nod
     let usage = if node.status.state == NodeState::Down {
         failed("the node is down".into())
     } else {
-        let (opening, path) = (control.open_engine(node.id), format!("/{}", DISK_PATH.join("/")));
+        let opening = control.open_engine(node.id);
+        let path = format!("/{}", DISK_PATH.join("/"));
         let response = remote::call_within(RESPONSE_WAIT, opening, Method::GET, &path, &context.tasks).await;
         response.unwrap_or_else(|error| failed(error.to_string()))
     };

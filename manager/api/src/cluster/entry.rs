@@ -24,7 +24,8 @@ const TEXT_CHARS_MAX: usize = 500;
 
 pub(crate) async fn status(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
-    let (tables, clean) = (&view.tables, |text: String| foreign_text::clean(&text, TEXT_CHARS_MAX));
+    let tables = &view.tables;
+    let clean = |text: String| foreign_text::clean(&text, TEXT_CHARS_MAX);
     let entry = &tables.cluster().ok_or_else(no_cluster)?.entry;
     let status = EntryStatus {
         addresses: entry.addresses.iter().map(IpAddr::to_string).collect(),

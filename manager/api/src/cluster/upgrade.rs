@@ -28,9 +28,10 @@ pub(crate) async fn finish(context: &ApiContext, call: ApiCall) -> ApiResult {
     let tables = control.read().await?;
     let status = upgrade_status(&tables);
     let Some(level) = status.next_level.map(FeatureLevel) else { return response::json(&status) };
-    let objections = match status.blockers.is_empty() {
-        true => current_objections(&*control, &tables, level).await,
-        false => status.blockers_text(),
+    let objections = if status.blockers.is_empty() {
+        current_objections(&*control, &tables, level).await
+    } else {
+        status.blockers_text()
     };
     if !objections.is_empty() {
         return Err(ApiError::precondition(format!(

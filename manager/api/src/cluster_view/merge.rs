@@ -103,7 +103,8 @@ pub(super) fn disk_usage(mut nodes: Vec<NodeDocument>) -> Value {
         let sizes = nodes.iter().filter_map(|node| node.document[member].as_i64());
         sizes.fold(0, i64::saturating_add)
     };
-    let (layers, builder) = (total(&nodes, "LayersSize"), total(&nodes, "BuilderSize"));
+    let layers = total(&nodes, "LayersSize");
+    let builder = total(&nodes, "BuilderSize");
     let images = merge_images(nodes.iter_mut().map(|node| take_list(&mut node.document, Some("Images"))));
     let mut labelled = |member| -> Vec<Value> {
         nodes.iter_mut().flat_map(|node| node.take_labelled(Some(member))).collect()

@@ -50,7 +50,8 @@ fn networks_on_node(tables: &Tables, node: NodeId) -> NetworksByContainer<'_> {
         let networks = attached.filter_map(|attached| {
             let id = attached.network()?;
             let (_, address) = task.addresses.as_deref()?.iter().find(|(network, _)| *network == id)?;
-            let (network, aliases) = (tables.networks.get(id)?, &attached.aliases);
+            let network = tables.networks.get(id)?;
+            let aliases = &attached.aliases;
             Some(ContainerNetwork { network, task: task.id, address: *address, aliases })
         });
         if let Some(container) = &task.status.container {
@@ -59,7 +60,8 @@ fn networks_on_node(tables: &Tables, node: NodeId) -> NetworksByContainer<'_> {
     }
     for one in tables.attachments_on_node(node) {
         let networks = one.networks.iter().filter_map(|attached| {
-            let (network, aliases) = (tables.networks.get(attached.network)?, &attached.aliases);
+            let network = tables.networks.get(attached.network)?;
+            let aliases = &attached.aliases;
             Some(ContainerNetwork { network, task: one.id, address: attached.address, aliases })
         });
         if let Some(container) = &one.status.container {
@@ -93,11 +95,11 @@ fn endpoint(one: &ContainerNetwork<'_>, has_address: bool) -> Value {
     let ContainerNetwork { network, task, address, aliases } = one;
     let subnet = network.subnets.iter().find(|subnet| subnet.subnet.contains(*address));
     let length = subnet.map_or(0, |subnet| subnet.subnet.length());
-    let shown = |is_family: bool| match has_address && is_family {
-        true => (address.to_string(), length),
-        false => (String::new(), 0),
+    let shown = |is_family: bool| {
+        if has_address && is_family { (address.to_string(), length) } else { (String::new(), 0) }
     };
-    let (v4, v6) = (shown(address.is_ipv4()), shown(address.is_ipv6()));
+    let v4 = shown(address.is_ipv4());
+    let v6 = shown(address.is_ipv6());
     json!({
         "IPAMConfig": null,
         "Links": null,

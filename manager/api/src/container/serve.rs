@@ -147,7 +147,8 @@ impl TaskContainerServer {
                 return response::json(&storage::usage(&**storage, &self.engine).await);
             }
             if target.segments == BUILT_PATH && request.method() == Method::POST {
-                let (query, names) = (&target.query, Vec::from_iter(target.query.all("name")));
+                let query = &target.query;
+                let names = Vec::from_iter(target.query.all("name"));
                 storage.record_build(query.get("id"), query.flag("new"), &names);
                 return response::json(&());
             }

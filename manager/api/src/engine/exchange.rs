@@ -145,7 +145,8 @@ async fn copy_input(
     mut server: impl AsyncWrite + Unpin,
 ) -> io::Result<u64> {
     let mut buffer = vec![0; COPY_BUFFER_BYTES];
-    let (mut sent, mut is_open) = (0, true);
+    let mut sent = 0;
+    let mut is_open = true;
     loop {
         let length = client.read(&mut buffer).await?;
         if length == 0 {

@@ -101,7 +101,8 @@ async fn respond(context: &ApiContext, call: ApiCall, includes_engine: bool) -> 
         engine_events(context, target, &wanted).await?
     };
     let (sender, response) = response::streaming("application/json");
-    let (lines, merged) = (sender.clone(), sender.clone());
+    let lines = sender.clone();
+    let merged = sender.clone();
     context.tasks.spawn_until_stopped(async move {
         let ours = send_cluster_events(&*control, &wanted, from, &lines);
         let theirs = forward_engine_events(engine, merged);

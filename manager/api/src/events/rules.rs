@@ -66,7 +66,8 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
     // For users, a service is removed as soon as it is marked as removed. Its deletion from the store, after its last
     // task has stopped, creates no second event.
     let there = |service: &&Service| !service.removed;
-    let (was, is) = (before.filter(there), after.filter(there));
+    let was = before.filter(there);
+    let is = after.filter(there);
     let shown = is.or(was)?;
     let time = after.map_or(at, |after| after.meta.updated_at);
     let mut attributes = EventAttributes::default();
@@ -79,7 +80,8 @@ fn of_service(before: Option<&Service>, after: Option<&Service>, at: Timestamp) 
         let state = |update: &Option<UpdateStatus>| {
             update.as_ref().map(|update| update.state.to_string()).unwrap_or_default()
         };
-        let (old, new) = (state(&was.update), state(&is.update));
+        let old = state(&was.update);
+        let new = state(&is.update);
         let decision =
             |service: &Service| service.scaling.as_ref().map(|status| (status.at, status.decision.clone()));
         let scaled = decision(is).filter(|(_, text)| !text.is_empty() && decision(is) != decision(was));
@@ -135,7 +137,8 @@ pub fn events_of_runs(changed: &AppliedChange) -> Vec<Event> {
             attributes.set("run", run.number);
             attributes
         };
-        let (id, at) = (service.id.to_string(), service.meta.updated_at);
+        let id = service.id.to_string();
+        let at = service.meta.updated_at;
         if state_before.is_none() && run.state.has_started() {
             events.extend(attributes().event("job", id.clone(), "start", at));
         }
@@ -204,7 +207,8 @@ fn of_payload(before: Option<&Payload>, after: Option<&Payload>, at: Timestamp) 
     let mut attributes = EventAttributes::default();
     attributes.set("name", &shown.spec.name);
     if let (Some(before), Some(after)) = (before, after) {
-        let (old, new) = (before.newest().number, after.newest().number);
+        let old = before.newest().number;
+        let new = after.newest().number;
         if before.spec == after.spec && old == new {
             return None;
         }

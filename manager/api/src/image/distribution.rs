@@ -60,9 +60,10 @@ pub(crate) async fn distribution(context: &ApiContext, call: ApiCall) -> ApiResu
     check_image(context, &image)?;
     let response = describe_image(context, call, image).await?;
     // A registry can redirect the engine to any address of this node, and the engine's error contains the response.
-    match is_admin || response.status().is_success() {
-        true => Ok(response),
-        false => Err(ApiError::new(response.status(), "the registry has not described the image")),
+    if is_admin || response.status().is_success() {
+        Ok(response)
+    } else {
+        Err(ApiError::new(response.status(), "the registry has not described the image"))
     }
 }
 

@@ -41,7 +41,8 @@ pub(super) async fn images_of_all_nodes(
     let requests =
         nodes.into_iter().map(|node| images_of(control.clone(), &tables, node, &context.tasks).boxed());
     let responses: Vec<_> = stream::iter(requests).buffered(IMAGE_CALLS_MAX).collect().await;
-    let (mut found, mut unavailable) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut unavailable = Vec::new();
     for response in responses.into_iter().flatten() {
         match response {
             Ok(images) => found.push(images),

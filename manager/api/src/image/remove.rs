@@ -94,14 +94,13 @@ fn references<'n>(
         if by_name.is_empty() {
             return has_id(image).then(|| image.id.clone());
         }
-        match has_name(image) {
-            true => Some(name.clone()),
-            false => {
-                // Older engines list the digest `<none>@<none>` for an image without one.
-                let has_digest = image.repo_digests.iter().any(|digest| !digest.starts_with("<none>"));
-                let is_nameless = names(image).next().is_none() && !has_digest;
-                (is_nameless && ids.contains(image.id.as_str())).then(|| image.id.clone())
-            }
+        if has_name(image) {
+            Some(name.clone())
+        } else {
+            // Older engines list the digest `<none>@<none>` for an image without one.
+            let has_digest = image.repo_digests.iter().any(|digest| !digest.starts_with("<none>"));
+            let is_nameless = names(image).next().is_none() && !has_digest;
+            (is_nameless && ids.contains(image.id.as_str())).then(|| image.id.clone())
         }
     };
     images().filter_map(|(node, image)| Some((node, reference(image)?))).collect()

@@ -33,7 +33,8 @@ pub(crate) async fn count_known_layers(context: &ApiContext, mut call: ApiCall) 
 
 /// Handles `POST /swarm/x/images/upload?config=DIGEST`, whose body has the format of `docker save`.
 pub(crate) async fn receive(context: &ApiContext, mut call: ApiCall) -> ApiResult {
-    let (config, storage) = (digest(call.query().get("config"))?, storage(context)?);
+    let config = digest(call.query().get("config"))?;
+    let storage = storage(context)?;
     let _permit = context.uploads.try_acquire(&call.caller.author().await).ok_or_else(|| {
         ApiError::unavailable(
             "too many images are being uploaded. Deploy again when the other deployments have ended",

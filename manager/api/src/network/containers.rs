@@ -51,7 +51,8 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
 
 /// Splits the networks in a request into networks of the cluster and networks of the Docker Engine.
 async fn split_networks(context: &ApiContext, wanted: &Value) -> (Vec<String>, Vec<String>) {
-    let (mut ours, mut others) = (Vec::new(), Vec::new());
+    let mut ours = Vec::new();
+    let mut others = Vec::new();
     for name in networks(wanted) {
         if is_cluster_network(context, &name).await { ours.push(name) } else { others.push(name) }
     }

@@ -93,8 +93,10 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
 }
 
 pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
-    let (query, name) = (call.query().clone(), call.name.clone());
-    let (scope, name) = (query.get("scope"), name.as_str());
+    let query = call.query().clone();
+    let name = call.name.clone();
+    let scope = query.get("scope");
+    let name = name.as_str();
     if context.host.manager().is_none() {
         return respond_without_manager(context, call).await;
     }
@@ -115,9 +117,10 @@ pub(crate) async fn inspect(context: &ApiContext, call: ApiCall) -> ApiResult {
         return shown(&network);
     }
     if scope == "swarm" || call.role() == AccessRole::Operator {
-        return match NODE_NETWORKS.contains(&name) {
-            true => response::json(&default_network(name)),
-            false => shown(&*lookup::network(&view.tables, name)?),
+        return if NODE_NETWORKS.contains(&name) {
+            response::json(&default_network(name))
+        } else {
+            shown(&*lookup::network(&view.tables, name)?)
         };
     }
     // The name can be the start of a cluster network's ID and also the name of an engine's network. The engine's
@@ -150,12 +153,13 @@ pub(crate) async fn create(context: &ApiContext, mut call: ApiCall) -> ApiResult
         return forward(context, call).await;
     }
     if wanted.driver != NETWORK_DRIVER && !(wanted.driver.is_empty() && wanted.scope == "swarm") {
-        return Err(ApiError::not_implemented(match wanted.ingress {
-            true => "only overlay driver is currently supported for ingress network".into(),
-            false => format!(
+        return Err(ApiError::not_implemented(if wanted.ingress {
+            "only overlay driver is currently supported for ingress network".into()
+        } else {
+            format!(
                 "driver {:?} is not supported for a network of the cluster: use {NETWORK_DRIVER}",
                 shortened(&wanted.driver)
-            ),
+            )
         }));
     }
     let spec = network_spec_from_api(wanted)?;

@@ -44,9 +44,10 @@ pub(crate) async fn respond(context: &ApiContext, mut call: ApiCall) -> ApiResul
         },
         _ => false,
     };
-    match concerns_cluster {
-        true => forward_to_manager(context, call).await,
-        false => forward_to_engine(context, call).await,
+    if concerns_cluster {
+        forward_to_manager(context, call).await
+    } else {
+        forward_to_engine(context, call).await
     }
 }
 

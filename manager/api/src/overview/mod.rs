@@ -59,7 +59,9 @@ pub(crate) async fn overview(context: &ApiContext, call: ApiCall) -> ApiResult {
     let describing = context.compute({
         let control = control.clone();
         move || {
-            let (now, leader, problems) = (control.now(), control.leader(), control.problems());
+            let now = control.now();
+            let leader = control.leader();
+            let problems = control.problems();
             describe(&OverviewView { tables: &control.observed_tables(), now, leader, problems }, &query)
         }
     });

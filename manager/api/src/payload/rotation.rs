@@ -61,7 +61,8 @@ pub fn step(
     let mut rotation = PayloadRotation { complete: true, ..before.clone() };
     let mut changes = Vec::new();
     if project_path_of_config(&payload.spec.labels).is_some() {
-        let (kind, name) = (payload.kind, &payload.spec.name);
+        let kind = payload.kind;
+        let name = &payload.spec.name;
         return Err(ApiError::invalid(format!(
             "cannot rotate {kind} {name}: it contains project files. Change them, and run `swarm stack deploy`"
         )));
@@ -106,7 +107,8 @@ pub(crate) fn with_new_version(
     data: &SensitiveBytes,
     now: Timestamp,
 ) -> Result<Payload, ApiError> {
-    let (kind, name) = (payload.kind, &payload.spec.name);
+    let kind = payload.kind;
+    let name = &payload.spec.name;
     if let Some(driver) = &payload.spec.driver {
         return Err(ApiError::invalid(format!(
             "cannot rotate {kind} {name}: driver {} provides its value. Change the value there",

@@ -156,7 +156,8 @@ impl ProcessTaskServer {
         let running = ExecState::Running { pid: session.pid, resize: session.resize.take() };
         self.execs.set_state(id, running, SystemClock.monotonic());
         let exit = std::mem::replace(&mut session.exit, Box::pin(std::future::pending()));
-        let (execs, id) = (self.execs.clone(), id.to_owned());
+        let execs = self.execs.clone();
+        let id = id.to_owned();
         let ended = self.background.spawn(async move {
             let code = exit.await;
             execs.set_state(&id, ExecState::Ended { code }, SystemClock.monotonic());

@@ -80,13 +80,15 @@ impl ExecTable {
         if !matches!(entry.state, ExecState::Created) {
             return Err(ApiError::conflict(format!("exec command {id} was already started")));
         }
-        (entry.state, entry.changed_at) = (ExecState::Starting, now);
+        entry.state = ExecState::Starting;
+        entry.changed_at = now;
         Ok(entry.request.clone())
     }
 
     pub fn set_state(&self, id: &str, state: ExecState, now: Monotonic) {
         if let Some(entry) = self.entries().get_mut(id) {
-            (entry.state, entry.changed_at) = (state, now);
+            entry.state = state;
+            entry.changed_at = now;
         }
     }
 

@@ -27,7 +27,8 @@ impl ProcessTaskServer {
     pub(super) fn wait(&self, call: &ProcessCall) -> Response<HttpBody> {
         let (pieces, response) = response::streaming("application/json");
         let until_removed = call.target.query.get("condition") == "removed";
-        let (status, connection) = (call.task.status.clone(), call.connection.clone());
+        let status = call.task.status.clone();
+        let connection = call.connection.clone();
         self.background.spawn_until_stopped(async move {
             tokio::select! {
                 status_code = exit_code(status, until_removed) => {

@@ -9,7 +9,8 @@ use crate::log_lines::{LogLineFormat, LogOrigin, request, write_incomplete, writ
 
 impl ProcessTaskServer {
     pub(super) fn logs(&self, call: &ProcessCall) -> ApiResult {
-        let (task, query) = (&call.task, &call.target.query);
+        let task = &call.task;
+        let query = &call.target.query;
         let lines = self.tasks.logs(task.id, request(query)?);
         let style = LogLineFormat::of(query, task.spec.container.tty);
         let origin = LogOrigin { node: task.node, service: task.service };

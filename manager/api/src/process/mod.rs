@@ -114,7 +114,8 @@ fn short_name(task: &ProcessTask) -> &str {
 
 /// Creates the error for a request that requires a container, and suggests an alternative.
 fn unsupported(task: &ProcessTask, action: &str) -> ApiError {
-    let (name, service) = (short_name(task), &task.service_name);
+    let name = short_name(task);
+    let service = &task.service_name;
     let instead = match action {
         "attach" | "attach/ws" => {
             format!("`docker logs -f {name}` shows its output, and `docker exec -it {name} sh` opens a shell")

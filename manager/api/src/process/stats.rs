@@ -19,8 +19,8 @@ impl ProcessTaskServer {
     /// also contains the previous measurement, unless the client requests `one-shot`.
     pub(super) async fn stats(&self, call: &ProcessCall) -> ApiResult {
         let query = &call.target.query;
-        let (stream, one_shot) =
-            (query.get("stream").is_empty() || query.flag("stream"), query.flag("one-shot"));
+        let stream = query.get("stream").is_empty() || query.flag("stream");
+        let one_shot = query.flag("one-shot");
         let task = call.task.clone();
         let mut last = (SystemClock.now(), self.usage(&task).await?);
         if !stream {
@@ -32,7 +32,8 @@ impl ProcessTaskServer {
             return response::json(&document(&task, next, Some(last)));
         }
         let (pieces, response) = response::streaming("application/json");
-        let (server, connection) = (self.clone(), call.connection.clone());
+        let server = self.clone();
+        let connection = call.connection.clone();
         self.background.spawn_until_stopped(async move {
             let mut shown = document(&task, last, None);
             loop {

@@ -85,8 +85,10 @@ async fn send_frames(
     attached: AttachedStreams,
 ) -> io::Result<()> {
     let buffer = || vec![0; HEADER_BYTES + PROCESS_SESSION_PIECE_BYTES];
-    let (mut stdout, mut stderr) = (buffer(), buffer());
-    let (mut stdout_open, mut stderr_open) = (true, true);
+    let mut stdout = buffer();
+    let mut stderr = buffer();
+    let mut stdout_open = true;
+    let mut stderr_open = true;
     while stdout_open || stderr_open {
         tokio::select! {
             length = output.read(&mut stdout[HEADER_BYTES..]), if stdout_open => {

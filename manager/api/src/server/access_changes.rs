@@ -47,7 +47,8 @@ pub fn close_after_grant(
     caller: Arc<ApiCaller>,
     connection: &ApiClientConnection,
 ) -> impl Future<Output = ()> + use<> {
-    let (permit, cut) = (Arc::downgrade(&connection.permit), connection.cut.clone());
+    let permit = Arc::downgrade(&connection.permit);
+    let cut = connection.cut.clone();
     async move {
         loop {
             // Wait before the first check, so that a task without the role receives an error before its connection closes.

@@ -230,7 +230,8 @@ pub(crate) async fn connection<S>(
     let stream = StallTimeoutStream::new(stream, API_WRITE_STALL_MAX, admitted.may_pause.clone());
     let is_watched = AtomicBool::new(false);
     let service = service_fn(move |request: Request<Incoming>| {
-        let (router, mut admitted) = (router.clone(), admitted.clone());
+        let router = router.clone();
+        let mut admitted = admitted.clone();
         let mut request = request.map(|body| body.map_err(Into::into).boxed());
         let caller = apply_headers(&mut request, &mut admitted, caller.clone());
         // A local connection has one role, and needs one watcher. A forwarded request has its role in a header.

@@ -227,7 +227,8 @@ impl TcpApiServer {
         };
         // A later write could conflict with an update of the cluster by this client.
         record_use(&self.router.context, key).await;
-        let (admitted, caller) = (ApiClientConnection::new(Arc::new(place)), Arc::new(caller));
+        let admitted = ApiClientConnection::new(Arc::new(place));
+        let caller = Arc::new(caller);
         let held = WatchedConnection {
             place: Arc::downgrade(&admitted.permit),
             cut: admitted.cut.clone(),
@@ -277,8 +278,10 @@ impl TcpApiServer {
     ) -> Result<TlsServer, ServerCertificateError> {
         let tables = control.local_tables();
         let cluster = tables.cluster().ok_or("this manager has not received the cluster state yet")?;
-        let (roots, issuer) = (trusted_roots(cluster), &cluster.authority.certificate_pem);
-        let (mut names, now) = (self.names(own), control.now());
+        let roots = trusted_roots(cluster);
+        let issuer = &cluster.authority.certificate_pem;
+        let mut names = self.names(own);
+        let now = control.now();
         let valid = cluster.clients.values().filter(|record| record.state(now) == ClientState::Valid);
         let hosts: BTreeSet<_> = valid.flat_map(|record| &record.hosts).collect();
         for host in hosts.into_iter().take(CLIENT_HOSTS_MAX) {

@@ -52,7 +52,8 @@ pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
     let services =
         view.tables.services.iter().filter(|service| matches(&filters, service)).cloned().collect();
-    let (tables, role) = (view.tables.clone(), call.role());
+    let tables = view.tables.clone();
+    let role = call.role();
     let port_warnings = PortWarnings::of(&tables);
     Ok(view.add_consistency_headers(response::json_list(services, move |service: &Service| {
         let service_status = with_status.then(|| docker_status(&tables, service));

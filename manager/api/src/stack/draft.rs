@@ -107,7 +107,8 @@ impl<'a> StackDraft<'a> {
 
     /// Returns an error if the changes do not fit into one proposal.
     pub fn check_size(&self) -> Result<(), ApiError> {
-        let (count, bytes) = (self.changes.len(), encoded_bytes(&self.changes) + ENVELOPE_BYTES);
+        let count = self.changes.len();
+        let bytes = encoded_bytes(&self.changes) + ENVELOPE_BYTES;
         if count > PROPOSAL_CHANGES_MAX {
             return Err(too_large(self.stack, "changes", count, PROPOSAL_CHANGES_MAX));
         }

@@ -61,8 +61,9 @@ fn version_name(tables: &Tables, failed: &StackRevision, service: &Service, numb
         .into_iter()
         .rfind(|revision| has_program(tables, revision, spec));
     let name = found.map_or(format!("spec {number}"), |revision| format!("revision {}", revision.number));
-    match sees_newer_files(tables, service, spec) {
-        true => format!("{name} with the shared files of revision {}", failed.number),
-        false => name,
+    if sees_newer_files(tables, service, spec) {
+        format!("{name} with the shared files of revision {}", failed.number)
+    } else {
+        name
     }
 }

@@ -62,9 +62,10 @@ fn check_stack(context: &ApiContext, stack: &str) -> Result<(), ApiError> {
     if limit.view(&context.control()?.store().snapshot()).owns(Some(stack)) {
         return Ok(());
     }
-    let reason = match limit.stacks.contains(stack) {
-        true => PRIVILEGED_STACK.into(),
-        false => format!("your stacks are: {}", limit.stacks),
+    let reason = if limit.stacks.contains(stack) {
+        PRIVILEGED_STACK.into()
+    } else {
+        format!("your stacks are: {}", limit.stacks)
     };
     Err(ApiError::needs_role(format!("changing stack {stack:.64} needs the role admin: {reason}")))
 }
@@ -94,7 +95,9 @@ pub(crate) async fn roll_back(context: &ApiContext, mut call: ApiCall) -> ApiRes
 
 pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
-    let (stack, author, role) = (&call.name, call.caller.author().await, call.role());
+    let stack = &call.name;
+    let author = call.caller.author().await;
+    let role = call.role();
     let mut removed = StackResult::default();
     loop {
         let step = change(&*control, &call.caller, |tables| {
@@ -119,16 +122,19 @@ pub(crate) async fn remove(context: &ApiContext, call: ApiCall) -> ApiResult {
 
 pub(crate) async fn history(context: &ApiContext, call: ApiCall) -> ApiResult {
     let view = ClusterView::of(context, call.query()).await?;
-    let rows = match call.query().flag("brief") {
-        true => history::brief_rows(&view.tables, &call.name)?,
-        false => history::rows(&view.tables, &call.name, call.role())?,
+    let rows = if call.query().flag("brief") {
+        history::brief_rows(&view.tables, &call.name)?
+    } else {
+        history::rows(&view.tables, &call.name, call.role())?
     };
     Ok(view.add_consistency_headers(response::json(&rows)?))
 }
 
 async fn write(context: &ApiContext, call: ApiCall, action: StackAction) -> ApiResult {
     let control = context.control()?;
-    let (stack, author, role) = (&call.name, call.caller.author().await, call.role());
+    let stack = &call.name;
+    let author = call.caller.author().await;
+    let role = call.role();
     let written = change(&*control, &call.caller, |tables| {
         let context = PlanContext { role, author: &author, now: control.now(), random: &mut SystemRandom };
         match &action {

@@ -18,7 +18,8 @@ use crate::service::rules::history;
 
 /// Returns the stored revisions of a stack, newest first. Values that `role` must not see are hidden.
 pub fn rows(tables: &Tables, stack: &str, role: AccessRole) -> Result<Vec<Row>, ApiError> {
-    let (revisions, mut rows) = (tables.revisions_of_stack(stack), brief_rows(tables, stack)?);
+    let revisions = tables.revisions_of_stack(stack);
+    let mut rows = brief_rows(tables, stack)?;
     for (index, row) in rows.iter_mut().rev().enumerate() {
         if let Some(before) = revisions[..index].iter().rfind(|before| !before.result.is_rolled_back()) {
             row.changes = revision_changes(before, revisions[index], role);
@@ -110,7 +111,8 @@ fn differences<T: PartialEq>(
 
 /// Describes the differences between two specs of a service. Both specs must refer to networks by name instead of ID.
 pub fn spec_changes(before: &ServiceSpec, after: &ServiceSpec, role: AccessRole) -> Vec<String> {
-    let (mut before, mut after) = (before.clone(), after.clone());
+    let mut before = before.clone();
+    let mut after = after.clone();
     // Ignore the label that repeats the image from the Compose file. Otherwise, a change of the image would be listed
     // twice.
     before.labels.remove(STACK_IMAGE_LABEL);

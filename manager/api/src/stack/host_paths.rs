@@ -55,7 +55,8 @@ pub fn place(
     let Some(found) = found else { return Ok(Vec::new()) };
     let silent: BTreeSet<NodeId> =
         found.iter().filter(|(_, has)| has.is_none()).map(|(node, _)| *node).collect();
-    let (mut notes, mut suitable) = (Vec::new(), None::<BTreeSet<NodeId>>);
+    let mut notes = Vec::new();
+    let mut suitable = None::<BTreeSet<NodeId>>;
     for path in &paths {
         let mut mounts = spec.task.container.mounts.iter().filter(|mount| mount.source == *path);
         let data = mounts.find_map(LocalData::of_mount).or_else(|| host_folder(path));

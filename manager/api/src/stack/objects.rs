@@ -82,7 +82,8 @@ impl StackDraft<'_> {
             return Ok(());
         }
         let mut fields = Vec::new();
-        let (old, new) = (payload.newest().number, next.newest().number);
+        let old = payload.newest().number;
+        let new = next.newest().number;
         if old != new {
             fields.push(format!("Version {old} -> {new}"));
             fields.extend(project::file_changes(&next, payload.newest(), next.newest()));

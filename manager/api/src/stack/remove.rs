@@ -43,7 +43,8 @@ pub fn remove(
         draft.note("service", service.name(), planned);
     }
     for payload in &members.payloads {
-        let (kind, name) = (payload.kind, &payload.spec.name);
+        let kind = payload.kind;
+        let name = &payload.spec.name;
         let planned = payload_rules::remove(&draft.after, payload)
             .and_then(|change| draft.push(change, stack_change(kind, name, payload.id, "remove")));
         draft.note(kind, name, planned);

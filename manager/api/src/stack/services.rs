@@ -122,7 +122,8 @@ impl StackDraft<'_> {
         }
         self.still_awaited.extend(newest.map(|_| current.id));
         if !has_converged {
-            let (id, name) = (current.id.to_string(), current.name().into());
+            let id = current.id.to_string();
+            let name = current.name().into();
             self.result.unsettled_services.push(UnsettledService {
                 id,
                 name,
@@ -248,9 +249,10 @@ impl StackDraft<'_> {
         task.container.configs.retain(|config| is_valid("config", &config.name));
         for (kind, reference) in task.container.references_mut() {
             let is_by_name = reference.id == reference.name;
-            let payload = match is_by_name {
-                true => self.after.payload_by_name(kind, &reference.name),
-                false => reference.payload().and_then(|id| self.after.payloads.get(id)),
+            let payload = if is_by_name {
+                self.after.payload_by_name(kind, &reference.name)
+            } else {
+                reference.payload().and_then(|id| self.after.payloads.get(id))
             };
             let Some(payload) = payload else { continue };
             if is_by_name {
@@ -295,7 +297,8 @@ fn keep_settings(spec: &mut ServiceSpec, current: &ServiceSpec) {
 
 /// Returns the virtual IPs of a service, without the fixed addresses that its new spec no longer requests.
 fn kept_virtual_ips(service: &Service, spec: &ServiceSpec) -> Vec<NetworkAddress> {
-    let (before, after) = (&service.spec().policy().fixed_addresses, &spec.policy().fixed_addresses);
+    let before = &service.spec().policy().fixed_addresses;
+    let after = &spec.policy().fixed_addresses;
     let is_kept = |(_, address): &NetworkAddress| !before.contains(address) || after.contains(address);
     service.virtual_ips.iter().copied().filter(is_kept).collect()
 }

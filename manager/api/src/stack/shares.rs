@@ -52,7 +52,8 @@ pub(crate) async fn unshare(context: &ApiContext, mut call: ApiCall) -> ApiResul
                 "{kind} {name} is not shared with {stack}: see `swarm stack shares`"
             )));
         }
-        let (change, mut after) = (with_shares(tables, shares - &removed)?, tables.clone());
+        let change = with_shares(tables, shares - &removed)?;
+        let mut after = tables.clone();
         change.preview(&mut after);
         for service in tables.services.iter() {
             if let Some(needed) =

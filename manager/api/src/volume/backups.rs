@@ -35,7 +35,8 @@ use crate::lookup;
 
 pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult {
     let request: VolumeRequest = call.json(context).await?;
-    let (control, id) = (context.control()?, VolumeJobId::generate(&mut SystemRandom));
+    let control = context.control()?;
+    let id = VolumeJobId::generate(&mut SystemRandom);
     change(&*control, &call.caller, |tables| {
         let copy = select_copy(tables, &request, "--node", |copy| !copy.is_outdated)?;
         let mode = match request.mode.as_str() {
@@ -61,7 +62,8 @@ pub(crate) async fn start(context: &ApiContext, mut call: ApiCall) -> ApiResult 
 /// Lists the backups in a target, also those of other clusters.
 pub(crate) async fn list(context: &ApiContext, call: ApiCall) -> ApiResult {
     let control = context.control()?;
-    let (tables, volume) = (control.read().await?, call.query().get("volume"));
+    let tables = control.read().await?;
+    let volume = call.query().get("volume");
     let data = LocalData::Volume(volume.into());
     let copy = tables.copies_of(&data).find(|copy| !copy.is_outdated).cloned();
     let target = target_name(&tables, call.query().get("target"), copy.as_deref())?;
@@ -189,8 +191,8 @@ async fn select_backup<'a>(
 ) -> Result<(BackupStorage<'a>, Arc<VolumeCopy>, StoredBackup), ApiError> {
     let tables = control.read().await?;
     let copy = restored_copy(&tables, request)?;
-    let (target, wanted) =
-        (target_name(&tables, &request.target, Some(&copy))?, BackupName::parse(&request.backup));
+    let target = target_name(&tables, &request.target, Some(&copy))?;
+    let wanted = BackupName::parse(&request.backup);
     let prefix = wanted.as_ref().map(|name| format!("{}/", name.folder())).unwrap_or_default();
     let (storage, backups) = read_target(control, &tables, &target, &prefix).await?;
     let refused = |reason| ApiError::conflict(format!("cannot restore the {}: {reason}", copy.data));
@@ -230,7 +232,8 @@ fn target_name(tables: &Tables, requested: &str, copy: Option<&VolumeCopy>) -> R
 }
 
 fn shown(target: &str, name: &BackupName, size_bytes: u64) -> StoredBackup {
-    let (volumes, created_at) = (name.volumes.clone(), name.time.to_rfc3339());
+    let volumes = name.volumes.clone();
+    let created_at = name.time.to_rfc3339();
     StoredBackup {
         name: name.to_string(),
         target: target.into(),

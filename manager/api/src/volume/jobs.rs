@@ -33,7 +33,8 @@ async fn start(
     request: &VolumeRequest,
     kind: VolumeJobKind,
 ) -> ApiResult {
-    let (control, id) = (context.control()?, VolumeJobId::generate(&mut SystemRandom));
+    let control = context.control()?;
+    let id = VolumeJobId::generate(&mut SystemRandom);
     change(&*control, caller, |tables| {
         let copy = select_copy(tables, request, "--from", |copy| !copy.is_outdated)?;
         let target = match request.to.as_str() {
@@ -150,7 +151,8 @@ fn add_starting_tasks(
             has_failed && task.node == Some(job.target) && task.status.applied_at >= job.since
         });
         let Some(task) = failed.or(wanted) else { continue };
-        let (name, error) = (user.name(), &task.status.error);
+        let name = user.name();
+        let error = &task.status.error;
         status.blocked |= failed.is_some() || !error.is_empty();
         starting.insert(if error.is_empty() {
             format!("{name}: {}", task.status.state)

@@ -98,12 +98,14 @@ async fn select(
     node: NodeId,
     selected: Vec<(LocalData, FoundData)>,
 ) -> ApiResult {
-    let (tables, mut findings) = (control.read().await?, Vec::new());
+    let tables = control.read().await?;
+    let mut findings = Vec::new();
     for (data, _) in &selected {
         findings.push(NodeFindings::of(control, &tables, data).await?);
     }
     let before = change(control, caller, |tables| {
-        let (mut changes, mut before) = (Vec::new(), Vec::new());
+        let mut changes = Vec::new();
+        let mut before = Vec::new();
         for ((data, found), findings) in selected.iter().zip(&findings) {
             let chosen = copy_or_new(tables, data, node);
             before.push(list::summary(tables, &chosen));

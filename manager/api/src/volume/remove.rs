@@ -102,9 +102,10 @@ fn check_unneeded(tables: &Tables, data: &LocalData, node: NodeId) -> Result<(),
     let running = tasks_using(tables, data, node).filter(|_| tables.nodes.get(node).is_some());
     let running = running.filter_map(|task| tables.services.get(task.service));
     let reason = if let Some(service) = users.chain(waiting).chain(running).next() {
-        match service.removed {
-            true => format!("a task of {} is still stopping", service.name()),
-            false => format!("the service {} uses it", service.name()),
+        if service.removed {
+            format!("a task of {} is still stopping", service.name())
+        } else {
+            format!("the service {} uses it", service.name())
         }
     } else if tables
         .copies_of(data)

@@ -34,7 +34,8 @@ impl<'a> StackView<'a> {
     ///
     /// The result starts empty, so that a new kind of object is hidden until it is added here.
     pub fn tables(&self) -> Tables {
-        let (all, mut shown) = (self.all, Tables::default());
+        let all = self.all;
+        let mut shown = Tables::default();
         shown.version = all.version;
         shown.newest = all.newest;
         let mut domains = BTreeSet::new();

@@ -65,7 +65,8 @@ impl DomainClaims {
         let mut counts = RouteCounts::default();
         let mut taken = BTreeSet::new();
         for (service, mut one) in requested {
-            let (route, owner) = (&one.route, claims.owners.get(&one.route.host));
+            let route = &one.route;
+            let owner = claims.owners.get(&one.route.host);
             let key = (route.host.clone(), route.path.clone(), route.path_match, route.schemes, one.priority);
             let rejection = match owner {
                 _ if is_reserved(&service, &route.host) => {

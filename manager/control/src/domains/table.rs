@@ -50,7 +50,8 @@ pub fn table(tables: &Tables) -> HttpTable {
     let Some(cluster) = tables.cluster().filter(|_| !claims.granted.is_empty()) else {
         return HttpTable::default();
     };
-    let (state, is_free) = (&cluster.http, |port: &u16| publisher(tables, *port).is_none());
+    let state = &cluster.http;
+    let is_free = |port: &u16| publisher(tables, *port).is_none();
     let challenge = |host: &String| tables.certificate(host).and_then(|managed| managed.challenge.clone());
     HttpTable {
         http_port: Some(state.settings.http_port).filter(is_free),
@@ -74,7 +75,8 @@ pub fn table(tables: &Tables) -> HttpTable {
 pub fn status(tables: &Tables, now: Timestamp) -> HttpStatus {
     let (claims, certificates) = resolve(tables);
     let HttpSettings { http_port, https_port, trusted_proxies, traefik_labels, acme } = settings(tables);
-    let (http_problem, https_problem) = (port_problem(tables, http_port), port_problem(tables, https_port));
+    let http_problem = port_problem(tables, http_port);
+    let https_problem = port_problem(tables, https_port);
     let mut routes = Vec::new();
     for (service, RequestedRoute { route, problem, .. }) in claims.granted.into_iter().chain(claims.rejected)
     {
@@ -145,7 +147,8 @@ fn resolve(tables: &Tables) -> (DomainClaims, BTreeMap<String, CertificateStatus
     let managed: BTreeSet<String> = claims.managed_domains();
     let mut certificates: BTreeMap<_, _> =
         managed.iter().map(|host| (host.clone(), ordered_certificate(tables, host))).collect();
-    let (mut option_bytes, mut certificate_bytes) = (0, 0);
+    let mut option_bytes = 0;
+    let mut certificate_bytes = 0;
     let mut bytes_of_stacks: BTreeMap<&str, usize> = BTreeMap::new();
     let mut routes: Vec<_> = claims.granted.iter_mut().collect();
     routes.sort_by_key(|(service, _)| service.sandboxed_stack().map(|_| service.meta.created_at));
@@ -210,7 +213,8 @@ fn secret_certificate(
     one: &RequestedRoute,
     bytes_max: usize,
 ) -> Result<CertificateStatus, RouteSecretError> {
-    let (pem, name) = (read_secrets(tables, service, &one.tls_secrets)?, one.tls_secrets.join(","));
+    let pem = read_secrets(tables, service, &one.tls_secrets)?;
+    let name = one.tls_secrets.join(",");
     if pem.reveal().len() > bytes_max {
         return Err("the certificates of all routes are too large: remove some domains".into());
     }

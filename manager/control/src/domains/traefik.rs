@@ -61,10 +61,12 @@ pub fn routes(service: &Service, shared: &SharedMiddlewares<'_>) -> Vec<Requeste
     if !is_enabled(service) {
         return Vec::new();
     }
-    let (own, backends) = (objects(service, "middlewares"), objects(service, "services"));
+    let own = objects(service, "middlewares");
+    let backends = objects(service, "services");
     // A middleware can contain passwords, or open a service, so it does not cross the boundary of a stack.
     let middleware = |name: &str| own.get(name).or_else(|| shared.get(&service.sandboxed_stack())?.get(name));
-    let (mut routes, mut rule_problem) = (Vec::new(), None);
+    let mut routes = Vec::new();
+    let mut rule_problem = None;
     for (name, router) in objects(service, "routers") {
         if routes.len() > SERVICE_ROUTES_MAX {
             break;
@@ -118,7 +120,8 @@ pub fn routes(service: &Service, shared: &SharedMiddlewares<'_>) -> Vec<Requeste
 
 /// Collects the labels `traefik.http.KIND.NAME.OPTION`.
 fn objects<'a>(service: &'a Service, kind: &str) -> TraefikObjects<'a> {
-    let (prefix, mut objects) = (format!("traefik.http.{kind}."), TraefikObjects::new());
+    let prefix = format!("traefik.http.{kind}.");
+    let mut objects = TraefikObjects::new();
     for (label, value) in labels_of(service) {
         let label = label.to_ascii_lowercase();
         if let Some((name, option)) = label.strip_prefix(&prefix).and_then(|rest| rest.split_once('.')) {
@@ -135,7 +138,8 @@ fn names(options: &TraefikOptions<'_>, option: &str) -> Vec<String> {
 }
 
 fn set_router(route: &mut HttpRoute, router: &TraefikOptions<'_>) -> Result<(), TraefikLabelError> {
-    let (mut has_tls, mut is_plain) = (false, false);
+    let mut has_tls = false;
+    let mut is_plain = false;
     for (option, value) in router {
         match option.as_str() {
             "rule" | "entrypoints" | "middlewares" | "service" | "priority" => {}

@@ -54,8 +54,8 @@ impl RuleParser<'_> {
                 {
                     self.unsupported("two hosts or paths with &&");
                 }
-                let (host, path) =
-                    (one.host.clone().or(other.host.clone()), one.path.clone().or(other.path.clone()));
+                let host = one.host.clone().or(other.host.clone());
+                let path = one.path.clone().or(other.path.clone());
                 both.push(RuleCase { host, path });
             }
             cases = both;
@@ -83,7 +83,8 @@ impl RuleParser<'_> {
             let quote = ["`", "\""].into_iter().find(|quote| self.take(quote))?;
             let (value, rest) = self.rest.split_once(quote)?;
             self.rest = rest;
-            let (host, path) = (value.to_ascii_lowercase(), |kind| Some((kind, value.to_owned())));
+            let host = value.to_ascii_lowercase();
+            let path = |kind| Some((kind, value.to_owned()));
             cases.push(match name {
                 "Host" if is_host_pattern(&host) => RuleCase { host: Some(host), path: None },
                 "Path" if is_route_path(value) => RuleCase { host: None, path: path(PathMatch::Exact) },

@@ -76,7 +76,8 @@ impl Topic for EntryControl {
             self.call.take_if(|call| call.result.is_some());
         }
         let Some(cluster) = cluster else { return decision };
-        let (stored, soon) = (&cluster.entry, view.now.plus(CONTROL_RETRY));
+        let stored = &cluster.entry;
+        let soon = view.now.plus(CONTROL_RETRY);
         if !view.has_majority {
             self.check_at = Some(soon);
             return decision;

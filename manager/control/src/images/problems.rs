@@ -23,7 +23,8 @@ pub(crate) fn single_copies(view: &ProblemView<'_>) -> Vec<Problem> {
         let (holder, node) = image.single_copy()?;
         let kind = NodeProblemKind::ImageCopy(image.digest);
         let since = *node.status.problems_since.get(&kind)?;
-        let (service, holder) = (&image.spec.name, holder.hostname_or_id());
+        let service = &image.spec.name;
+        let holder = holder.hostname_or_id();
         Some(Problem {
             summary: format!("Only {holder} has an image of {service}: {}", node.problem(kind)?.text),
             effect: format!("Without {holder}, {service} cannot start with this image or return to it."),

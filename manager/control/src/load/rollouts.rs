@@ -25,8 +25,8 @@ pub fn traffic(windows: &LoadWindows, tables: &Tables, after: Monotonic) -> Repo
             // A task that is stopping refuses connections on purpose.
             let Some(task) = tables.tasks.get(measured.id).filter(|task| task.should_run()) else { continue };
             let sample = measured.sample;
-            let (accepted, refused) =
-                (f64::from(sample.new_connections), f64::from(sample.failed_connections));
+            let accepted = f64::from(sample.new_connections);
+            let refused = f64::from(sample.failed_connections);
             let times = |us: u32| EventSum { count: accepted, sum: accepted * f64::from(us) / 1e3 };
             let traffic = VersionTraffic {
                 connections: EventSum { count: accepted + refused, sum: refused },

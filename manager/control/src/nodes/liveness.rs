@@ -211,9 +211,10 @@ fn assess_silent_node(
         GossipState::Stopped if node.status.state == NodeState::Down => down(unchanged_reason(node)),
         GossipState::Stopped => {
             let until = lost_since.unwrap_or(now).max(leading_since).plus(patience.stopped);
-            match now < until {
-                true => LivenessVerdict::new(NodeState::Disconnected, NodeStateReason::Stopping, Some(until)),
-                false => down(NodeStateReason::Stopped),
+            if now < until {
+                LivenessVerdict::new(NodeState::Disconnected, NodeStateReason::Stopping, Some(until))
+            } else {
+                down(NodeStateReason::Stopped)
             }
         }
         GossipState::Unknown | GossipState::Alive | GossipState::Suspect => {

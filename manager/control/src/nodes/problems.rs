@@ -103,7 +103,8 @@ fn next_steps(view: &ProblemView<'_>, node: &Node) -> String {
 
 /// Describes what happened to the tasks of a node that is down.
 fn lost_tasks(tables: &Tables, node: &Node) -> String {
-    let (mut moved, mut waiting) = (0, 0);
+    let mut moved = 0;
+    let mut waiting = 0;
     // Tasks that were orphaned before `since` belong to an earlier failure of the node.
     let was_running = |task: &&Arc<Task>| match task.status.state {
         TaskState::Orphaned => task.status.applied_at >= node.status.since,

@@ -150,11 +150,10 @@ impl Topic for NodeControl {
     /// Checks all nodes of a failed decision again, because a single conflict rejects all changes of a proposal.
     fn decision_ended(&mut self, has_failed: bool) {
         for node in std::mem::take(&mut self.decided) {
-            match has_failed {
-                true => self.wake.node(node),
-                false => {
-                    self.described.remove(&node);
-                }
+            if has_failed {
+                self.wake.node(node)
+            } else {
+                self.described.remove(&node);
             }
         }
     }
@@ -199,9 +198,10 @@ impl NodeControl {
     }
 
     fn record_traffic(&mut self, node: NodeId, responds: bool) {
-        match responds {
-            true => self.with_traffic.insert(node),
-            false => self.with_traffic.remove(&node),
+        if responds {
+            self.with_traffic.insert(node)
+        } else {
+            self.with_traffic.remove(&node)
         };
         self.wake.node(node);
     }

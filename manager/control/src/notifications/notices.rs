@@ -68,14 +68,16 @@ fn updated(service: &Service, revisions: &[&StackRevision]) -> Option<Notice> {
     if deployed.any(|deployed| (deployed.service, deployed.number) == (service.id, version.number)) {
         return None;
     }
-    let (name, at) = (service.name(), update.started_at);
+    let name = service.name();
+    let at = update.started_at;
     let summary = format!("Updated to version {}{}", version.number, by(&version.author));
     let item = item("updated", "service", name, summary, format!("swarm service history {name}"));
     Some(Notice { key: format!("updated/{}/{}", service.id, at.0), at, item })
 }
 
 fn waiting(service: &Service) -> Option<Notice> {
-    let (name, status) = (service.name(), waits_for_user(service)?);
+    let name = service.name();
+    let status = waits_for_user(service)?;
     let summary = format!("The rollout waits for a user: {}", status.message);
     let item = NotificationItem {
         effect: format!("`swarm rollout abort {name}` withdraws the new version."),

@@ -135,7 +135,8 @@ impl Topic for NotificationControl {
             }
         }
         if !self.is_observing && self.observe_at.is_none_or(|at| at <= view.now) {
-            (self.is_observing, self.observe_at) = (true, Some(view.now.plus(OBSERVE_PERIOD)));
+            self.is_observing = true;
+            self.observe_at = Some(view.now.plus(OBSERVE_PERIOD));
             decision.effects.push(ControlEffect::ObserveProblems);
         }
         let pauses = self.deliveries.values().filter_map(|delivery| match delivery.state {
@@ -161,7 +162,8 @@ impl NotificationControl {
     fn delivery_ended(&mut self, target: NotificationTargetId, result: DeliveryResult) {
         if let Some(delivery) = self.deliveries.get_mut(&target) {
             delivery.failures = if result.1.is_ok() { 0 } else { delivery.failures.saturating_add(1) };
-            (delivery.state, delivery.last) = (DeliveryState::Ended, Some(result));
+            delivery.state = DeliveryState::Ended;
+            delivery.last = Some(result);
             self.check_at = Some(Monotonic::default());
         }
     }

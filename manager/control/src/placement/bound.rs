@@ -38,9 +38,10 @@ impl PlacementState {
                 let excluded: Vec<_> = excluded.keys().filter_map(|node| self.nodes.number(*node)).collect();
                 excluded.iter().for_each(|node| ranking.hide(self.nodes.entry(*node).position));
                 let view = turn.view(&self.nodes, &self.services);
-                let best = match turn.needs.spread_over.is_empty() {
-                    true => ranking.best(),
-                    false => SpreadTree::new(&view, ranking).choose().or_else(|| ranking.best()),
+                let best = if turn.needs.spread_over.is_empty() {
+                    ranking.best()
+                } else {
+                    SpreadTree::new(&view, ranking).choose().or_else(|| ranking.best())
                 };
                 excluded.into_iter().for_each(|node| ranking.update(&view, node));
                 best.map(|position| self.nodes.order()[position])

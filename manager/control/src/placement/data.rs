@@ -123,7 +123,9 @@ impl DataUsers {
         slot: u64,
     ) -> DataLocation {
         let members = tables.member_specs(members).map(|(service, spec)| (service, &**spec));
-        let (mut all_excluded, mut required, mut following) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut all_excluded = BTreeMap::new();
+        let mut required = Vec::new();
+        let mut following = Vec::new();
         for (service, spec) in [main].into_iter().chain(members) {
             match self.locate_shared(tables, service, spec, slot) {
                 DataLocation::Anywhere { excluded } => all_excluded.extend(excluded),

@@ -18,7 +18,8 @@ use super::{PlacementState, TaskPlacement, has_data};
 /// Returns the placement of `new` on the node of `old`, or `None` if it does not even fit there without `old`.
 /// Also returns `None` if both fit, because the reason why `new` had to wait has just ended.
 pub fn in_place_of(tables: &Tables, service: &Service, new: &Task, old: &Task) -> Option<TaskPlacement> {
-    let (node, spec) = (tables.nodes.get(old.node?)?, service.spec_at(new.spec)?);
+    let node = tables.nodes.get(old.node?)?;
+    let spec = service.spec_at(new.spec)?;
     if let (TaskSlot::Number(slot), true) = (new.slot, has_data(tables, service))
         && !DataUsers::of_services(tables)
             .locate(tables, (service, spec), new.members(), slot)
@@ -56,7 +57,8 @@ fn load_without(
     node: &Arc<Node>,
     omitted: Option<TaskId>,
 ) -> (NodeEntry, u32) {
-    let (mut entry, mut replicas) = (NodeEntry::of(node), 0);
+    let mut entry = NodeEntry::of(node);
+    let mut replicas = 0;
     for task in tables.tasks_on_node(node.id).filter(|task| task.is_on_node() && Some(task.id) != omitted) {
         let is_own = task.service == service.id;
         if is_own && has_given_its_place(tables, task) {

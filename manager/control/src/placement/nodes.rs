@@ -104,11 +104,13 @@ impl NodeEntry {
             short.push(amount("CPUs", cpus(needs.nano_cpus.into()), cpus(self.free_nano_cpus())));
         }
         if i128::from(needs.memory_bytes) > self.free_memory_bytes() && needs.memory_bytes > 0 {
-            let (requested, free) = (needs.memory_bytes.into(), self.free_memory_bytes());
+            let requested = needs.memory_bytes.into();
+            let free = self.free_memory_bytes();
             short.push(amount("memory", size(requested), size(free)));
         }
         for (kind, request) in &needs.generic {
-            let (requested, free) = (request.amount(), self.free_generic(kind));
+            let requested = request.amount();
+            let free = self.free_generic(kind);
             if requested > free {
                 short.push(amount(kind, requested, free));
             }
@@ -351,7 +353,8 @@ impl NodeTable {
 
     /// Removes the entry of a node if the node was removed from the cluster and no task refers to it.
     pub fn forget_if_idle(&mut self, index: NodeIndex) {
-        let (id, is_idle) = (self.entry(index).id, self.entry(index).is_idle());
+        let id = self.entry(index).id;
+        let is_idle = self.entry(index).is_idle();
         if is_idle && self.by_id.remove(&id).is_some() {
             self.free.push(index);
         }

@@ -22,7 +22,8 @@ impl PlacementState {
         tables: &Tables,
     ) -> (Vec<QueuedTask>, TaskError) {
         let mut ranking = self.first_ranking(turn);
-        let (mut left, mut reason) = (Vec::new(), TaskError::default());
+        let mut left = Vec::new();
+        let mut reason = TaskError::default();
         let mut victims = VictimsByNode::new();
         for waiting in turn.queue.clone().map(|waiting| QueuedTask { reason_reported: false, ..*waiting }) {
             if self.queue_of(waiting.task).is_none() {
@@ -63,9 +64,10 @@ impl PlacementState {
     fn first_ranking(&mut self, turn: &GroupPlacement<'_>) -> NodeRanking {
         let has_tasks = self.services.get(turn.service).is_some_and(|service| !service.counts.is_empty());
         // For the first task of a service, the shared ranking is valid. Most services with data only have one task.
-        match turn.failures.is_empty() && turn.affinity.is_empty() && !has_tasks && turn.queue.len() == 1 {
-            true => self.rankings.take((turn.needs.number, None), &turn.view_of_all(&self.nodes)).0,
-            false => NodeRanking::new(&turn.view(&self.nodes, &self.services)),
+        if turn.failures.is_empty() && turn.affinity.is_empty() && !has_tasks && turn.queue.len() == 1 {
+            self.rankings.take((turn.needs.number, None), &turn.view_of_all(&self.nodes)).0
+        } else {
+            NodeRanking::new(&turn.view(&self.nodes, &self.services))
         }
     }
 

@@ -30,7 +30,8 @@ pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
 }
 
 fn of_rule(view: &ProblemView<'_>, service: &Service, rule: &AffinityRule) -> Option<Problem> {
-    let (tables, name) = (view.tables, service.name());
+    let tables = view.tables;
+    let name = service.name();
     let other = service_of_rule(tables, service, rule);
     let (summary, next) = match other {
         None => (

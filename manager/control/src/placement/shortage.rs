@@ -143,7 +143,8 @@ fn fitting(resource: ReservedResource, reserved: i64, rooms: &[NodeRoom], waitin
         };
         rooms.iter().map(tasks).fold(0, u64::saturating_add) >= waiting
     };
-    let (smallest, mut too_large) = ((reserved / 2 / unit).max(1), reserved / unit);
+    let smallest = (reserved / 2 / unit).max(1);
+    let mut too_large = reserved / unit;
     let mut fitting = smallest;
     if fitting >= too_large || !fits(fitting) {
         return None;

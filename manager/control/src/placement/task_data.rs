@@ -198,9 +198,12 @@ pub fn awaited_data(tables: &Tables, task: &Task) -> Option<(LocalData, NodeId)>
 /// too: a drain leaves them behind by default, but no user has requested this drain.
 pub(crate) fn is_cache(tables: &Tables, copy: &VolumeCopy) -> bool {
     let permits_loss = |name: &String| {
-        tables.service_by_name(name).is_some_and(|service| match copy.data.is_anonymous() {
-            true => discards_anonymous_volumes(&service.spec().labels),
-            false => policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty,
+        tables.service_by_name(name).is_some_and(|service| {
+            if copy.data.is_anonymous() {
+                discards_anonymous_volumes(&service.spec().labels)
+            } else {
+                policy_of(service, service.spec(), &copy.data) == LostDataPolicy::Empty
+            }
         })
     };
     !copy.users.is_empty() && copy.users.keys().all(permits_loss)

@@ -99,7 +99,8 @@ impl PlacementState {
     /// Assigns the tasks of the marked groups. A task can become placeable because another one has got a node.
     pub(super) fn place_due(&mut self, tables: &Tables, now: Timestamp, placed: &mut PlacementResult) {
         while !self.due.is_empty() {
-            let (mut due, assigned_before) = (std::mem::take(&mut self.due), placed.assigned.len());
+            let mut due = std::mem::take(&mut self.due);
+            let assigned_before = placed.assigned.len();
             due.sort_unstable();
             due.sort_by_key(|((service, _), _)| Reverse(self.priorities.of(*service)));
             if !placed.waiting.is_empty() {
@@ -128,7 +129,8 @@ impl PlacementState {
         let Some(group) = self.groups.get_mut(number) else { return };
         group.is_due = false;
         let Some(needs) = group.needs.clone() else { return };
-        let (service, key) = (group.service, group.key);
+        let service = group.service;
+        let key = group.key;
         let Some(stored) = tables.services.get(key.0) else { return };
         // Only nodes know the anonymous volumes of an image, so a group can get data at any time.
         let of_members =
@@ -210,9 +212,10 @@ impl PlacementState {
         }
         let key = (turn.needs.number, Some(turn.service));
         let keeps = turn.failures.is_empty();
-        let mut ranking = match keeps {
-            true => self.rankings.take(key, &turn.view(&self.nodes, &self.services)).0,
-            false => NodeRanking::new(&turn.view(&self.nodes, &self.services)),
+        let mut ranking = if keeps {
+            self.rankings.take(key, &turn.view(&self.nodes, &self.services)).0
+        } else {
+            NodeRanking::new(&turn.view(&self.nodes, &self.services))
         };
         if turn.needs.spread_over.is_empty() {
             self.place_by_rank(turn, &mut ranking);

@@ -62,7 +62,8 @@ fn no_leader(view: &ProblemView<'_>) -> Option<Problem> {
     let is_reachable = |member: &&RaftMemberStatus| {
         member.node_id.parse().is_ok_and(|node| (view.is_reachable)(node)) && has_answered(member)
     };
-    let (total, reachable) = (voters().count(), voters().filter(is_reachable).count());
+    let total = voters().count();
+    let reachable = voters().filter(is_reachable).count();
     let quorum = total / 2 + 1;
     // With a quorum, the managers normally elect a leader by themselves within `ELECTION_TIME_MAX`. This is not a
     // problem.
@@ -195,9 +196,10 @@ fn root_expires_soon(view: &ProblemView<'_>) -> Option<Problem> {
         return None;
     }
     let days = until.since(view.now).as_secs() / (24 * 3600);
-    let (severity, summary) = match view.now < until {
-        true => (ProblemSeverity::Warning, format!("The root CA expires in {days} days")),
-        false => (ProblemSeverity::Error, "The root CA has expired".into()),
+    let (severity, summary) = if view.now < until {
+        (ProblemSeverity::Warning, format!("The root CA expires in {days} days"))
+    } else {
+        (ProblemSeverity::Error, "The root CA has expired".into())
     };
     Some(Problem {
         severity,

@@ -51,7 +51,8 @@ impl TestView {
                 ..NodeDescription::default()
             });
             node.status.state = NodeState::Ready;
-            (node.status.since, node.status.version_since) = (ago(24 * 3600), ago(24 * 3600));
+            node.status.since = ago(24 * 3600);
+            node.status.version_since = ago(24 * 3600);
             node.status.issued = Some(IssuedNodeCertificate {
                 public_key: Vec::new(),
                 issued_at: ago(24 * 3600),
@@ -86,7 +87,8 @@ impl TestView {
 
     pub fn fail(&mut self, id: u128, since: Timestamp) -> &mut Self {
         self.node(id, |node| {
-            (node.status.state, node.status.since) = (NodeState::Down, since);
+            node.status.state = NodeState::Down;
+            node.status.since = since;
             node.status.reason = NodeStateReason::Silent;
         })
     }

@@ -148,7 +148,8 @@ fn remove(member: &GroupMember, group: &RaftMembership) -> Result<RoleStep, Remo
         return Ok(RoleStep::Remove { raft_id: member.raft_id });
     }
     let others = || group.members.iter().filter(|other| other.voter && other.raft_id != member.raft_id);
-    let (left, reachable) = (others().count(), others().filter(|other| other.reachable).count());
+    let left = others().count();
+    let reachable = others().filter(|other| other.reachable).count();
     if left == 0 {
         return Err("cannot remove the last manager".into());
     }

@@ -64,9 +64,12 @@ impl Topic for RoleControl {
         self.check_at = None;
         let mut decision = ControlDecision::default();
         let Some(group) = membership(view, self.me) else { return decision };
-        let address = |node| match node == self.me.node {
-            true => Some(self.me.addr),
-            false => (view.gossip)(node).filter(|member| member.state.is_active()).map(|member| member.addr),
+        let address = |node| {
+            if node == self.me.node {
+                Some(self.me.addr)
+            } else {
+                (view.gossip)(node).filter(|member| member.state.is_active()).map(|member| member.addr)
+            }
         };
         let RoleDecision { step, waiting } = decide_roles(tables, &group, &address);
         if waiting != self.waiting {

@@ -190,7 +190,8 @@ fn latency(old: EventSum, new: EventSum, limit_ms: f64) -> (GateVerdict, String)
         false if has_samples => GateVerdict::Good,
         false => GateVerdict::Unknown,
     };
-    let (new_ms, old_ms) = (new.mean(), old.mean());
+    let new_ms = new.mean();
+    let old_ms = old.mean();
     let numbers =
         format!("new: {new_ms:.0} ms in {:.0} responses, old: {old_ms:.0} ms in {:.0}", new.count, old.count);
     (verdict, numbers)

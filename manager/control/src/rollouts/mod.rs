@@ -119,7 +119,8 @@ impl RolloutWatch {
         now: Monotonic,
         wall: Timestamp,
     ) -> Vec<ProposedChange> {
-        let (mut earlier, mut changes) = (std::mem::take(&mut self.0), Vec::new());
+        let mut earlier = std::mem::take(&mut self.0);
+        let mut changes = Vec::new();
         for (service, status) in services_in_steps(tables) {
             let known = earlier.remove(&service.id).filter(|window| window.step_since == status.since);
             let mut window = known.unwrap_or_else(|| StepWindow {
@@ -153,7 +154,8 @@ impl StepWindow {
         now: Monotonic,
         wall: Timestamp,
     ) -> Option<Service> {
-        let (policy, status) = (RolloutPolicy::of(service.spec())?, service.rollout.as_deref()?);
+        let policy = RolloutPolicy::of(service.spec())?;
+        let status = service.rollout.as_deref()?;
         let update = service.update.as_ref()?;
         let mut gates =
             policy.gates.clone().unwrap_or_else(|| RolloutGate::defaults(is_routed(tables, service)));

@@ -69,7 +69,9 @@ pub(crate) fn enter(
     };
     status.message = if reason.is_empty() { text } else { format!("{reason}; {text}") };
     status.is_worse = false;
-    (status.phase, status.split.percent, status.since) = (phase, percent, now);
+    status.phase = phase;
+    status.split.percent = percent;
+    status.since = now;
     if let Some(update) = service.update.as_mut().filter(|update| update.state == UpdateState::Updating) {
         update.message.clone_from(&status.message);
         update.progress_at = now;
@@ -79,7 +81,8 @@ pub(crate) fn enter(
 /// Pauses the update. The rollout stays in its phase.
 pub(crate) fn pause(service: &mut Service, cause: String, now: Timestamp) {
     if let Some(update) = &mut service.update {
-        (update.state, update.progress_at) = (UpdateState::Paused, now);
+        update.state = UpdateState::Paused;
+        update.progress_at = now;
         update.message = format!("update paused due to {cause}");
         update.cause = Some(UpdateCause::Rollout(cause));
     }

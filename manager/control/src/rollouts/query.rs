@@ -42,7 +42,7 @@ pub fn query_checks(tables: &Tables) -> Vec<QueryCheck> {
 pub fn record_query(service: ServiceId, results: Option<(f64, f64)>, traffic: &mut ReportedTraffic) {
     let both = traffic.entry((service, QUERY_SOURCE)).or_default();
     if let Some((old, new)) = results {
-        (both.old.query, both.new.query) =
-            (EventSum { count: 1.0, sum: old }, EventSum { count: 1.0, sum: new });
+        both.old.query = EventSum { count: 1.0, sum: old };
+        both.new.query = EventSum { count: 1.0, sum: new };
     }
 }

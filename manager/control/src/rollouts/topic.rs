@@ -87,7 +87,8 @@ impl Topic for RolloutControl {
         if !self.check.take_if_due(view.now) {
             return ControlDecision::default();
         }
-        let (paths, queries) = (std::mem::take(&mut self.paths), std::mem::take(&mut self.queries));
+        let paths = std::mem::take(&mut self.paths);
+        let queries = std::mem::take(&mut self.queries);
         let mut traffic = view.load.rollout_traffic(tables, self.counted_until.unwrap_or(view.now));
         // Results that have arrived after the last rollout do not belong to the next one.
         if self.counted_until.is_some() {

@@ -174,7 +174,8 @@ pub fn finish(
 ) -> Option<Authority> {
     let rotation = present.rotation.as_deref()?;
     let mut token = || JoinToken::generate(&rotation.certificate_pem, random).to_secret();
-    let (worker_token, manager_token) = (token(), token());
+    let worker_token = token();
+    let manager_token = token();
     let mut next = Authority::new(
         rotation.certificate_pem.clone(),
         rotation.key_pem.clone(),

@@ -113,13 +113,15 @@ fn decide_service(
     wall: Timestamp,
 ) -> Option<Service> {
     let before = service.scaling.as_deref().cloned().unwrap_or_default();
-    let (mut status, current) = (before.clone(), replicas(service.spec())?);
+    let mut status = before.clone();
+    let current = replicas(service.spec())?;
     let is_updating = ServicePhase::of(service) != ServicePhase::Steady;
     let situation =
         rule::ScaleSituation { replicas: current, is_updating, unchanged_for: wall.since(before.at) };
     let decision = scaler.decide(situation, now, wall);
     if let Some((replicas, reason)) = &decision {
-        (status.at, status.decision) = (wall, format!("scaled from {current} to {replicas}: {reason}"));
+        status.at = wall;
+        status.decision = format!("scaled from {current} to {replicas}: {reason}");
     }
     // Only the first error is stored, because a text that changes would cause a write in each period.
     match &scaler.query {

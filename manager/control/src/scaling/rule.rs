@@ -62,7 +62,8 @@ impl ServiceScaler {
     }
 
     pub fn wake(&mut self, now: Monotonic) {
-        (self.woken_at, self.active_at) = (Some(now), now);
+        self.woken_at = Some(now);
+        self.active_at = now;
     }
 
     pub fn observe(&mut self, usage: ServiceUsage, replicas: u64, now: Monotonic) {
@@ -92,7 +93,8 @@ impl ServiceScaler {
         let range = self.range(wall);
         let is_woken = self.woken_at.is_some_and(|at| now.since(at) <= WAKE_VALID_TIME);
         let has_work = matches!(self.query, Some(Ok(amount)) if amount > 0.0);
-        let (highest, newest) = (self.recommendations.front(), self.recommendations.back());
+        let highest = self.recommendations.front();
+        let newest = self.recommendations.back();
         let (wanted, reason) = match highest.zip(newest) {
             // Without old tasks, a rollout would promote its new version.
             _ if is_updating && range.limit(replicas) == 0 && replicas > 0 => return None,
@@ -141,8 +143,8 @@ impl ServiceScaler {
         {
             return *range;
         }
-        let (entries, start) =
-            (&self.policy.schedule, Timestamp(wall.0.saturating_sub(SCHEDULE_LOOK_BACK.as_nanos() as u64)));
+        let entries = &self.policy.schedule;
+        let start = Timestamp(wall.0.saturating_sub(SCHEDULE_LOOK_BACK.as_nanos() as u64));
         let begun =
             entries.iter().filter_map(|(times, range)| Some((times.last_between(start, wall)?, *range)));
         let range = begun.max_by_key(|(at, _)| *at).map_or(self.policy.range, |(_, range)| range);

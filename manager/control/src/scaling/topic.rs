@@ -103,7 +103,8 @@ impl ScalingControl {
     /// Passes the current load to the scaler, and returns the queries for the next measurement.
     fn measure(&mut self, tables: &Tables, view: &ControlView<'_>) -> Vec<ControlEffect> {
         let mut usages = view.load.usage(tables, view.now, view.wall);
-        let (mut results, mut queries) = (std::mem::take(&mut self.results), Vec::new());
+        let mut results = std::mem::take(&mut self.results);
+        let mut queries = Vec::new();
         for service in scaled_services(tables) {
             if needs_measurements(service) {
                 self.measurement.request();

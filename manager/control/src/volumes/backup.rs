@@ -136,7 +136,8 @@ pub(super) fn volumes_together(tables: &Tables, copy: &Arc<VolumeCopy>) -> Vec<A
         policy(tables, copy)
             .map(|(service, policy)| ((policy.mode == BackupMode::Command).then_some(service.id), policy))
     };
-    let (own, mut copies) = (identify(copy), group(tables, copy));
+    let own = identify(copy);
+    let mut copies = group(tables, copy);
     copies.retain(|other| identify(other) == own);
     copies
 }
@@ -167,13 +168,16 @@ pub fn command(tables: &Tables, stored: &StoredJob) -> Result<Option<TaskCommand
         let labels = &service.spec().policy().backup;
         Some((service, if is_restore { labels.restore_command.as_ref()? } else { labels.command.as_ref()? }))
     });
-    let (service, line) = found.ok_or_else(|| match is_restore {
-        true => format!("the service of the {} needs the label {RESTORE_COMMAND_LABEL}", copy.data),
-        false => format!("the service of the {} needs the label {BACKUP_COMMAND_LABEL}", copy.data),
+    let (service, line) = found.ok_or_else(|| {
+        if is_restore {
+            format!("the service of the {} needs the label {RESTORE_COMMAND_LABEL}", copy.data)
+        } else {
+            format!("the service of the {} needs the label {BACKUP_COMMAND_LABEL}", copy.data)
+        }
     })?;
     let mut tasks = tasks_using(tables, &copy.data, copy.node).filter(|task| task.service == service.id);
-    let (name, task) =
-        (service.name(), tasks.find(|task| task.should_run() && task.status.state == TaskState::Running));
+    let name = service.name();
+    let task = tasks.find(|task| task.should_run() && task.status.state == TaskState::Running);
     let task = task.ok_or_else(|| format!("no task of {name} is running with the {}", copy.data))?;
     // An operator can have set the label, and a change of labels replaces no task.
     if service.sandboxed_stack().is_some() && !service.is_spec_sandboxed(task.spec) {

@@ -22,9 +22,10 @@ impl CopyUser<'_> {
 
     /// Returns `true` if the slot mounts the data with this spec.
     pub fn uses(&self, data: &LocalData) -> bool {
-        match data.is_anonymous() {
-            true => *data == LocalData::anonymous(&self.spec.name, self.slot),
-            false => self.data().contains(data),
+        if data.is_anonymous() {
+            *data == LocalData::anonymous(&self.spec.name, self.slot)
+        } else {
+            self.data().contains(data)
         }
     }
 
@@ -61,7 +62,8 @@ pub(crate) fn main_tasks_using<'a>(
 /// Returns the slots that move with a copy: its users, and the other containers of their groups.
 pub(super) fn moving_slots<'a>(tables: &'a Tables, copy: &'a VolumeCopy) -> Vec<CopyUser<'a>> {
     let with_group = |user: CopyUser<'a>| {
-        let (others, slot) = (tables.others_in_group(user.service), user.slot);
+        let others = tables.others_in_group(user.service);
+        let slot = user.slot;
         [user].into_iter().chain(others.map(move |service| CopyUser { service, spec: service.spec(), slot }))
     };
     users(tables, copy).into_iter().flat_map(with_group).collect()

@@ -19,7 +19,8 @@ const JOB_VOLUMES_MAX: usize = 64;
 /// Returns the reason if the job must not start or continue.
 pub fn check(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     let StoredJob { job, source, copies } = stored;
-    let (source, target) = (reachable(tables, *source)?, reachable(tables, job.target)?);
+    let source = reachable(tables, *source)?;
+    let target = reachable(tables, job.target)?;
     let hostname = target.hostname_or_id();
     let mut runtimes = target.description.iter().flat_map(|description| &description.runtimes);
     if !runtimes.any(|runtime| runtime == RuntimeKind::Container.node_runtime()) {
@@ -80,7 +81,8 @@ pub(super) fn reachable(tables: &Tables, id: NodeId) -> Result<&Node, JobRefusal
 /// Checks that the target has no data that the job would overwrite. The target also checks the files themselves.
 fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Result<(), JobRefusal> {
     let (target, (data, history)) = (stored.job.target, stored.on_target(copy));
-    let (name, hostname) = (data.name(), tables.hostname_or_id(target));
+    let name = data.name();
+    let hostname = tables.hostname_or_id(target);
     if let VolumeJobKind::Clone { .. } = stored.job.kind {
         let mut specs = tables.services.iter().map(|service| &service.spec().task.container);
         if !is_volume_name(name) {
@@ -121,7 +123,8 @@ fn check_vacant(tables: &Tables, stored: &StoredJob, copy: &VolumeCopy) -> Resul
 
 /// Checks that the slot can start on another node with all of its data.
 fn check_movable(tables: &Tables, user: &CopyUser<'_>, source: &Node) -> Result<(), JobRefusal> {
-    let (service, name) = (&user.spec.name, user.name());
+    let service = &user.spec.name;
+    let name = user.name();
     if !can_stop_tasks(user.service) {
         let mut tasks = tables.tasks_of_service(user.service.id);
         if tasks.any(|task| task.is_on_node() && task.node == Some(source.id)) {

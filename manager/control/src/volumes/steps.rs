@@ -90,7 +90,8 @@ pub fn start(
 pub(super) fn check_idle(tables: &Tables, stored: &StoredJob) -> Result<(), JobRefusal> {
     let mut jobs = stored.copies.iter().filter_map(|copy| Some((copy, tables.active_job(copy)?)));
     let Some((copy, job)) = jobs.find(|(_, job)| job.kind != VolumeJobKind::Standby) else { return Ok(()) };
-    let (data, name) = (&copy.data, copy.data.name());
+    let data = &copy.data;
+    let name = copy.data.name();
     Err(match job.kind.backup_target() {
         Some(_) => format!(
             "a backup or restore of the {data} is in progress. Wait, or use `swarm volume cancel {name}`"
@@ -125,19 +126,24 @@ pub fn advance(
         | JobStep::Keep { .. }
         | JobStep::Output(_) => {}
     }
-    let (job, mut changes) = (&mut stored.job, Vec::new());
+    let job = &mut stored.job;
+    let mut changes = Vec::new();
     match step {
         JobStep::Begin => {
-            (job.phase, job.since) = (VolumeJobPhase::Copying, now);
-            (job.attempts, job.sent_bytes) = (job.attempts + 1, 0);
+            job.phase = VolumeJobPhase::Copying;
+            job.since = now;
+            job.attempts = job.attempts + 1;
+            job.sent_bytes = 0;
         }
         JobStep::Progress { sent_bytes, total_bytes } => {
             (job.sent_bytes, job.total_bytes) = (sent_bytes, total_bytes)
         }
         JobStep::Stop => (job.phase, job.since) = (VolumeJobPhase::Stopping, now),
         JobStep::Finishing { total_bytes } => {
-            (job.phase, job.since) = (VolumeJobPhase::Finishing, now);
-            (job.sent_bytes, job.total_bytes) = (0, total_bytes);
+            job.phase = VolumeJobPhase::Finishing;
+            job.since = now;
+            job.sent_bytes = 0;
+            job.total_bytes = total_bytes;
         }
         JobStep::Keep { began_at } => changes = restore::keep(tables, &mut stored, began_at, now, random),
         JobStep::Output(output) => {
@@ -145,7 +151,8 @@ pub fn advance(
                 output.chars().skip(output.chars().count().saturating_sub(REASON_CHARS_MAX)).collect()
         }
         JobStep::Finish { copied_at } if job.kind.backup_target().is_some() => {
-            (job.phase, job.since) = (VolumeJobPhase::Done, now);
+            job.phase = VolumeJobPhase::Done;
+            job.since = now;
             backup::record_result(tables, &mut stored, copied_at);
         }
         JobStep::Fail(reason) => {
@@ -158,16 +165,19 @@ pub fn advance(
                     ". Services would start with this volume: restore it again, or use `swarm volume rm`",
                 );
             }
-            (job.phase, job.since) = (VolumeJobPhase::Failed { reason }, now);
+            job.phase = VolumeJobPhase::Failed { reason };
+            job.since = now;
             backup::record_result(tables, &mut stored, now);
         }
         JobStep::Finish { copied_at } => {
-            (job.phase, job.since) = (VolumeJobPhase::Done, now);
+            job.phase = VolumeJobPhase::Done;
+            job.since = now;
             changes
                 .extend(stored.copies.iter().map(|copy| received(tables, &stored, copy, copied_at, random)));
             for copy in stored.copies.iter_mut().filter(|_| stored.job.kind == VolumeJobKind::Move) {
                 let copy = Arc::make_mut(copy);
-                (copy.is_outdated, copy.copied_at) = (true, Some(copied_at));
+                copy.is_outdated = true;
+                copy.copied_at = Some(copied_at);
             }
         }
     }

@@ -131,7 +131,8 @@ pub fn time_until_renewal(validity: Range<Timestamp>, now: Timestamp) -> Duratio
 /// Entry point for the fuzz program. The first line is the value of `Retry-After`, and the rest is the body.
 pub fn fuzz(bytes: &[u8]) {
     let mut parts = bytes.splitn(2, |byte| *byte == b'\n');
-    let (header, body) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+    let header = parts.next().unwrap_or_default();
+    let body = parts.next().unwrap_or_default();
     let text = String::from_utf8_lossy(body);
     if is_token(&text) {
         assert!(text.is_ascii() && !text.contains(['/', '.', ' ']));

@@ -24,9 +24,10 @@ impl JobRunner {
         is_scheduled: bool,
     ) -> Result<JobStep, VolumeJobFailure> {
         let tables = self.host.local_tables();
-        let (target, name) = (backup::target(&tables, target)?, backup::name(stored, stored.job.since)?);
-        let (storage, folder) =
-            (BackupStorage::open(&*self.host, &target.location).await?, format!("{}/", name.folder()));
+        let target = backup::target(&tables, target)?;
+        let name = backup::name(stored, stored.job.since)?;
+        let storage = BackupStorage::open(&*self.host, &target.location).await?;
+        let folder = format!("{}/", name.folder());
         // The service is not interrupted for a target that is unavailable.
         storage.list(&folder).await?;
         // Backups of the wrong data would displace the good ones.
@@ -35,7 +36,8 @@ impl JobRunner {
             copy.expected.check(found).map_err(|fault| format!("the {} {fault}", copy.data))?;
         }
 
-        let (public_key, command) = (target.public_key.clone(), backup::command(&tables, stored)?);
+        let public_key = target.public_key.clone();
+        let command = backup::command(&tables, stored)?;
         let create = BackupOrder::Create { backup: name.to_string(), public_key, mode, command };
         let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(create)).await?;
         if mode == BackupMode::Stop {
@@ -52,7 +54,8 @@ impl JobRunner {
         self.record(JobStep::Finishing { total_bytes }).await;
 
         let mut upload = storage.upload(&name, total_bytes).await?;
-        let (mut rest, mut recorded_at) = (Vec::new(), Instant::now());
+        let mut rest = Vec::new();
+        let mut recorded_at = Instant::now();
         for offset in (0..total_bytes).step_by(upload.part_bytes as usize) {
             self.record_progress(offset, total_bytes, &mut recorded_at).await;
             let length = upload.part_bytes.min(total_bytes - offset);
@@ -115,8 +118,8 @@ impl JobRunner {
                 stamp: restored_stamp(&stored.job, copy),
             })
             .collect();
-        let (is_dump, restore) =
-            (command.is_some(), BackupOrder::Restore { job: job.clone(), volumes, command });
+        let is_dump = command.is_some();
+        let restore = BackupOrder::Restore { job: job.clone(), volumes, command };
         let mut node = NodeOrder::send(&*self.host, stored.source, &VolumeOrder::Backup(restore)).await?;
         node.expect(VolumeReport::Ready, VOLUME_STALL_MAX).await?;
         let mut recorded_at = Instant::now();

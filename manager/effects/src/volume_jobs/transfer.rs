@@ -17,7 +17,8 @@ const CAUSE_WAIT: Duration = Duration::from_secs(1);
 impl JobRunner {
     /// Copies the volumes, and returns the last step of the job.
     pub(super) async fn transfer(&self, stored: &StoredJob) -> Result<JobStep, VolumeJobFailure> {
-        let (ticket, is_move) = (SystemRandom.next_u64(), stored.job.kind == VolumeJobKind::Move);
+        let ticket = SystemRandom.next_u64();
+        let is_move = stored.job.kind == VolumeJobKind::Move;
         let on_target = stored.copies.iter().map(|copy| stored.on_target(copy));
         let volumes = on_target.map(|(data, history)| (data.name().into(), history)).collect();
         let (of_source, of_target) = stored.job.stamp_changes();
@@ -84,9 +85,10 @@ impl JobRunner {
         wanted: VolumeReport,
         stored: &StoredJob,
     ) -> Result<(), VolumeJobFailure> {
-        match self.next_result(source, stored).await? == wanted {
-            true => Ok(()),
-            false => Err("unexpected response from the source".into()),
+        if self.next_result(source, stored).await? == wanted {
+            Ok(())
+        } else {
+            Err("unexpected response from the source".into())
         }
     }
 
@@ -96,7 +98,9 @@ impl JobRunner {
         source: &mut NodeOrder,
         stored: &StoredJob,
     ) -> Result<VolumeReport, VolumeJobFailure> {
-        let (mut known_steps, mut changed_at, mut recorded_at) = (0, Instant::now(), None::<Instant>);
+        let mut known_steps = 0;
+        let mut changed_at = Instant::now();
+        let mut recorded_at = None::<Instant>;
         let mut unrecorded = None;
         loop {
             let report = timeout_at(changed_at + VOLUME_STALL_MAX, source.next()).await;
@@ -112,7 +116,8 @@ impl JobRunner {
                         recorded_at = Some(Instant::now());
                     }
                     if steps > known_steps {
-                        (known_steps, changed_at) = (steps, Instant::now());
+                        known_steps = steps;
+                        changed_at = Instant::now();
                     }
                 }
                 VolumeReport::Done => {

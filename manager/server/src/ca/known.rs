@@ -12,7 +12,8 @@ use store::Tables;
 ///
 /// Only the node ID and the key of the certificate are trusted. The caller has proved that it has the private key.
 pub fn role_by_recorded_key(tables: &Tables, facts: &NodeCertificate, now: Timestamp) -> Option<NodeRole> {
-    let (cluster, node) = (tables.cluster()?, tables.nodes.get(facts.node)?);
+    let cluster = tables.cluster()?;
+    let node = tables.nodes.get(facts.node)?;
     if facts.cluster != cluster.id || cluster.denied.contains_key(&facts.node) {
         return None;
     }

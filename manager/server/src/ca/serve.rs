@@ -197,9 +197,10 @@ async fn issue(
         Err(error) => {
             warn!(node.id = %node, error = %Report(&error), "certificate not issued");
             let reason = format!("cannot issue a certificate: {}", Report(&error));
-            Err(match error.is_temporary() {
-                true => NodeJoinResponse::TryAgain { reason },
-                false => NodeJoinResponse::Refused { reason },
+            Err(if error.is_temporary() {
+                NodeJoinResponse::TryAgain { reason }
+            } else {
+                NodeJoinResponse::Refused { reason }
             })
         }
     }

@@ -302,7 +302,8 @@ impl SentAssignments {
     }
 
     fn learn(&mut self, task: &AssignedTask) {
-        let (key, digest) = ((task.service, task.spec), task_digest(task));
+        let key = (task.service, task.spec);
+        let digest = task_digest(task);
         let spec = self.specs.get(&key).cloned().unwrap_or_else(|| Arc::new(key));
         self.specs.insert(spec.clone());
         self.forget(task.id);

@@ -342,7 +342,8 @@ pub fn affects_mesh(before: Option<&Service>, after: Option<&Service>) -> bool {
         let routes = domains::has_labels(service).then(|| domains::routing_labels(service));
         let is_known = !networks.is_empty() || !published(service).is_empty() || routes.is_some();
         is_known.then(|| {
-            let (name, mode) = (service.name().to_owned(), spec.endpoint_mode());
+            let name = service.name().to_owned();
+            let mode = spec.endpoint_mode();
             let vips = (!service.removed).then(|| service.virtual_ips.clone());
             (
                 name,

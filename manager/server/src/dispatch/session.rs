@@ -329,7 +329,8 @@ impl Sessions {
                     calls.mark(|dirty| dirty.all_tasks = true);
                 }
                 NodeMessage::Load(report) => {
-                    let (sent_at, now) = (report.sent_at, self.clock.now());
+                    let sent_at = report.sent_at;
+                    let now = self.clock.now();
                     // `record` ignores a report that arrives too soon after another one. Such a report was delayed, so
                     // its time does not show the clock of the node.
                     if self.load.record(node, report, &self.store.snapshot(), self.clock.monotonic())

@@ -218,7 +218,8 @@ impl ImageDistributor {
         if let Some(node) = nodes.tables().nodes.get(receiver)
             && !senders::can_run(node, &image.os, &image.architecture)
         {
-            let (os, architecture) = (&image.os, &image.architecture);
+            let os = &image.os;
+            let architecture = &image.architecture;
             return Ok(Some(format!("the image is for {os}/{architecture}, and cannot run on this node")));
         }
         // Stop after several failures, because the receiver is then probably the cause.
@@ -247,7 +248,8 @@ impl ImageDistributor {
                 }
                 Err(NextSender::NoneLeft | NextSender::Node(_)) => break,
             };
-            let (sender, name) = (transfer.sender, tables.hostname_or_id(transfer.sender));
+            let sender = transfer.sender;
+            let name = tables.hostname_or_id(transfer.sender);
             let announcement = ImageResponse::Sending { node: sender, hostname: name.clone(), content };
             write_message(&mut stream.send, &announcement).await?;
             let order = ImageSendOrder {

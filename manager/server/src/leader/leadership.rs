@@ -98,7 +98,8 @@ impl ControlLoop {
         info!(term, "became leader");
         self.contact_others().await;
         let settings = ControlSettings::new(Peer { node: self.forward.me, addr: self.forward.address });
-        let (forward, sessions) = (self.forward.clone(), self.sessions.clone());
+        let forward = self.forward.clone();
+        let sessions = self.sessions.clone();
         let control =
             LeaderTerm::new(term, settings, forward, sessions, Some(self.gossip.clone()), self.tasks.clone());
         let beside = self.tasks.child();

@@ -119,9 +119,10 @@ impl LeaderTerm {
         while let Some(topic) =
             self.machine.next_topic(&self.forward.store, self.forward.clock.monotonic(), self.forward.now())
         {
-            let span = match topic == ControlTopic::Services {
-                true => info_span!(target: TRACED, "decide", proposals = Empty),
-                false => Span::none(),
+            let span = if topic == ControlTopic::Services {
+                info_span!(target: TRACED, "decide", proposals = Empty)
+            } else {
+                Span::none()
             };
             let (decision, tables) = span.in_scope(|| self.decide(topic));
             span.record("proposals", decision.proposals.len());

@@ -46,7 +46,8 @@ impl TrafficProbes {
         sessions: Sessions,
         tasks: BackgroundTasks,
     ) -> Self {
-        let (running, results) = (BTreeMap::new(), mpsc::channel(RESULTS_MAX));
+        let running = BTreeMap::new();
+        let results = mpsc::channel(RESULTS_MAX);
         let mut probes = Self { identity, tls: None, gossip, sessions, running, results, tasks };
         probes.handle(&GossipUpdate::Missed);
         probes
@@ -80,10 +81,12 @@ impl TrafficProbes {
             self.tls = identity.ok().and_then(|identity| TrafficTls::new(&identity).ok());
         }
         let Some(tls) = self.tls.clone().filter(|_| !self.running.contains_key(&node)) else { return };
-        let (gossip, sessions, results) =
-            (self.gossip.clone(), self.sessions.clone(), self.results.0.clone());
+        let gossip = self.gossip.clone();
+        let sessions = self.sessions.clone();
+        let results = self.results.0.clone();
         let probe = self.tasks.spawn_until_stopped(async move {
-            let (until, mut has_responded) = (Instant::now() + DAEMONLESS_NODE_WAIT + PROBE_WAIT, false);
+            let until = Instant::now() + DAEMONLESS_NODE_WAIT + PROBE_WAIT;
+            let mut has_responded = false;
             // A daemon that has started again needs some time for its session, so the checks continue until then.
             let is_back = |state| state == MemberState::Alive && sessions.activity(node).is_some();
             while let Some(member) =

@@ -37,7 +37,8 @@ impl ManagerHandle {
         from: &PeerIdentity,
         stream: &mut TransportStream,
     ) -> Result<(), MessageError> {
-        let (node, tables) = (from.node, self.local_tables());
+        let node = from.node;
+        let tables = self.local_tables();
         let is_manager = from.role == NodeRole::Manager
             && tables.nodes.get(node).is_some_and(|node| node.role == NodeRole::Manager);
         let has_task = |digest: BlobDigest| {
@@ -50,7 +51,8 @@ impl ManagerHandle {
 
     /// Sends a blob to all voters, and returns as soon as a majority has stored it.
     pub(super) async fn store_on_majority(&self, blob: Bytes) -> Result<BlobDigest, BlobAccessError> {
-        let (digest, blob) = (sha256(&blob), &blob);
+        let digest = sha256(&blob);
+        let blob = &blob;
         let mut copies = BlobCopies { voters: self.voters(), ..BlobCopies::default() };
         let store = |node: NodeId| async move {
             let stored = if node == self.forward.me {
@@ -76,7 +78,8 @@ impl ManagerHandle {
 
     pub(super) async fn keep_on_all(&self, digests: &BTreeSet<BlobDigest>) -> BlobCopies {
         let mut copies = BlobCopies { voters: self.voters(), ..BlobCopies::default() };
-        let (members, digests) = (self.members(), Vec::from_iter(digests.iter().copied()));
+        let members = self.members();
+        let digests = Vec::from_iter(digests.iter().copied());
         for part in digests.chunks(BLOB_DIGESTS_MAX) {
             let keep = |node: NodeId| async move {
                 let digests = part.iter().copied().collect();
@@ -140,7 +143,8 @@ impl ManagerHandle {
     async fn check_blobs(&self) -> Result<(), BlobAccessError> {
         // An outdated state may lack the config of a blob, so nothing is deleted without a leader.
         let is_current = !self.blobs.list().await?.is_empty() && self.forward.catch_up().await.is_ok();
-        let (tables, now) = (self.local_tables(), self.forward.clock.monotonic());
+        let tables = self.local_tables();
+        let now = self.forward.clock.monotonic();
         let needed = tokio::task::spawn_blocking(move || needed_blobs(&tables));
         let needed = needed.await.map_err(|error| error.to_string())?;
         if is_current {

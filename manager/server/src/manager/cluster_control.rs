@@ -73,7 +73,8 @@ impl ClusterControl for ManagerHandle {
                 if node.status.state != NodeState::Down {
                     let silent_for = u64::try_from(silent_for.as_nanos()).unwrap_or(u64::MAX);
                     node.status.since = Timestamp(self.forward.now().0.saturating_sub(silent_for));
-                    (node.status.state, node.status.reason) = (NodeState::Down, reason);
+                    node.status.state = NodeState::Down;
+                    node.status.reason = reason;
                 }
                 Some(node)
             })
@@ -241,7 +242,8 @@ impl ClusterControl for ManagerHandle {
             let tables = self.forward.store.snapshot();
             let managers = tables.managers().filter(|node| node.id != self.forward.me);
             let requests = managers.map(|node| {
-                let (selection, id) = (selection.clone(), node.id);
+                let selection = selection.clone();
+                let id = node.id;
                 async move {
                     let member =
                         self.gossip.member(id).ok_or_else(|| "gossip does not know the node".to_owned());

@@ -27,11 +27,13 @@ impl ManagerHandle {
     }
 
     async fn grant_lease(&self, node: NodeId, request: LeaseRequest) -> Result<(), LeaseRefusal> {
-        let (raft, store) = (&self.forward.raft, &self.forward.store);
+        let raft = &self.forward.raft;
+        let store = &self.forward.store;
         // A leader that was replaced without noticing must not extend a lease.
         let version = raft.read_index().await.map_err(|_| "the managers have no leader")?;
         store.feed().wait_for(version).await;
-        let (term, now) = (raft.watch_leadership().borrow().term, self.forward.clock.monotonic());
+        let term = raft.watch_leadership().borrow().term;
+        let now = self.forward.clock.monotonic();
         let mut leases = self.leases.lock().expect("no holder panics");
         leases.lead(term, now);
         leases.request(&store.snapshot(), node, request, now)

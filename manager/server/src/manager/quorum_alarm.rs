@@ -32,7 +32,8 @@ impl ManagerHandle {
             tokio::time::sleep(CHECK_PERIOD).await;
             // After a restart, this manager can still regard a failed manager as the leader. Only a read proves the end.
             let has_leader = self.leader().is_some() && (alarm.is_none() || self.read().await.is_ok());
-            let (before, tables) = (alarm.clone(), self.local_tables());
+            let before = alarm.clone();
+            let tables = self.local_tables();
             let due = self.due_messages(&tables, has_leader, &mut alarm);
             let requests = due.iter().map(async |(id, message)| {
                 let target = tables.notification_targets.get(*id)?;

@@ -121,7 +121,8 @@ impl TaskRunner {
         stopping: Option<TaskStopReason>,
     ) -> Self {
         let order = orders.borrow().clone();
-        let (kind, was_ready) = (order.spec.task.runtime, status.ready);
+        let kind = order.spec.task.runtime;
+        let was_ready = status.ready;
         let mut runner = Self {
             task: order.assigned.id,
             runtime: shared.runtime(kind),

@@ -83,7 +83,8 @@ impl EntryNetwork for KernelNetwork {
         Box::pin(async move {
             // Without a preferred lifetime, the machine does not use the address for its own connections.
             let options = format!("valid_lft {} preferred_lft 0 noprefixroute", ADDRESS_LIFETIME.as_secs());
-            let (host, at_once) = (host_range(address), if address.is_ipv6() { "nodad" } else { "" });
+            let host = host_range(address);
+            let at_once = if address.is_ipv6() { "nodad" } else { "" };
             ip(format!("address replace {host} dev {interface} metric {} {options} {at_once}", self.mark))
                 .await?;
             let announced = neighbours::announce(interface, address).await;

@@ -125,7 +125,9 @@ pub async fn follow(
     contact: impl Fn(Option<NodeId>) -> NodeContact,
     report: impl Fn(EntryReport),
 ) {
-    let (mut states, mut attempts, mut failed_at) = (EntryReport::new(), 0, Instant::now());
+    let mut states = EntryReport::new();
+    let mut attempts = 0;
+    let mut failed_at = Instant::now();
     // The previous daemon may have left an address.
     let mut is_first = true;
     let mut interrupted_at = None;
@@ -231,9 +233,10 @@ async fn take_step(
             network.release(interface, address, closing_time).await.map(|()| Standby)
         }
         EntryStep::AddIfFree(interface) => {
-            match network.is_in_use(interface, address, EntryQuery::Request).await? {
-                true => Ok(InUse),
-                false => network.hold(interface, address).await.map(|()| Held),
+            if network.is_in_use(interface, address, EntryQuery::Request).await? {
+                Ok(InUse)
+            } else {
+                network.hold(interface, address).await.map(|()| Held)
             }
         }
         EntryStep::RenewIfFree(interface) | EntryStep::Offer(interface) => {
@@ -242,9 +245,10 @@ async fn take_step(
                     timeout(RENEW_PERIOD, network.wait_for_request(interface, address)).await,
                     Ok(Ok(()))
                 );
-            match is_requested || is_taken(network, interface, address).await {
-                true => network.release(interface, address, Duration::ZERO).await.map(|()| InUse),
-                false => network.hold(interface, address).await.map(|()| Held),
+            if is_requested || is_taken(network, interface, address).await {
+                network.release(interface, address, Duration::ZERO).await.map(|()| InUse)
+            } else {
+                network.hold(interface, address).await.map(|()| Held)
             }
         }
         EntryStep::Renew(interface) => {

@@ -104,7 +104,8 @@ impl ArchiveWalk<'_> {
         handle: &FileHandle,
         found: &Metadata,
     ) -> io::Result<Option<TarEntryKind>> {
-        let (major, minor) = (rustix::fs::major(found.rdev()), rustix::fs::minor(found.rdev()));
+        let major = rustix::fs::major(found.rdev());
+        let minor = rustix::fs::minor(found.rdev());
         Ok(Some(match FileType::from_raw_mode(found.mode()) {
             FileType::Directory => TarEntryKind::Folder,
             FileType::RegularFile => {

@@ -62,7 +62,8 @@ impl FolderComparison<'_> {
     }
 
     fn is_unchanged(&mut self, path: &str, entry: &FileHandle, depth: usize) -> io::Result<bool> {
-        let (found, archive) = (entry.metadata()?, self.archive);
+        let found = entry.metadata()?;
+        let archive = self.archive;
         match archive.entries.get(path).map(|entry| &entry.content) {
             Some(ProjectContent::Folder) | None if found.is_dir() => {
                 check_depth(depth)?;
@@ -110,7 +111,9 @@ pub fn file_size(content: &ProjectContent) -> Option<u64> {
 
 /// Returns the size and the digest of a file, without keeping it in memory.
 pub fn summarize(mut file: impl Read) -> io::Result<ProjectContent> {
-    let (mut digest, mut bytes, mut buffer) = (Context::new(&SHA256), 0, vec![0; 64 << 10]);
+    let mut digest = Context::new(&SHA256);
+    let mut bytes = 0;
+    let mut buffer = vec![0; 64 << 10];
     while let length @ 1.. = file.read(&mut buffer)? {
         digest.update(&buffer[..length]);
         bytes += length as u64;

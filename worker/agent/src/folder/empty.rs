@@ -63,7 +63,8 @@ fn delete_files(folder: &FileHandle) -> io::Result<EnteredFolder> {
     let mut folders = Vec::new();
     for entry in fs::read_dir(folder.entry_self()?)? {
         let entry = entry?;
-        let (name, path) = (entry.file_name(), entry.path());
+        let name = entry.file_name();
+        let path = entry.path();
         // A mount point causes another error, so the walk never enters it.
         let removed = if entry.file_type()?.is_dir() { fs::remove_dir(path) } else { fs::remove_file(path) };
         match unless_missing(removed) {

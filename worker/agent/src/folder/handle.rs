@@ -42,9 +42,10 @@ impl FileHandle {
     /// Returns a path of this folder that `open` accepts. Fails for other kinds of files.
     pub fn entry_self(&self) -> io::Result<PathBuf> {
         // If this file were a symbolic link, the path would lead into the target of the link.
-        match self.metadata()?.is_dir() {
-            true => Ok(self.path().join(".")),
-            false => Err(io::ErrorKind::NotADirectory.into()),
+        if self.metadata()?.is_dir() {
+            Ok(self.path().join("."))
+        } else {
+            Err(io::ErrorKind::NotADirectory.into())
         }
     }
 

@@ -224,7 +224,8 @@ impl PackWalk<'_> {
     /// Sends the blocks that differ from `before`. Holes are not read, and blocks with zeros become holes.
     fn blocks(&mut self, file: &File, size: u64, mut before: SentBlocks) -> io::Result<SentBlocks> {
         let length = |offset: u64| (size - offset).min(BLOCK_BYTES) as usize;
-        let (mut sent, mut next) = (SentBlocks::new(), 0);
+        let mut sent = SentBlocks::new();
+        let mut next = 0;
         while next < size {
             self.sink.step()?;
             let offset = match rustix::fs::seek(file, SeekFrom::Data(next)) {

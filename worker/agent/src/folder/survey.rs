@@ -35,7 +35,8 @@ pub fn survey_in_this_process(
     folder: &Path,
     step: &mut dyn FnMut() -> io::Result<()>,
 ) -> io::Result<FolderSurvey> {
-    let (listing, fingerprint) = (Context::new(&SHA256), Context::new(&SHA256));
+    let listing = Context::new(&SHA256);
+    let fingerprint = Context::new(&SHA256);
     let mut walk =
         SurveyWalk { step, disk_bytes: 0, entries: 0, listing, fingerprint, linked: HashSet::new() };
     walk.folder(&FileHandle::open(folder)?, 0)?;
@@ -63,7 +64,9 @@ impl SurveyWalk<'_> {
             }
             // The size of a folder and the precision of times depend on the file system.
             let size = if found.is_file() { found.len() } else { 0 };
-            let (mode, user, group) = (found.mode(), found.uid(), found.gid());
+            let mode = found.mode();
+            let user = found.uid();
+            let group = found.gid();
             let facts = format!("/{depth} {mode} {user} {group} {size} {}/", found.mtime());
             for digest in [&mut self.listing, &mut self.fingerprint] {
                 digest.update(&name);

@@ -181,9 +181,11 @@ impl RecordSink for FolderUnpacker {
 pub fn check_space(folder: &Path, bytes: u64) -> io::Result<()> {
     let disk = rustix::fs::statvfs(folder)?;
     let reserve = RESERVE_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 20);
-    let (free, needed) = (disk.f_bavail.saturating_mul(disk.f_frsize), bytes.saturating_add(reserve));
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let needed = bytes.saturating_add(reserve);
     let reason = if free < needed {
-        let (needed, free) = (needed.div_ceil(1_000_000), free / 1_000_000);
+        let needed = needed.div_ceil(1_000_000);
+        let free = free / 1_000_000;
         format!("not enough free space: {needed} MB are needed, including a reserve, but {free} MB are free")
     } else if disk.f_files > 0 && disk.f_favail < RESERVE_INODES {
         "not enough free inodes".into()

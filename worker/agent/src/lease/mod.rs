@@ -87,7 +87,8 @@ impl Leases {
     }
 
     async fn renew(&self, task: TaskId) -> io::Result<()> {
-        let (file, end) = (self.file(task), uptime()? + LEASE_TIME);
+        let file = self.file(task);
+        let end = uptime()? + LEASE_TIME;
         file.start_guard()?;
         if !file.remaining()?.is_zero() {
             self.request(task, LeaseAction::Renew).await?;

@@ -42,14 +42,16 @@ pub async fn measure(
 ) {
     let mut timer = tokio::time::interval(LOAD_PERIOD);
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut meter, mut responses) = (LoadMeter::default(), None);
+    let mut meter = LoadMeter::default();
+    let mut responses = None;
     loop {
         timer.tick().await;
         let before = std::mem::replace(&mut responses, mesh.responses().await);
         let requests = before.as_ref().zip(responses.as_ref()).map(|(before, now)| samples(before, now));
         // Without a response, this interval has no traffic, and the next one includes it.
         let traffic = mesh.traffic().await.unwrap_or_else(|| meter.before.traffic.clone());
-        let (processes, now) = (agent.running_processes(), clock.monotonic());
+        let processes = agent.running_processes();
+        let now = clock.monotonic();
         let measuring = tokio::task::spawn_blocking(move || {
             let report = meter.measure(processes, traffic, now);
             (meter, report)
@@ -141,7 +143,8 @@ impl LoadMeter {
             // Engine runs in another process namespace.
             return ResourceUsage::default();
         }
-        let (mut cpu_us, mut memory_bytes) = (group.cpu_us(), group.memory_bytes());
+        let mut cpu_us = group.cpu_us();
+        let mut memory_bytes = group.memory_bytes();
         if !is_container && (cpu_us.is_none() || memory_bytes.is_none()) {
             let usage = all.get_or_insert_with(ProcessSnapshot::take).usage(*pid);
             cpu_us = cpu_us.or(usage.cpu_us);

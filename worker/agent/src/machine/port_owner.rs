@@ -246,7 +246,8 @@ pub mod tests {
         let owners = PortOwners::default();
         let web = TaskServer::new(listener.try_clone().unwrap());
         let other = TaskServer::new(File::open("/dev/null").unwrap());
-        let (of_web, of_other) = (port(address, &web), port(address, &other));
+        let of_web = port(address, &web);
+        let of_other = port(address, &other);
         assert_eq!(owners.check(of_web).await.unwrap().len(), 1);
         assert!(error(&owners, of_other).await.ends_with("which does not belong to the task"));
 

@@ -81,7 +81,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
     let mut applied = AppliedRules::default();
     let mut renew = false;
     let mut table = inner.table.clone();
-    let (mut bridge, mut processes) = (attached.bridge.clone(), attached.processes.changed());
+    let mut bridge = attached.bridge.clone();
+    let mut processes = attached.processes.changed();
     let mut containers = attached.containers.changed();
     loop {
         table.mark_unchanged();
@@ -100,7 +101,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
             }
             ListenerId::Control | ListenerId::Nodes(_) | ListenerId::Published(_) => true,
         });
-        let (mut open, mut problems) = (BTreeMap::new(), Vec::new());
+        let mut open = BTreeMap::new();
+        let mut problems = Vec::new();
         for place in &places {
             match take_connections(&inner, *place).await {
                 Ok(port) => {
@@ -122,9 +124,8 @@ pub(super) async fn serve_tasks(inner: Arc<MeshState>, attached: LocalTasks) {
         // If the journal was lost, the agent does not know the running tasks until a manager responds. Their rules then
         // stay unchanged.
         let is_known = networks.values().any(|networks| !networks.is_empty());
-        let wanted = behind.as_ref().and_then(|bridge| match is_known || applied.containers.is_some() {
-            true => isolated.container_rules(bridge),
-            false => None,
+        let wanted = behind.as_ref().and_then(|bridge| {
+            if is_known || applied.containers.is_some() { isolated.container_rules(bridge) } else { None }
         });
         let table_name = container_table(inner.node);
         let done = apply(&table_name, wanted, &mut applied.containers, renew, rules::replace_container_rules);
@@ -305,7 +306,8 @@ impl IsolatedTasks<'_> {
     /// Returns the rules for the process tasks in `places`, or `None` if there are none.
     fn process_rules(&self, places: &BTreeSet<ServedAddress>) -> Option<ProcessRules> {
         let process = |place: &ServedAddress| {
-            let (address, task) = (ipv4(place.0)?, place.1?);
+            let address = ipv4(place.0)?;
+            let task = place.1?;
             Some(RedirectedProcess {
                 group: group(&(self.attached.group)(task)?)?,
                 address,

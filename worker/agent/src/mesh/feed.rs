@@ -109,7 +109,8 @@ impl OrderFeed {
         else {
             return;
         };
-        let (is_first, before) = (sent.is_none(), sent.replace(now.clone()).unwrap_or_default());
+        let is_first = sent.is_none();
+        let before = sent.replace(now.clone()).unwrap_or_default();
         orders.extend(
             now.identity.filter(|now| before.identity.as_ref() != Some(now)).map(TrafficOrder::Identity),
         );
@@ -127,7 +128,8 @@ impl OrderFeed {
         let before = self.table.1.replace(table.clone());
         let MeshUpdate { services, services_removed, endpoints, endpoints_removed } =
             difference(before.as_deref().unwrap_or(&MeshTable::default()), &table);
-        let (part, none) = (TrafficOrder::TablePart, MeshUpdate::default);
+        let part = TrafficOrder::TablePart;
+        let none = MeshUpdate::default;
         orders.push(part(MeshUpdate { services_removed, endpoints_removed, ..none() }));
         orders.extend(in_parts(&services, |services| part(MeshUpdate { services, ..none() })));
         orders.extend(in_parts(&endpoints, |endpoints| part(MeshUpdate { endpoints, ..none() })));

@@ -43,7 +43,8 @@ pub(super) async fn follow_published_ports(inner: Arc<MeshState>) {
     let foreign = Arc::new(ForeignPorts::load(inner.state_dir.join("foreign-ports")));
     let mut opening: BTreeMap<PublishedPort, (PortUsers, BackgroundTasks)> = BTreeMap::new();
     loop {
-        let (services, http) = (table.borrow_and_update().clone(), routes.borrow_and_update().clone());
+        let services = table.borrow_and_update().clone();
+        let http = routes.borrow_and_update().clone();
         let wanted = wanted_ports(&services, &http);
         let outdated: BTreeMap<_, _>;
         (opening, outdated) =
@@ -98,7 +99,8 @@ async fn open_published(
             Err(io::Error::new(io::ErrorKind::Unsupported, "SCTP is not supported in ingress mode"))
         }
     };
-    let (id, key) = (ListenerId::Published(opening), (protocol, port));
+    let id = ListenerId::Published(opening);
+    let key = (protocol, port);
     let mut backoff = Backoff::new(MESH_LISTEN_RETRY_MIN, MESH_LISTEN_RETRY_MAX);
     let problem = loop {
         if let Some(holder) = foreign.holder(key, &users).filter(|_| !inner.listeners.is_open(id)) {
@@ -113,7 +115,8 @@ async fn open_published(
             let name = holder.to_string();
             inner.problems.set_port(opening, Some(explain_holder(&inner, opening, &name, &users)));
             if !is_of_task && !holder.is_swarm() {
-                let (foreign, users) = (foreign.clone(), users.clone());
+                let foreign = foreign.clone();
+                let users = users.clone();
                 let _ = tokio::task::spawn_blocking(move || foreign.refuse(key, &users, name)).await;
                 continue;
             }
@@ -173,17 +176,19 @@ async fn find_holder(
     bound: Option<IpAddr>,
 ) -> Option<holder::PortHolder> {
     let (PublishedPort { protocol, port, .. }, nodes) = (opening, inner.neighbours());
-    let searching =
-        tokio::task::spawn_blocking(move || match holder::is_used_by_node(protocol, bound, port, &nodes) {
-            true => None,
-            false => holder::port_holder(protocol, bound, port),
-        });
+    let searching = tokio::task::spawn_blocking(move || {
+        if holder::is_used_by_node(protocol, bound, port, &nodes) {
+            None
+        } else {
+            holder::port_holder(protocol, bound, port)
+        }
+    });
     searching.await.ok()?
 }
 
 fn explain_holder(inner: &MeshState, opening: PublishedPort, holder: &str, users: &PortUsers) -> String {
-    let (name, node) =
-        (holder::port_name(opening.protocol, opening.port), &inner.agent.shared.local_node().hostname);
+    let name = holder::port_name(opening.protocol, opening.port);
+    let node = &inner.agent.shared.local_node().hostname;
     let table = inner.table.borrow().clone();
     let service =
         users.iter().find_map(|(id, _)| table.service(*id)).map_or("SERVICE", |known| &known.service.name);
@@ -194,8 +199,8 @@ fn explain_holder(inner: &MeshState, opening: PublishedPort, holder: &str, users
 }
 
 fn explain_error(inner: &MeshState, error: &io::Error, opening: PublishedPort) -> String {
-    let (name, node) =
-        (holder::port_name(opening.protocol, opening.port), &inner.agent.shared.local_node().hostname);
+    let name = holder::port_name(opening.protocol, opening.port);
+    let node = &inner.agent.shared.local_node().hostname;
     match (error.kind(), opening.address) {
         (io::ErrorKind::AddrNotAvailable, Some(address)) => format!(
             "port {name} is not published on node {node}: the node does not have the address {address} of the label {HOST_IP_LABEL}"

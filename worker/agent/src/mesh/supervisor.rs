@@ -196,7 +196,8 @@ async fn start(inner: &Arc<MeshState>) -> io::Result<TrafficProcess> {
 
 /// Reads the greeting of a traffic process, and gives it the relay and the pipe for its log.
 async fn greet(inner: &Arc<MeshState>, socket: UnixStream) -> io::Result<(TrafficProcess, ListenerFiles)> {
-    let (mut channel, mut listeners) = (FileChannel::new(socket), ListenerFiles::new());
+    let mut channel = FileChannel::new(socket);
+    let mut listeners = ListenerFiles::new();
     let greeting = async {
         while listeners.len() < LISTENERS_MAX {
             match channel.receive().await? {
@@ -216,7 +217,8 @@ async fn greet(inner: &Arc<MeshState>, socket: UnixStream) -> io::Result<(Traffi
     channel.send(&TrafficOrder::Attach, &[far.into_std()?.into(), log_writer]).await?;
     inner.tasks.spawn_until_stopped(copy_log(pipe::Receiver::from_owned_fd(log)?));
     let relay = Mux::new(MuxRole::AcceptingClient);
-    let (state, running) = (inner.clone(), relay.clone());
+    let state = inner.clone();
+    let running = relay.clone();
     inner.tasks.spawn_until_stopped(async move {
         let accepting = async {
             while let Some(stream) = running.accept().await {
@@ -230,7 +232,8 @@ async fn greet(inner: &Arc<MeshState>, socket: UnixStream) -> io::Result<(Traffi
 
 /// Writes the log of the traffic process to the daemon's standard error, in complete lines.
 async fn copy_log(log: pipe::Receiver) {
-    let (mut log, mut line) = (BufReader::new(log), Vec::new());
+    let mut log = BufReader::new(log);
+    let mut line = Vec::new();
     while let Ok(1..) = (&mut log).take(LOG_LINE_BYTES_MAX).read_until(b'\n', &mut line).await {
         let _ = io::Write::write_all(&mut io::stderr(), &line); // there is no other place to report a failure
         line.clear();

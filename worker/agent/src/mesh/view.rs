@@ -31,7 +31,8 @@ fn service(
 ) -> MeshService {
     let wire::RoutedService { id, name, mode: _, ports, networks, policy: _, force_update: _ } =
         &known.service;
-    let (taken, served) = (taken.get(id), served.get(id));
+    let taken = taken.get(id);
+    let served = served.get(id);
     let of_task = |task: TaskId| {
         let counts = |of: Option<&traffic::stats::ServiceStats>| of?.tasks.get(&task).map(connections);
         (counts(taken).unwrap_or_default(), counts(served).unwrap_or_default())

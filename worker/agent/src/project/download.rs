@@ -50,7 +50,8 @@ impl BlobDownload<'_> {
             open(peer, StreamKind::Blob).await.map_err(|error| Report(&error).to_string().into())
         };
         for digest in digests.iter().filter(|digest| !self.folder.contains(digest)) {
-            let (blob, folder) = (fetch_blob(&mut managers, open, *digest).await?, self.folder.clone());
+            let blob = fetch_blob(&mut managers, open, *digest).await?;
+            let folder = self.folder.clone();
             let written = tokio::task::spawn_blocking(move || folder.write(&blob)).await;
             written.map_err(|error| error.to_string())?.map_err(|error| Report(&error).to_string())?;
         }

@@ -120,7 +120,8 @@ impl<'a> FolderMerge<'a> {
         }
         for path in &self.written {
             let (parent, name) = open_parent(folder, path, Some(staging))?.ok_or_else(|| conflict(path))?;
-            let (staged, entry) = (staging.join(path), parent.entry(name)?);
+            let staged = staging.join(path);
+            let entry = parent.entry(name)?;
             let is_folder = unless_missing(fs::symlink_metadata(&entry))?.is_some_and(|found| found.is_dir());
             match (self.next[path].content == ProjectContent::Folder, is_folder) {
                 (true, true) => {}
@@ -170,11 +171,13 @@ fn set_aside(entry: &Path, aside: &Path, path: &str) -> io::Result<()> {
     }
     fs::DirBuilder::new().recursive(true).mode(0o700).create(aside)?;
     // An entry that was set aside earlier can be a link.
-    let (mut parent, mut rest) = (FileHandle::open(aside)?, path);
+    let mut parent = FileHandle::open(aside)?;
+    let mut rest = path;
     while let Some((name, below)) = rest.split_once('/') {
         let child = parent.entry(name.as_bytes())?;
         fs::create_dir_all(&child)?;
-        (parent, rest) = (FileHandle::open(&child)?, below);
+        parent = FileHandle::open(&child)?;
+        rest = below;
     }
     fs::rename(entry, parent.entry(rest.as_bytes())?)?;
     warn!(folder = %aside.display(), path, "project file set aside");
@@ -204,7 +207,8 @@ fn open_parent<'a>(
     path: &'a str,
     template: Option<&Path>,
 ) -> io::Result<Option<(FileHandle, &'a [u8])>> {
-    let (mut parent, mut rest) = (FileHandle::open(top)?, path);
+    let mut parent = FileHandle::open(top)?;
+    let mut rest = path;
     while let Some((name, below)) = rest.split_once('/') {
         if let Some(template) = template
             && parent.child(name.as_bytes())?.is_none()
@@ -222,7 +226,8 @@ fn open_parent<'a>(
 /// Creates an empty folder with the owner and the mode of `template`.
 fn copy_folder(template: &Path, entry: &Path) -> io::Result<()> {
     fs::create_dir(entry)?;
-    let (found, created) = (fs::metadata(template)?, FileHandle::open(entry)?);
+    let found = fs::metadata(template)?;
+    let created = FileHandle::open(entry)?;
     chown(created.entry_self()?, Some(found.uid()), Some(found.gid()))?;
     fs::set_permissions(created.entry_self()?, found.permissions())
 }

@@ -65,11 +65,12 @@ pub struct FolderClaim {
 impl FolderClaim {
     fn decode(&self, archive: &[u8]) -> io::Result<ProjectArchive> {
         let decoded = decode(archive)?;
-        match ProjectFolderName::parse(&self.version)
+        if ProjectFolderName::parse(&self.version)
             .is_some_and(|name| name.has_content(!self.is_writable, archive))
         {
-            true => Ok(decoded),
-            false => Err(invalid("their config was replaced. Run `swarm stack deploy` again")),
+            Ok(decoded)
+        } else {
+            Err(invalid("their config was replaced. Run `swarm stack deploy` again"))
         }
     }
 }
@@ -128,12 +129,14 @@ impl ProjectFolders {
     /// Applies an archive to a claimed folder. Without `blobs`, changes nothing. Returns `true` if files must be written.
     pub fn update(&self, claim: &FolderClaim, bytes: &[u8], blobs: Option<&BlobFolder>) -> io::Result<bool> {
         let _guard = self.changing.lock().expect("no holder panics");
-        let (folder, content, applied) =
-            (self.root.join(&claim.name), self.content(&claim.name), self.applied_archive(claim)?);
+        let folder = self.root.join(&claim.name);
+        let content = self.content(&claim.name);
+        let applied = self.applied_archive(claim)?;
         if applied == bytes {
             return Ok(false);
         }
-        let (base, archive) = (file_list(&decode(&applied)?), claim.decode(bytes)?);
+        let base = file_list(&decode(&applied)?);
+        let archive = claim.decode(bytes)?;
         let next = file_list(&archive);
         let merge = FolderMerge::plan(&content, &base, &next)?;
         if let Some(blobs) = blobs {

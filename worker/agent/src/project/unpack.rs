@@ -39,7 +39,8 @@ pub fn unpack(archive: &ProjectArchive, blobs: &BlobFolder, top: &Path) -> io::R
     let is_root = nix::unistd::geteuid().is_root();
     // The content precedes its folder, whose mode can deny access.
     for (path, entry) in archive.entries.iter().rev() {
-        let (user, group) = (is_root.then_some(entry.user), is_root.then_some(entry.group));
+        let user = is_root.then_some(entry.user);
+        let group = is_root.then_some(entry.group);
         let mode = match entry.content {
             ProjectContent::Folder if is_root => entry.mode & FOLDER_MODE_MASK,
             // Otherwise, the daemon could not delete the content.

@@ -47,7 +47,8 @@ pub fn needs_seed(data: &Path) -> io::Result<bool> {
 /// Fills the folder of a volume with the content of an archive, unless the volume has data or was filled before.
 pub fn seed_volume(data: &Path, archive: &[u8], blobs: &BlobFolder) -> io::Result<()> {
     let _guard = CHANGING.lock().expect("no holder panics");
-    let (marker, incomplete) = (data.with_file_name(SEEDED_MARKER), staging(data));
+    let marker = data.with_file_name(SEEDED_MARKER);
+    let incomplete = staging(data);
     if marker.try_exists()? {
         return Ok(());
     }
@@ -74,7 +75,8 @@ pub fn update_volume(
     blobs: Option<&BlobFolder>,
 ) -> io::Result<bool> {
     let _guard = CHANGING.lock().expect("no holder panics");
-    let (archive, mut applied) = (decode(bytes)?, AppliedVersion::load(data)?);
+    let archive = decode(bytes)?;
+    let mut applied = AppliedVersion::load(data)?;
     let files = file_list(&archive);
 
     let is_known = applied.services.insert(service, spec_number) == Some(spec_number);

@@ -441,7 +441,8 @@ impl TaskRuntime for FakeRuntime {
                 Some(_) | None => return Ok(()),
             };
             self.sleep(plan.stop.min(plan.grace)).await;
-            let (code, now) = (if plan.stop > plan.grace { 137 } else { 143 }, self.now());
+            let code = if plan.stop > plan.grace { 137 } else { 143 };
+            let now = self.now();
             let mut state = self.available_state()?;
             if let Some(task) = state.tasks.get_mut(&setup.task) {
                 task.end(now, code, "");

@@ -162,7 +162,8 @@ impl NodeAssignments {
                 return Err(AssignmentError::Order { expected, found });
             }
         };
-        let (more, digest) = (update.more, update.digest);
+        let more = update.more;
+        let digest = update.digest;
         staged.add(update);
         if staged.tasks.len() > ASSIGNED_TASKS_MAX {
             return Err(AssignmentError::TooMany);

@@ -73,7 +73,8 @@ impl TaskJournal {
         let sealer = LocalRecordCipher::new(key, KIND);
         let (journal, found) = Journal::open(&path, KIND, FORMAT)?;
         if let Some(JournalDamage { reason, set_aside }) = found.damage {
-            let (file, kept_as) = (path.display(), set_aside.display());
+            let file = path.display();
+            let kept_as = set_aside.display();
             let records = found.records.len();
             warn!(%file, reason, %kept_as, records, "task journal damaged, continuing with its intact records");
         }

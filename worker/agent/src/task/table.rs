@@ -105,7 +105,8 @@ impl TaskTable {
         let Some(entry) = self.entries.get(&task) else { return };
         let main =
             entry.desired.borrow().assigned.group.as_ref().map(|group| group.main_task().unwrap_or(task));
-        let (mut task_changed, mut spec_changed) = (false, false);
+        let mut task_changed = false;
+        let mut spec_changed = false;
         entry.desired.send_if_modified(|order| {
             task_changed = order.assigned != *assigned;
             // Replace the spec only if its content has changed. The runner can then detect a change by comparing

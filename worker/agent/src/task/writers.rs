@@ -46,7 +46,8 @@ fn inherits_anonymous_volumes(task: &DesiredTask) -> bool {
 /// Returns the reason if `own` must wait until the other task has ended.
 fn conflict(own: &DesiredTask, entry: &TaskEntry) -> Option<String> {
     let other = entry.desired.borrow();
-    let (own_spec, other_spec) = (&own.spec.task.container, &other.spec.task.container);
+    let own_spec = &own.spec.task.container;
+    let other_spec = &other.spec.task.container;
     let is_same_service = other.spec.service_name == own.spec.service_name;
     let must_end = other.is_unassigned || other.assigned.desired >= TaskState::Shutdown;
     let is_predecessor = must_end && is_same_service && other.assigned.slot == own.assigned.slot;

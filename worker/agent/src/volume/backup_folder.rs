@@ -56,12 +56,14 @@ impl VolumeExchange {
         size: u64,
         order: &mut TransportStream,
     ) -> OrderResult {
-        let (folder, path) = (top.join(name.folder()), top.join(name.to_string()));
+        let folder = top.join(name.folder());
+        let path = top.join(name.to_string());
         // The next backup of the same data replaces the file that a killed daemon has left.
         let partial = folder.join(format!("{:016x}.partial", name.history));
         let _guard =
             timeout(VOLUME_STALL_MAX, self.locks.get(partial.display().to_string()).lock_owned()).await?;
-        let (parent, new) = (folder.clone(), partial.clone());
+        let parent = folder.clone();
+        let new = partial.clone();
         let file = blocking(move || {
             DirBuilder::new().recursive(true).mode(0o700).create(&parent)?;
             unless_missing(fs::remove_file(&new))?;

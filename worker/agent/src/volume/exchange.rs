@@ -235,9 +235,10 @@ impl VolumeExchange {
     async fn verify(&self, name: &str, history: u64) -> OrderResult {
         let volume = self.engine.find(name).await?;
         let folder = folder_of(&volume.ok_or_else(|| refused(format!("the volume {name} was deleted")))?)?;
-        match blocking(move || folder.is_sealed(history)).await? {
-            true => Ok(()),
-            false => Err(refused(format!("the volume {name} has changed since it was copied"))),
+        if blocking(move || folder.is_sealed(history)).await? {
+            Ok(())
+        } else {
+            Err(refused(format!("the volume {name} has changed since it was copied")))
         }
     }
 
@@ -260,7 +261,8 @@ impl VolumeExchange {
             }
         }
         for volume in self.engine.list().await?.into_iter().filter(|volume| volume.is_plain) {
-            let (lock, folder) = (self.locks.get(volume.name), VolumeFolder { data: volume.folder });
+            let lock = self.locks.get(volume.name);
+            let folder = VolumeFolder { data: volume.folder };
             if let (true, Ok(_guard)) = (folder.incoming().exists(), lock.try_lock()) {
                 blocking(move || folder.remove_incoming()).await?;
             }
@@ -271,7 +273,8 @@ impl VolumeExchange {
 
 /// Returns the folder of a volume, if the daemon can copy its files.
 pub(super) fn folder_of(volume: &EngineVolume) -> OrderResult<VolumeFolder> {
-    let (name, data) = (&volume.name, volume.folder.clone());
+    let name = &volume.name;
+    let data = volume.folder.clone();
     if !volume.is_plain {
         return Err(refused(format!(
             "the volume {name} has a driver or options, so its data is stored elsewhere"

@@ -26,7 +26,8 @@ impl VolumeExchange {
         });
         let read = blocking(move || {
             let mut inventory = DataInventory { is_complete: true, ..DataInventory::default() };
-            let (mut bytes, mut unstamped) = (0, Vec::new());
+            let mut bytes = 0;
+            let mut unstamped = Vec::new();
             for volume in volumes.into_iter().filter(|volume| volume.is_plain) {
                 match stamp::find(&volume.folder) {
                     Ok(FoundData::Stamped(stamp)) if bytes < INVENTORY_BYTES_MAX => {

@@ -60,7 +60,8 @@ impl VolumeExchange {
         names.iter().for_each(|name| drop(self.superseded.send(String::clone(name))));
         let mut superseded = self.superseded.subscribe();
         let guards = self.lock_all(&Vec::from_iter(names.iter().copied().cloned())).await?;
-        let (mut volumes, mut unpacking) = (Vec::new(), None);
+        let mut volumes = Vec::new();
+        let mut unpacking = None;
         let building = self.build(transfer, order, &mut volumes, &mut unpacking);
         let built = tokio::select! {
             built = timeout(TRANSFER_TIME_MAX, building) => built.unwrap_or_else(|elapsed| Err(elapsed.into())),
@@ -106,8 +107,8 @@ impl VolumeExchange {
             let (start, stream): IncomingTransfer = arrived.map_err(|_| refused("the ticket is in use"))?;
             for (index, (name, history)) in transfer.volumes.iter().enumerate() {
                 let found = self.engine.find(name).await?;
-                let (is_new, labels) =
-                    (found.is_none(), start.labels.get(index).cloned().unwrap_or_default());
+                let is_new = found.is_none();
+                let labels = start.labels.get(index).cloned().unwrap_or_default();
                 let owner = labels.get(VOLUME_OWNER_LABEL).cloned();
                 let volume = match found {
                     Some(volume) => volume,
@@ -160,7 +161,8 @@ impl VolumeExchange {
     }
 
     async fn check_replaceable(&self, volume: &TargetVolume) -> OrderResult {
-        let (name, checked) = (&volume.name, volume.clone());
+        let name = &volume.name;
+        let checked = volume.clone();
         if !blocking(move || checked.folder.is_replaceable(checked.history, checked.incoming)).await? {
             return Err(refused(format!(
                 "the node already has a volume {name} with other or newer data, which is never overwritten. If this data is not \

@@ -171,11 +171,10 @@ impl VolumeExchange {
             std::future::pending().await
         };
         self.run_command(command, input, tokio::io::sink(), failed, order).await?;
-        match feeding.await.map_err(io::Error::from)? {
-            true => Ok(()),
-            false => {
-                Err(refused("the restore command has not read the whole backup from its standard input"))
-            }
+        if feeding.await.map_err(io::Error::from)? {
+            Ok(())
+        } else {
+            Err(refused("the restore command has not read the whole backup from its standard input"))
         }
     }
 }

@@ -93,9 +93,10 @@ impl VolumeExchange {
                     blocking(move || folder.change_stamp(change)).await?;
                 }
             }
-            match is_move {
-                true => self.send_stopped(transfer, &mut outgoing, folders).await?,
-                false => self.send_paused(transfer, &mut outgoing, folders).await?,
+            if is_move {
+                self.send_stopped(transfer, &mut outgoing, folders).await?
+            } else {
+                self.send_paused(transfer, &mut outgoing, folders).await?
             }
             outgoing.confirmed().await
         };
@@ -199,9 +200,10 @@ impl VolumeExchange {
             return Err(refused(format!("the last changes could not be copied within {PAUSE_TIME_MAX:?}")));
         };
         sent?;
-        match self.writers(transfer).await?.is_empty() {
-            true => Ok(()),
-            false => Err(refused("a container has started during the last pass")),
+        if self.writers(transfer).await?.is_empty() {
+            Ok(())
+        } else {
+            Err(refused("a container has started during the last pass"))
         }
     }
 

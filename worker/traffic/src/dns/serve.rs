@@ -43,7 +43,9 @@ async fn datagram(server: &Arc<DnsServer>, socket: &Arc<UdpSocket>, bytes: &[u8]
     let asker = (server.askers.find)(from.ip());
     let place = if asker.is_none() { server.unknown_clients.try_acquire(&from.ip()) } else { None };
     let Some(place) = place else { return answer(server, socket, bytes, from, asker).await };
-    let (server, socket, bytes) = (server.clone(), socket.clone(), bytes.to_vec());
+    let server = server.clone();
+    let socket = socket.clone();
+    let bytes = bytes.to_vec();
     let tasks = server.tasks.clone();
     tasks.spawn_until_stopped(async move {
         let asker = server.askers.wait_for(from.ip()).await;
@@ -65,7 +67,8 @@ async fn answer(
             let Some(place) = server.forwarder.permit(from.ip()) else {
                 return send(socket, &question.failure(), from).await;
             };
-            let (server, socket) = (server.clone(), socket.clone());
+            let server = server.clone();
+            let socket = socket.clone();
             let tasks = server.tasks.clone();
             tasks.spawn_until_stopped(async move {
                 let answer = server.forwarder.forward(PortProtocol::Udp, &question, &asker, from.ip()).await;

@@ -96,7 +96,8 @@ fn plain_path(path: &str) -> Option<String> {
     if path.split('/').filter_map(|segment| segment.split_once(';')).any(hides_separator) {
         return None;
     }
-    let (decoded, mut plain) = (percent_decode_str(path).decode_utf8_lossy(), String::new());
+    let decoded = percent_decode_str(path).decode_utf8_lossy();
+    let mut plain = String::new();
     for segment in decoded.split(['/', '\\']) {
         let segment = segment.split(';').next().unwrap_or_default();
         if matches!(segment, "." | "..") || segment.contains('\0') {

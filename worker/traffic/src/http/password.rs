@@ -55,7 +55,8 @@ impl PasswordCheck {
         let (name, hash) = users.iter().find(|(name, _)| *name == user).unwrap_or(first).clone();
         let salted = Zeroizing::new([hash.reveal().as_bytes(), &password].concat());
         let proof = digest(&SHA256, &salted).as_ref().to_vec();
-        let (is_known_user, key) = (name == user, (user, client_network(client)));
+        let is_known_user = name == user;
+        let key = (user, client_network(client));
         let clients_turn = self.clients.get(key.1).lock_owned().await;
         if self.correct.lock().expect("no holder panics").get(&key) == Some(&proof) {
             return Some(true);
@@ -80,9 +81,10 @@ impl PasswordCheck {
 }
 
 fn verify(password: &[u8], hash: &str) -> bool {
-    match hash.starts_with(apr1::PREFIX) {
-        true => apr1::verify(password, hash),
-        false => bcrypt::verify(password, hash).unwrap_or(false),
+    if hash.starts_with(apr1::PREFIX) {
+        apr1::verify(password, hash)
+    } else {
+        bcrypt::verify(password, hash).unwrap_or(false)
     }
 }
 

@@ -93,7 +93,8 @@ impl BorrowedConnection {
             let result = listen::forward_to_end(&mut far, end, &tally, &mut share).await;
             has_failed.store(result.is_err(), Ordering::Release);
         });
-        let (near, task) = (TokioIo::new(near), busy.task);
+        let near = TokioIo::new(near);
+        let task = busy.task;
         // Errors of a connection reach its request.
         let sender = if route.is_h2c {
             let (sender, connection) =
@@ -108,7 +109,8 @@ impl BorrowedConnection {
         };
         let version =
             inner.table.borrow().service(route.service).and_then(|known| Some(known.endpoint(task)?.version));
-        let (version, sender) = (version.unwrap_or_default(), Some(sender));
+        let version = version.unwrap_or_default();
+        let sender = Some(sender);
         Some(Self { inner: inner.clone(), task, version, port: route.port, sender, load: busy })
     }
 

@@ -18,7 +18,8 @@ pub struct ClientPermit(PermitCounts, IpAddr);
 impl ClientQuota {
     /// Returns `None` if the client or all clients have reached their limit.
     pub fn take(&self, client: IpAddr, client_max: usize, total_max: usize) -> Option<ClientPermit> {
-        let (client, mut counts) = (client_network(client), self.0.lock().expect("no holder panics"));
+        let client = client_network(client);
+        let mut counts = self.0.lock().expect("no holder panics");
         if counts.0 >= total_max || counts.1.get(&client).is_some_and(|count| *count >= client_max) {
             return None;
         }

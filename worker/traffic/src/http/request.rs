@@ -33,16 +33,18 @@ const LOGGED_PATH_CHARS_MAX: usize = 500;
 type VersionedResponse = (Response<HttpBody>, Option<u64>);
 
 pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incoming>) -> Response<HttpBody> {
-    let (inner, arrived) = (&client.inner, Instant::now());
+    let inner = &client.inner;
+    let arrived = Instant::now();
     let (head, content) = request.into_parts();
     // hyper only limits the size of its buffer, and can read beyond the limit.
     if head::size(&head) > HEAD_BYTES_MAX {
         return page(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "the headers are too large");
     }
     if head.uri.path() == HEALTH_PATH {
-        return match inner.http.routes.borrow().table.drained.contains(&inner.node) {
-            true => page(StatusCode::SERVICE_UNAVAILABLE, "this node is drained"),
-            false => page(StatusCode::OK, "this node accepts requests"),
+        return if inner.http.routes.borrow().table.drained.contains(&inner.node) {
+            page(StatusCode::SERVICE_UNAVAILABLE, "this node is drained")
+        } else {
+            page(StatusCode::OK, "this node accepts requests")
         };
     }
     let target = match head::target(&head) {
@@ -72,7 +74,9 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
             None => page(StatusCode::NOT_FOUND, "no route has this domain and path"),
         };
     };
-    let (route, method, uri) = (&served.route, head.method.clone(), head.uri.clone());
+    let route = &served.route;
+    let method = head.method.clone();
+    let uri = head.uri.clone();
     let permit = inner.http.service_requests.try_acquire(&route.service);
     let (mut response, version) = if permit.is_none() {
         (page(StatusCode::SERVICE_UNAVAILABLE, "too many requests are in progress"), None)
@@ -86,12 +90,14 @@ pub async fn respond(client: &Arc<HttpClientConnection>, request: Request<Incomi
             .unwrap_or_else(|status| (page(status, "the service has not responded to this request"), None))
     };
     route.response_headers.iter().for_each(|(name, value)| head::set(response.headers_mut(), name, value));
-    let (status, time) = (response.status().as_u16(), arrived.elapsed());
+    let status = response.status().as_u16();
+    let time = arrived.elapsed();
     inner.http.stats.record(route.service, version, status, time);
     if route.is_logged {
         // The query is left out, because it often contains tokens.
         let path: String = uri.path().chars().take(LOGGED_PATH_CHARS_MAX).collect();
-        let (host, time_ms) = (target.domain.as_str(), time.as_millis() as u64);
+        let host = target.domain.as_str();
+        let time_ms = time.as_millis() as u64;
         info!(service.id = %route.service, client = %origin.address, %method, host, path, status, time_ms, "HTTP request");
     }
     response.map(|content| body::holding(content, permit))
@@ -120,7 +126,8 @@ async fn check(
         return with_header(page(StatusCode::TOO_MANY_REQUESTS, "try again later"), "retry-after", "1");
     }
     if !route.users.is_empty() {
-        let (hashing, tasks) = (&client.inner.http.hashing, &client.inner.tasks);
+        let hashing = &client.inner.http.hashing;
+        let tasks = &client.inner.tasks;
         let checking = served.passwords.accepts(&route.users, &head.headers, origin.address, hashing, tasks);
         match timeout(PASSWORD_WAIT, checking).await {
             Ok(Some(true)) => {}
@@ -194,7 +201,8 @@ fn set_websocket(headers: &mut hyper::HeaderMap) {
 
 async fn join_websocket((client, task): (OnUpgrade, OnUpgrade), _guards: impl Send) {
     if let Ok((client, task)) = tokio::try_join!(client, task) {
-        let (mut client, mut task) = (side(TokioIo::new(client)), side(TokioIo::new(task)));
+        let mut client = side(TokioIo::new(client));
+        let mut task = side(TokioIo::new(task));
         let _ = forward_connection(&mut client, &mut task, None, None).await; // both sides are closed either way
     }
 }

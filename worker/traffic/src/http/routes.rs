@@ -46,8 +46,8 @@ impl RouteIndex {
             Some((host.clone(), known.cloned().or_else(|| DomainTls::from_pem(pem.reveal()))?))
         });
         let open = table.routes.iter().filter(|route| !route.is_closed);
-        let (certificates, ports) =
-            (certificates.collect(), open.map(|route| (route.service, route.port)).collect());
+        let certificates = certificates.collect();
+        let ports = open.map(|route| (route.service, route.port)).collect();
         Self { table, routes, certificates, ports }
     }
 

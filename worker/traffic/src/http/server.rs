@@ -103,16 +103,17 @@ pub(crate) async fn serve(
         _share: share,
     });
     let stream = TokioIo::new(stream);
-    let serving: BoxFuture<'_, hyper::Result<()>> = match is_http2 {
-        true => Box::pin(serve_http2(client, stream)),
-        false => Box::pin(
+    let serving: BoxFuture<'_, hyper::Result<()>> = if is_http2 {
+        Box::pin(serve_http2(client, stream))
+    } else {
+        Box::pin(
             http1::Builder::new()
                 .timer(TokioTimer::new())
                 .header_read_timeout(HEAD_TIME_MAX)
                 .max_buf_size(HEAD_BYTES_MAX)
                 .serve_connection(stream, ClientService { client, is_http2 })
                 .with_upgrades(),
-        ),
+        )
     };
     serving.await.map_err(io::Error::other)
 }
@@ -180,7 +181,8 @@ async fn serve_http2(
         .keep_alive_interval(MESH_STALL_MAX)
         .serve_connection(stream, service);
     let mut connection = std::pin::pin!(connection);
-    let (mut requests, mut idle_checks) = (0, 0);
+    let mut requests = 0;
+    let mut idle_checks = 0;
     loop {
         if let Ok(result) = timeout(HEAD_TIME_MAX, &mut connection).await {
             return result;
@@ -209,7 +211,8 @@ impl Service<Request<Incoming>> for ClientService {
     type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
-        let (client, is_http2) = (self.client.clone(), self.is_http2);
+        let client = self.client.clone();
+        let is_http2 = self.is_http2;
         client.requests.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let permit = client.inner.http.requests.take(client.peer.ip(), client.load_max, REQUESTS_MAX);

@@ -46,7 +46,9 @@ pub(super) async fn send(
     TaskRequest { route, head, origin }: TaskRequest<'_>,
     content: Incoming,
 ) -> Result<(Response<HttpBody>, u64), StatusCode> {
-    let (service, target, client) = (route.service, route.port, SocketAddr::new(origin.address, 0));
+    let service = route.service;
+    let target = route.port;
+    let client = SocketAddr::new(origin.address, 0);
     let way = MeshRoute {
         service,
         task: None,
@@ -96,7 +98,9 @@ pub(super) async fn send(
             sleep(route.response_wait.unwrap_or(RESPONSE_WAIT)).await;
             StatusCode::GATEWAY_TIMEOUT
         };
-        let (task, version, sent_at) = (connection.task, connection.version, Instant::now());
+        let task = connection.task;
+        let version = connection.version;
+        let sent_at = Instant::now();
         let response = tokio::select! {
             biased;
             status = giving_up => {

@@ -27,9 +27,10 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 /// Prints the result of each node. Returns `Some` with an error for the user if no node has removed the image.
 fn show(image: &str, removals: &[ImageRemoval]) -> anyhow::Result<Option<anyhow::Error>> {
     for removal in removals {
-        match removal.removed {
-            true => print_line(&format!("{}: removed {image}", removal.hostname))?,
-            false => note(&format!("{}: kept {image}: {}", removal.hostname, removal.reason)),
+        if removal.removed {
+            print_line(&format!("{}: removed {image}", removal.hostname))?
+        } else {
+            note(&format!("{}: kept {image}: {}", removal.hostname, removal.reason))
         }
     }
     let is_removed = removals.iter().any(|removal| removal.removed);

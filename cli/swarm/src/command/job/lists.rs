@@ -118,9 +118,12 @@ pub fn duration(run: &JobRunStatus) -> String {
 
 fn job_row(job: &ScheduledJob, list: &ListFlags, now: Timestamp) -> Value {
     let last = job.runs.iter().find(|run| !run.started_at.is_empty());
-    let next = Timestamp::from_rfc3339(&job.next_run).map(|next| match next > now {
-        true => format!("in {}", human::duration(next.since(now)).to_lowercase()),
-        false => "due".into(),
+    let next = Timestamp::from_rfc3339(&job.next_run).map(|next| {
+        if next > now {
+            format!("in {}", human::duration(next.since(now)).to_lowercase())
+        } else {
+            "due".into()
+        }
     });
     json!({
         "ID": list.id(&job.id),

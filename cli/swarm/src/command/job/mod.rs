@@ -54,7 +54,8 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<ExitCode> {
         Some(Command::Run(args)) => return run::run(args, client).await,
         None => {
             let list: JobList = client.get(PATH).await?;
-            let (cronjob, ofelia) = (list.cronjob_labels, list.ofelia_labels);
+            let cronjob = list.cronjob_labels;
+            let ofelia = list.ofelia_labels;
             print(&format!("swarm-cronjob labels: {cronjob}\nOfelia labels:        {ofelia}\n"))?;
             lists::note_problems(&list.jobs);
         }

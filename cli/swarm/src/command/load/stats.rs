@@ -103,7 +103,9 @@ pub async fn show(
 ) -> anyhow::Result<()> {
     let output = LiveOutput::new(flags.no_stream);
     let started = SystemClock.monotonic();
-    let (mut has_data, mut printed, mut noted) = (false, None, None);
+    let mut has_data = false;
+    let mut printed = None;
+    let mut noted = None;
     loop {
         let (text, message) = match request().await {
             Ok(table) => {

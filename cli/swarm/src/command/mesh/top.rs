@@ -70,16 +70,19 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 
 async fn show(args: &Args, client: &ApiClient) -> anyhow::Result<()> {
     let output = LiveOutput::new(args.no_stream);
-    let (mut before, mut looked) = (request_view(client).await?, SystemClock.monotonic());
+    let mut before = request_view(client).await?;
+    let mut looked = SystemClock.monotonic();
     loop {
         tokio::time::sleep(args.period).await;
-        let (now, looks) = (request_view(client).await?, SystemClock.monotonic());
+        let now = request_view(client).await?;
+        let looks = SystemClock.monotonic();
         let rows = rows(&selected_services(&now, &args.services)?, &before, looks.since(looked));
         let text = LISTING.show(&args.list, false, &rows)?;
         if !output.show(&text)? || args.no_stream {
             return Ok(());
         }
-        (before, looked) = (now, looks);
+        before = now;
+        looked = looks;
     }
 }
 

@@ -152,13 +152,12 @@ fn config_of_subnet<'a>(
 
 /// Sets a member of a subnet's configuration. Returns an error if the member already has a value.
 fn set_once(member: &mut String, given: &str, what: &str, subnet: &str) -> Result<(), CommandFailure> {
-    match member.is_empty() {
-        true => member.push_str(given),
-        false => {
-            return Err(CommandFailure::usage(format!(
-                "cannot configure multiple {what} on the same subnet ({subnet})"
-            )));
-        }
+    if member.is_empty() {
+        member.push_str(given)
+    } else {
+        return Err(CommandFailure::usage(format!(
+            "cannot configure multiple {what} on the same subnet ({subnet})"
+        )));
     }
     Ok(())
 }

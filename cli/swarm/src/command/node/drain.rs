@@ -42,7 +42,8 @@ async fn poll(client: &ApiClient, wait: &DrainWait<'_>) -> anyhow::Result<()> {
                 polling.note_response();
                 let shown = lines(&look);
                 if moves.as_ref() != Some(&look) {
-                    (moves, changed) = (Some(look), now);
+                    moves = Some(look);
+                    changed = now;
                 }
                 shown
             }

@@ -91,7 +91,8 @@ async fn start(args: Args, client: &ApiClient) -> anyhow::Result<()> {
 }
 
 async fn wait(client: &ApiClient) -> anyhow::Result<()> {
-    let (mut polling, mut display) = (StatePolling::new(None), ProgressDisplay::on_stderr());
+    let mut polling = StatePolling::new(None);
+    let mut display = ProgressDisplay::on_stderr();
     let mut responded_at = SystemClock.monotonic();
     let mut nodes_max = 0;
     loop {

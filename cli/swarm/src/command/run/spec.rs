@@ -64,10 +64,8 @@ pub async fn request(args: &Args, client: &ApiClient) -> anyhow::Result<CreateRe
     merge::apply(&mut spec, &items, &RemoveFlags::default(), &resolved)?;
 
     let image = service_spec::container(&mut spec).image.clone();
-    let registry_auth = match args.image.with_registry_auth {
-        true => Some(registry_auth::for_image(&image).await?),
-        false => None,
-    };
+    let registry_auth =
+        if args.image.with_registry_auth { Some(registry_auth::for_image(&image).await?) } else { None };
     // Only add the digest to an image that the user has specified. `--like` copies the image reference of the other
     // service, which normally contains the digest already. If the digest is unknown, print no warning, because a single
     // task cannot run different versions of an image.

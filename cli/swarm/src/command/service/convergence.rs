@@ -135,13 +135,12 @@ pub async fn observe(client: &ApiClient, id: &str) -> Result<ServiceObservation,
 fn report_pause(seen: &Explanation) {
     if let Some(rollout) = seen.rollout.as_ref().filter(|rollout| rollout.is_at_rest) {
         let name = &seen.name;
-        note(&match rollout.is_worse {
-            true => format!(
-                "The new tasks are worse than the old ones. Return with `swarm rollout abort {name}`."
-            ),
-            false => format!(
+        note(&if rollout.is_worse {
+            format!("The new tasks are worse than the old ones. Return with `swarm rollout abort {name}`.")
+        } else {
+            format!(
                 "Continue with `swarm rollout promote {name}`, or return with `swarm rollout abort {name}`."
-            ),
+            )
         });
     }
     if let Some(cause) = seen.verdict.causes.first().filter(|_| seen.verdict.state == ServiceState::Paused) {

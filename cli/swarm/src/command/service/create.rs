@@ -73,10 +73,8 @@ pub async fn run(mut args: Args, client: &ApiClient) -> anyhow::Result<()> {
     merge::apply(&mut spec, &args.items, &RemoveFlags::default(), &resolved)?;
 
     let image = service_spec::container(&mut spec).image.clone();
-    let auth = match args.image.with_registry_auth {
-        true => Some(registry_auth::for_image(&image).await?),
-        false => None,
-    };
+    let auth =
+        if args.image.with_registry_auth { Some(registry_auth::for_image(&image).await?) } else { None };
     if args.image.resolves(&image)
         && let Some(pinned) = lookups::pin(client, &image, auth.as_deref()).await?
     {

@@ -105,7 +105,8 @@ fn text(explanation: &Explanation, now: Timestamp) -> String {
 
 /// Returns a text with the state of the service, the number of running tasks, and the state of the last update.
 fn summary(explanation: &Explanation, now: Timestamp) -> String {
-    let (status, verdict) = (&explanation.service_status, &explanation.verdict);
+    let status = &explanation.service_status;
+    let verdict = &explanation.verdict;
     let since =
         Timestamp::from_rfc3339(&verdict.since).map(|since| human::duration(now.since(since)).to_lowercase());
     let since = since.map_or_else(String::new, |since| format!(" for {since}"));

@@ -86,7 +86,8 @@ impl ServiceLogLine {
         match known {
             Some((timestamp, details)) => {
                 let text_at = timestamp.len() + details.len() + 2;
-                let (timestamp, details) = (Some(timestamp.to_owned()), parse_details(details));
+                let timestamp = Some(timestamp.to_owned());
+                let details = parse_details(details);
                 Self { output, bytes, text_at, timestamp, details }
             }
             // The line does not have the form `TIMESTAMP DETAILS TEXT`, so all of it is treated as text.

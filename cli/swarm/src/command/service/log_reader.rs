@@ -183,9 +183,10 @@ impl<'a> ServiceLogReader<'a> {
         let resumed = !self.last.last_timestamp.is_empty();
         let known = std::mem::take(&mut self.last.lines_at_last_timestamp);
         self.last.lines_at_last_timestamp.clone_from(&known);
-        let (since, tail) = match resumed {
-            true => (since_parameter(&self.last.last_timestamp).unwrap_or_default(), "all".to_owned()),
-            false => (self.since.clone().unwrap_or_default(), self.flags.tail.clone()),
+        let (since, tail) = if resumed {
+            (since_parameter(&self.last.last_timestamp).unwrap_or_default(), "all".to_owned())
+        } else {
+            (self.since.clone().unwrap_or_default(), self.flags.tail.clone())
         };
         // The timestamps are needed to resume the stream, and the details to identify the task of a line. Both are
         // therefore requested even if they are not printed. `frames=1` requests them for tasks with a terminal, too.

@@ -174,7 +174,8 @@ pub async fn print_all_logs(
         None => None,
         Some(since) => Some(moment::parse(since, SystemClock.now()).map_err(CommandFailure::usage)?),
     };
-    let (mut readers, mut streams) = (Vec::new(), Vec::new());
+    let mut readers = Vec::new();
+    let mut streams = Vec::new();
     let (shared, lines) = mpsc::channel(LOG_LINES_WAITING_MAX);
     streams.push(lines);
     for target in targets {

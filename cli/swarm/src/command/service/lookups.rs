@@ -151,7 +151,8 @@ fn pinned(image: &str, found: &Value) -> Option<PinnedImage> {
             "" => text(platform, &[lower]),
             word => word,
         };
-        let (architecture, os) = (word("Architecture", "architecture"), word("OS", "os"));
+        let architecture = word("Architecture", "architecture");
+        let os = word("OS", "os");
         // Attestations and signatures are listed as unknown platforms. No node can run them.
         if architecture == "unknown" || os == "unknown" {
             continue;

@@ -105,7 +105,9 @@ fn mode(service: &Service) -> &'static str {
 /// and for services with a limit, the maximum number of tasks per node.
 fn replicas(service: &Service) -> String {
     let status = service.service_status.clone().unwrap_or_default();
-    let (running, desired, completed) = (status.running_tasks, status.desired_tasks, status.completed_tasks);
+    let running = status.running_tasks;
+    let desired = status.desired_tasks;
+    let completed = status.completed_tasks;
     let mode = &service.spec.mode;
     let total = match (&mode.replicated_job, &mode.global_job) {
         (Some(job), _) => Some(job.total_completions.unwrap_or_default()),

@@ -159,7 +159,8 @@ fn write_container(out: &mut String, container: &ContainerSpec) -> fmt::Result {
     if !container.user.is_empty() {
         writeln!(out, " User: {}", container.user)?;
     }
-    let (added, dropped) = (&container.capability_add, &container.capability_drop);
+    let added = &container.capability_add;
+    let dropped = &container.capability_drop;
     if !added.is_empty() || !dropped.is_empty() {
         writeln!(out, "Capabilities:")?;
     }
@@ -306,7 +307,8 @@ fn write_extra(out: &mut String, template: &TaskSpec, container: &ContainerSpec)
         writeln!(out, "Privileged:\ttrue")?;
     }
     for device in &container.devices {
-        let (host, task) = (&device.path_on_host, &device.path_in_container);
+        let host = &device.path_on_host;
+        let task = &device.path_in_container;
         writeln!(out, "Device:\t\t{host}:{task}:{}", device.cgroup_permissions)?;
     }
     if container.shm_size > 0 {

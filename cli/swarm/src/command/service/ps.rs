@@ -64,8 +64,10 @@ async fn find_services(
             .collect();
         client.get::<Vec<Value>>(&with_filters("/services", &filters)).await
     };
-    let (by_id, by_name) = (request("id").await?, request("name").await?);
-    let (mut ids, mut missing) = (Vec::new(), Vec::new());
+    let by_id = request("id").await?;
+    let by_name = request("name").await?;
+    let mut ids = Vec::new();
+    let mut missing = Vec::new();
     for reference in references {
         let exact_id = by_id.iter().find(|service| text(service, &["ID"]) == reference);
         let exact =

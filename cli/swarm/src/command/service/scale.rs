@@ -114,9 +114,10 @@ async fn scale_service(client: &ApiClient, service: &SelectedObject, count: &str
                      --auto off"
                 );
             }
-            match mode::set_replicas(&mut spec.mode, replicas) {
-                true => Ok(()),
-                false => Err(setting_error("scale can only be used with replicated or replicated-job mode")),
+            if mode::set_replicas(&mut spec.mode, replicas) {
+                Ok(())
+            } else {
+                Err(setting_error("scale can only be used with replicated or replicated-job mode"))
             }
         })
     };

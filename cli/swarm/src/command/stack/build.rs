@@ -72,9 +72,10 @@ pub async fn run(
                 .collect(),
             ..first.clone()
         };
-        let built = match is_admin {
-            true => build_on_manager(client, mode, build).await?,
-            false => build_and_upload(client, mode, build, &info).await?,
+        let built = if is_admin {
+            build_on_manager(client, mode, build).await?
+        } else {
+            build_and_upload(client, mode, build, &info).await?
         };
         images.extend(twins.iter().map(|twin| (twin.tagged(), pinned(twin, &built))));
     }
@@ -109,7 +110,8 @@ async fn build_and_upload(
     build: &ImageBuild,
     manager: &Value,
 ) -> anyhow::Result<EngineImage> {
-    let (folder, mut build) = (TemporaryFolder::create()?, build.clone());
+    let folder = TemporaryFolder::create()?;
+    let mut build = build.clone();
     if let Some(other) = manager["Architecture"].as_str().filter(|other| *other != std::env::consts::ARCH)
         && !build.arguments.iter().any(|argument| argument.starts_with("--platform"))
     {

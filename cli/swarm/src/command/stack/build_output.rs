@@ -15,7 +15,8 @@ const KEPT_LINES_MAX: usize = 2000;
 pub async fn follow(process: &mut Child) -> VecDeque<String> {
     let width = terminal_size::terminal_size_of(std::io::stderr()).map(|(width, _)| usize::from(width.0));
     let mut both = std::pin::pin!(stream::select(lines(process.stdout.take()), lines(process.stderr.take())));
-    let (mut kept, mut shown) = (VecDeque::new(), 0);
+    let mut kept = VecDeque::new();
+    let mut shown = 0;
     while let Some(line) = both.next().await {
         kept.push_back(line);
         kept.drain(..kept.len().saturating_sub(KEPT_LINES_MAX));

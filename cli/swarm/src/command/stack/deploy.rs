@@ -74,9 +74,10 @@ pub struct StackContentFlags {
 }
 
 pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
-    let build = match args.build {
-        true => CodeRequest::Build(if args.dry_run { BuildMode::List } else { BuildMode::Build }),
-        false => CodeRequest::Keep,
+    let build = if args.build {
+        CodeRequest::Build(if args.dry_run { BuildMode::List } else { BuildMode::Build })
+    } else {
+        CodeRequest::Keep
     };
     let waits_for_nodes = !args.wait.waits() || args.wait.timeout.is_some();
     let options = SendOptions {

@@ -28,7 +28,8 @@ pub fn apply(services: &mut [StackService], role: Option<AccessRole>) -> Result<
                 );
                 return Err(CommandFailure::new(ExitReason::Usage, text));
             };
-            (mount.source, mount.bind_options) = (socket_source(role), None);
+            mount.source = socket_source(role);
+            mount.bind_options = None;
         }
     }
     Ok(())

@@ -93,14 +93,9 @@ pub async fn look_up(
     queries_registry: bool,
     with_registry_auth: bool,
 ) -> anyhow::Result<ResolvedImage> {
-    let registry_auth = match with_registry_auth {
-        true => Some(registry_auth::for_image(image).await?),
-        false => None,
-    };
-    let pinned = match queries_registry {
-        true => lookups::find(client, image, registry_auth.as_deref()).await?,
-        false => None,
-    };
+    let registry_auth = if with_registry_auth { Some(registry_auth::for_image(image).await?) } else { None };
+    let pinned =
+        if queries_registry { lookups::find(client, image, registry_auth.as_deref()).await? } else { None };
     Ok(ResolvedImage { registry_auth, pinned })
 }
 

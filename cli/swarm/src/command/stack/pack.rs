@@ -70,7 +70,8 @@ pub fn pack(
     hollow: &BTreeSet<PathBuf>,
     role: impl Fn(&Path) -> Option<FileRole>,
 ) -> Result<PackedPath, PackError> {
-    let (mut archive, mut bytes) = (ProjectArchive::default(), 0);
+    let mut archive = ProjectArchive::default();
+    let mut bytes = 0;
     let mut left = Vec::new();
     if local_content(top) == LocalContent::Missing {
         archive.entries.insert(String::new(), ProjectEntry { role: FileRole::Code, ..NEW_FOLDER });
@@ -96,7 +97,9 @@ pub fn pack(
                 left.extend((text != ".git").then(|| (child_path(&name, text), path.join(text))));
             }
         }
-        let (mode, user, group) = (found.mode() & 0o7777, found.uid(), found.gid());
+        let mode = found.mode() & 0o7777;
+        let user = found.uid();
+        let group = found.gid();
         archive.entries.insert(name, ProjectEntry { mode, user, group, content, role });
         if bytes > CONTENT_BYTES_MAX {
             return Err(PackError::TooLarge);

@@ -47,7 +47,8 @@ pub async fn add_files(
         Some(client) => deployed_stack(client, stack).await?,
         None => DeployedStack::default(),
     };
-    let (mut chosen, mut files) = (Vec::new(), LocalFiles::new(project.folder())?);
+    let mut chosen = Vec::new();
+    let mut files = LocalFiles::new(project.folder())?;
     for path in paths {
         let content = files.content(&path);
         let choice = match (path.choice(&deployed, content), client) {
@@ -221,7 +222,8 @@ async fn choice_of_images(
         }
     }
     if let Some(service) = unknown {
-        let (shown, label) = (&path.shown, path.label(MountChoice::Data));
+        let shown = &path.shown;
+        let label = path.label(MountChoice::Data);
         note(&format!(
             "warning: cannot read which volumes the image of {service} declares. If {shown} is data, set {label}"
         ));

@@ -80,7 +80,8 @@ async fn save(names: &[String], file: &Path) -> anyhow::Result<()> {
 
 impl<'a> SavedImage<'a> {
     async fn open(file: &'a Path) -> anyhow::Result<Self> {
-        let (mut input, mut entries) = (tokio::fs::File::open(file).await?, BTreeMap::new());
+        let mut input = tokio::fs::File::open(file).await?;
+        let mut entries = BTreeMap::new();
         while let Some(entry) = tar::read_entry(&mut input).await? {
             let start = input.stream_position().await?;
             input.seek(SeekFrom::Start(start + entry.size + padding(entry.size))).await?;

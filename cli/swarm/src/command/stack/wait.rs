@@ -96,9 +96,10 @@ impl<'a> StackWait<'a> {
                 state: String::new(),
             })
             .collect();
-        let display = match services.len() <= LINES_IN_PLACE_MAX {
-            true => ProgressDisplay::on_stderr(),
-            false => ProgressDisplay::new(std::io::stderr(), None),
+        let display = if services.len() <= LINES_IN_PLACE_MAX {
+            ProgressDisplay::on_stderr()
+        } else {
+            ProgressDisplay::new(std::io::stderr(), None)
         };
         Self {
             client,
@@ -146,7 +147,8 @@ impl<'a> StackWait<'a> {
 
     /// Reads the revision, and updates the line of each service.
     async fn look(&mut self) -> anyhow::Result<StackRevision> {
-        let (stack, number) = (self.stack, self.revision);
+        let stack = self.stack;
+        let number = self.revision;
         let revision =
             revisions(self.client, stack).await?.into_iter().find(|revision| revision.number == number);
         let Some(revision) = revision.filter(|revision| revision.state != RevisionState::Unfinished) else {

@@ -59,10 +59,8 @@ pub async fn run(args: Args, client: &ApiClient) -> anyhow::Result<()> {
         return Ok(print_text(&status.summary().map(|text| text + "\n").unwrap_or_default())?);
     }
     let before: UpgradeStatus = client.get("/swarm/x/upgrade").await?;
-    let status = match args.finish {
-        true => client.post_for("/swarm/x/upgrade/finish", &()).await?,
-        false => before.clone(),
-    };
+    let status =
+        if args.finish { client.post_for("/swarm/x/upgrade/finish", &()).await? } else { before.clone() };
     if let Some(format) = &args.format {
         return Ok(print(&inspect::show(format, &serde_json::to_value(status)?)?)?);
     }

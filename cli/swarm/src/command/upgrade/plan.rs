@@ -54,7 +54,8 @@ pub fn upgrade(nodes: &[NodeProgram], to: &Version, is_requested: bool) -> anyho
 pub fn undo(nodes: &[NodeProgram]) -> anyhow::Result<(Vec<UpgradeStep>, Vec<&NodeProgram>)> {
     let reports = nodes.iter().filter_map(|node| Some((node.newest_of_last_switch()?, &node.name)));
     let (newest, reporter) = reports.max().context("there is no upgrade to undo")?;
-    let (mut steps, mut staying) = (Vec::new(), Vec::new());
+    let mut steps = Vec::new();
+    let mut staying = Vec::new();
     for node in nodes.iter().filter(|node| node.version == newest) {
         match node.status.previous.parse() {
             Ok(to) => steps.push(UpgradeStep { node: node.clone(), to }),

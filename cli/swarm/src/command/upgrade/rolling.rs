@@ -109,7 +109,8 @@ async fn programs(
     client: &ApiClient,
     may_be_off: fn(&Node) -> bool,
 ) -> anyhow::Result<(Vec<NodeProgram>, Vec<String>)> {
-    let (mut programs, mut failures) = (Vec::new(), Vec::new());
+    let mut programs = Vec::new();
+    let mut failures = Vec::new();
     for node in client.get_with_retries::<Vec<Node>>("/nodes").await? {
         let name = foreign_text::clean(&node.description.hostname, NAME_CHARS_MAX);
         if node.status.state != "ready" {

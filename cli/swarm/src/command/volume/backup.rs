@@ -160,7 +160,8 @@ pub async fn restore(args: RestoreVolumeArgs, client: &ApiClient) -> anyhow::Res
         ));
     }
     request.file_key = Some(Sensitive::new(BASE64.encode(file_key.reveal())));
-    (request.backup, request.target) = (backup.name, backup.target);
+    request.backup = backup.name;
+    request.target = backup.target;
     request.allow_privileged_files = args.allow_privileged_files;
     args.options.run(client, "restore", &request).await
 }

@@ -64,7 +64,8 @@ async fn poll(client: &ApiClient, id: &str, quiet: bool) -> anyhow::Result<Vec<S
 /// Describes what a job is doing.
 pub fn describe(job: &VolumeJobStatus) -> String {
     let target = &job.target;
-    let (sent, total) = (bytes(job.sent_bytes), bytes(job.total_bytes));
+    let sent = bytes(job.sent_bytes);
+    let total = bytes(job.total_bytes);
     match job.phase.as_str() {
         "copying" | "stopped" if job.kind == "backup" => format!("reading the data: {sent}"),
         "finishing" if job.kind == "backup" && job.total_bytes == 0 => {
@@ -93,7 +94,8 @@ pub fn describe(job: &VolumeJobStatus) -> String {
 
 /// Returns the result of the wait, or `None` if it must continue. `unchanged` is the time since the last progress.
 fn end(job: &VolumeJobStatus, unchanged: Duration) -> Option<Result<(), CommandFailure>> {
-    let (volumes, target) = (job.volumes.join(", "), &job.target);
+    let volumes = job.volumes.join(", ");
+    let target = &job.target;
     let (reason, text) = match job.phase.as_str() {
         "done" if job.starting.is_empty() => return Some(Ok(())),
         "failed" if matches!(&*job.kind, "backup" | "restore") => {

@@ -386,7 +386,8 @@ impl Parser<'_> {
 
     fn term(&mut self) -> Parsed<Option<OutputTemplateTerm>> {
         let token = self.peek().clone();
-        let (at, end) = (token.at, token.end);
+        let at = token.at;
+        let end = token.end;
         let kind = match token.kind {
             TokenKind::Dot => TermKind::Dot,
             TokenKind::Int(value) => TermKind::Int(value),
@@ -419,9 +420,8 @@ impl Parser<'_> {
                 let close = self.take();
                 let pipe = Box::new(pipe);
                 return self
-                    .fields(at, close.end, Vec::new(), |fields| match fields.is_empty() {
-                        true => TermKind::Pipe(pipe),
-                        false => TermKind::Chain(pipe, fields),
+                    .fields(at, close.end, Vec::new(), |fields| {
+                        if fields.is_empty() { TermKind::Pipe(pipe) } else { TermKind::Chain(pipe, fields) }
                     })
                     .map(Some);
             }

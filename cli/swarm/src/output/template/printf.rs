@@ -175,9 +175,12 @@ fn amount(text: &str) -> Result<(usize, &str), FunctionError> {
 /// Rounds a positive number to `digits` significant digits, and formats it as Go's `%.3g` does: without zeros at the
 /// end, and with an exponent if the number is very small or has more than `digits` digits before the decimal point.
 fn rounded(number: f64, digits: usize) -> String {
-    let without_zeros = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
+    let without_zeros = |text: &str| {
+        if text.contains('.') {
+            text.trim_end_matches('0').trim_end_matches('.').to_owned()
+        } else {
+            text.to_owned()
+        }
     };
     let text = format!("{number:.*e}", digits - 1);
     let Some((mantissa, exponent)) = text.split_once('e') else { return text }; // infinite, or not a number

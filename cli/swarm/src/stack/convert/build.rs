@@ -56,7 +56,8 @@ pub fn builds(stack: &StackContext<'_>) -> Vec<ImageBuild> {
         if !build.exists() {
             continue;
         }
-        let (image, name) = (image(stack, key, service), stack.service_name(key));
+        let image = image(stack, key, service);
+        let name = stack.service_name(key);
         let steps = pre_start::jobs_with_same_image(stack, key, service);
         match builds.iter_mut().find(|(other, _)| other.image == image) {
             None => {

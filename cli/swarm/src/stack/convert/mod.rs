@@ -78,7 +78,8 @@ pub fn to_request(
     };
     let builds = build::builds(&context);
     let warnings = problems.borrow().result(stack.strict)?;
-    let (project, external) = (Project::new(stack, name), ExternalObjects::new(stack));
+    let project = Project::new(stack, name);
+    let external = ExternalObjects::new(stack);
     Ok(ConvertedStack { request, builds, project, external, warnings })
 }
 

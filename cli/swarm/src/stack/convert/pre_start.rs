@@ -71,7 +71,8 @@ fn job(service: &ServiceSpec, name: String, step: StackValue<'_>) -> ServiceSpec
         step.parsed("image", |name| image::parse(name).map(|image| image.tagged()).ok_or("invalid name"))
     {
         labels.insert(STACK_IMAGE_LABEL.into(), step.text("image"));
-        (container.image, container.command) = (image, Vec::new());
+        container.image = image;
+        container.command = Vec::new();
         (container.user, container.dir) = Default::default();
     } else if step.get("command").is_none() {
         step.error("", "a step of `pre_start` needs a `command` or an `image`");

@@ -10,7 +10,8 @@ use crate::stack::node::YamlNode;
 
 pub fn resources(service: StackValue<'_>) -> Resources {
     let resources = service.section("deploy").section("resources");
-    let (own_limits, own_reservations) = (resources.section("limits"), resources.section("reservations"));
+    let own_limits = resources.section("limits");
+    let own_reservations = resources.section("reservations");
     let limits = Limits {
         nano_cpus: amount(own_limits.parsed("cpus", cpus::parse), || service.parsed("cpus", cpus::parse)),
         memory_bytes: amount(own_limits.size("memory"), || service.size("mem_limit")),
@@ -90,7 +91,8 @@ fn gpu_request(request: StackValue<'_>) -> String {
         request.error("options", "options of GPU drivers are not supported. Remove them");
     }
     let mut fields = Vec::new();
-    let (ids, count) = (request.texts("device_ids"), request.text("count"));
+    let ids = request.texts("device_ids");
+    let count = request.text("count");
     match (ids.is_empty(), count.as_str()) {
         (false, _) => fields.push(format!("device={}", ids.join(","))),
         (true, "" | "all" | "-1") => fields.push("count=all".into()),

@@ -171,7 +171,8 @@ fn port_from_api(port: api::Port) -> Result<PortConfig, ConvertError> {
     if target == 0 {
         return Err(ConvertError::Range { member: "TargetPort", value: 0 });
     }
-    let (protocol, mode) = (port.protocol.as_str(), port.publish_mode.as_str());
+    let protocol = port.protocol.as_str();
+    let mode = port.publish_mode.as_str();
     Ok(PortConfig {
         name: port.name.clone(),
         protocol: if protocol.is_empty() {

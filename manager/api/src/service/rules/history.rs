@@ -99,7 +99,8 @@ fn member_changes(
     after: &ServiceSpec,
     role: AccessRole,
 ) -> Vec<(String, MemberChange)> {
-    let (before, after) = (members(before), members(after));
+    let before = members(before);
+    let after = members(after);
     let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
     let none = Vec::new();
     let change = |name: &String| {
@@ -107,7 +108,8 @@ fn member_changes(
             ENVIRONMENT => redact::variable(role, item),
             _ => item.clone(),
         };
-        let (before, after) = (before.get(name).unwrap_or(&none), after.get(name).unwrap_or(&none));
+        let before = before.get(name).unwrap_or(&none);
+        let after = after.get(name).unwrap_or(&none);
         Some((name.clone(), MemberChange::between(before, after, shown)?))
     };
     names.into_iter().filter_map(change).collect()
@@ -137,7 +139,8 @@ impl MemberChange {
     }
 
     fn describe(&self) -> String {
-        let (removed, added) = (self.removed.join(", "), self.added.join(", "));
+        let removed = self.removed.join(", ");
+        let added = self.added.join(", ");
         let (removed, added) = (excerpt(&removed, &added), excerpt(&added, &removed));
         // Check the lists instead of the texts, because a value can be empty, such as the value of a label.
         match (self.removed.is_empty(), self.added.is_empty()) {
@@ -160,8 +163,8 @@ fn excerpt(text: &str, other: &str) -> String {
     let skipped = if is_long && text != other { equal.saturating_sub(CONTEXT_CHARS) } else { 0 };
     let rest: String = text.chars().skip(skipped).collect();
     let shown = shortened(&rest);
-    let (before, after) =
-        (if skipped > 0 { "…" } else { "" }, if shown.len() < rest.len() { "…" } else { "" });
+    let before = if skipped > 0 { "…" } else { "" };
+    let after = if shown.len() < rest.len() { "…" } else { "" };
     format!("{before}{shown}{after}")
 }
 

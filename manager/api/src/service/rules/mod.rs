@@ -85,8 +85,8 @@ pub fn order_note(tables: &Tables, change: &ProposedChange) -> Option<String> {
 /// Returns a reminder if an update changes a service of a stack, because the next deployment would undo it.
 pub fn stack_note(before: &Service, change: &ProposedChange) -> Option<String> {
     let ProposedChange::Service(write) = change else { return None };
-    let (stack, mut next) =
-        (before.spec().labels.get(STACK_LABEL)?, ServiceSpec::clone(write.value()?.spec()));
+    let stack = before.spec().labels.get(STACK_LABEL)?;
+    let mut next = ServiceSpec::clone(write.value()?.spec());
     // Deployments keep these settings.
     next.task.force_update = before.spec().task.force_update;
     next.task.registry_auth.clone_from(&before.spec().task.registry_auth);
@@ -157,7 +157,8 @@ pub fn update(
                 // A user or a deployment has paused the update, and the new spec replaces no tasks, for example because it
                 // only changes their number. Keep the update paused. Also keep the previous spec, so that a rollback
                 // still returns to the spec from before the update. A rollout continues in the same way.
-                (value.update, value.previous) = (service.update.clone(), service.previous);
+                value.update = service.update.clone();
+                value.previous = service.previous;
                 value.is_halted = is_halted;
             }
         }

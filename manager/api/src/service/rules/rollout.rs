@@ -28,13 +28,12 @@ pub fn pause(
         return Ok(ProposedChange::Service(ObjectWrite::update(value)));
     }
     let name = service.name();
-    Err(ApiError::conflict(match value.update.is_some_and(|update| update.state.is_paused()) {
-        true => {
-            format!(
-                "the update of service {name} is already paused. Continue it with `swarm rollout resume {name}`"
-            )
-        }
-        false => format!("service {name} has no update in progress"),
+    Err(ApiError::conflict(if value.update.is_some_and(|update| update.state.is_paused()) {
+        format!(
+            "the update of service {name} is already paused. Continue it with `swarm rollout resume {name}`"
+        )
+    } else {
+        format!("service {name} has no update in progress")
     }))
 }
 
@@ -45,9 +44,10 @@ pub fn resume(service: &Service, user: &str, now: Timestamp) -> Result<ProposedC
         return Ok(ProposedChange::Service(ObjectWrite::update(value)));
     }
     let name = service.name();
-    Err(ApiError::conflict(match value.update.is_some_and(|update| update.state.is_in_progress()) {
-        true => format!("the update of service {name} is not paused"),
-        false => format!("service {name} has no paused update"),
+    Err(ApiError::conflict(if value.update.is_some_and(|update| update.state.is_in_progress()) {
+        format!("the update of service {name} is not paused")
+    } else {
+        format!("service {name} has no paused update")
     }))
 }
 

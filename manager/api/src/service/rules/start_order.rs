@@ -17,9 +17,12 @@ struct ReachedService<'a> {
 
 /// Returns an error if a service with this spec would wait for itself, directly or through other services.
 pub fn check(tables: &Tables, spec: &ServiceSpec) -> Result<(), ApiError> {
-    let find = |name: String| match name.eq_ignore_ascii_case(&spec.name) {
-        true => Some(spec),
-        false => tables.service_by_name(&name).map(|service| &**service.spec()),
+    let find = |name: String| {
+        if name.eq_ignore_ascii_case(&spec.name) {
+            Some(spec)
+        } else {
+            tables.service_by_name(&name).map(|service| &**service.spec())
+        }
     };
     let mut reached = vec![ReachedService { spec, dependent: 0 }];
     let mut names = BTreeSet::new();

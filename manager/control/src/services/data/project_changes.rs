@@ -14,7 +14,8 @@ pub(crate) fn record(pass: &mut PlanningPass, task: &Task) {
     let (Some(node), Some(changes)) = (task.node, &task.status.changed_files) else { return };
     let Some(service) = pass.tables().services.get(task.service).cloned() else { return };
     for (name, files) in &changes.folders {
-        let (tables, data) = (pass.tables(), LocalData::Project(name.clone()));
+        let tables = pass.tables();
+        let data = LocalData::Project(name.clone());
         let stored = tables.copies_of(&data).find(|copy| copy.node == node).cloned();
         // A release applies to the tasks that exist at that time. A later task that gets the folder uses it again.
         let is_released = stored
@@ -29,14 +30,16 @@ pub(crate) fn record(pass: &mut PlanningPass, task: &Task) {
             }
             continue;
         }
-        let (hostname, is_outdated) = (tables.hostname_or_id(node), is_superseded(tables, task, &data));
+        let hostname = tables.hostname_or_id(node);
+        let is_outdated = is_superseded(tables, task, &data);
         let mut copy = match &stored {
             Some(copy) => VolumeCopy { is_outdated: false, ..VolumeCopy::clone(copy) },
             None => {
                 VolumeCopy { is_outdated, ..VolumeCopy::new(VolumeCopyId::generate(pass.random), data, node) }
             }
         };
-        (copy.hostname, copy.changed_files) = (hostname, files.clone());
+        copy.hostname = hostname;
+        copy.changed_files = files.clone();
         copy.users.entry(service.name().into()).or_default().insert(task.slot.number());
         if stored.is_none_or(|stored| *stored != copy) {
             pass.draft.set_copy(copy);

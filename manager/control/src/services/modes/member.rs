@@ -69,7 +69,8 @@ fn is_active(main: &Task) -> bool {
 }
 
 fn create_missing(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
-    let (stored, member) = (pass.draft.before(), &context.service);
+    let stored = pass.draft.before();
+    let member = &context.service;
     let Some(service) = stored.main_service(member.spec()) else { return };
     let mains: Vec<_> =
         stored.tasks_of_slot(service.id, slot).filter(|main| is_active(main)).cloned().collect();

@@ -46,7 +46,8 @@ impl ModeRules for ScheduledJob {
             clean_up(pass, context);
             return None;
         }
-        let (now, before) = (pass.now, context.service.job);
+        let now = pass.now;
+        let before = context.service.job;
         context.edit(pass, |service| schedule::start_due_run(service, &policy, now));
         if context.service.job != before {
             pass.because(id, None, "a scheduled run has started");
@@ -67,7 +68,8 @@ impl ModeRules for ScheduledJob {
 
 /// Starts or stops treating a service as a scheduled job, if its policy has changed.
 pub(crate) fn follow_policy(pass: &mut PlanningPass, context: &mut ServiceContext) {
-    let (policy, now) = (schedule::policy(pass.tables(), context.service.spec()), pass.now);
+    let policy = schedule::policy(pass.tables(), context.service.spec());
+    let now = pass.now;
     if policy.is_some() || context.service.schedule.is_some() {
         context.edit(pass, |service| schedule::apply_policy(service, policy.as_ref(), now));
     }
@@ -102,7 +104,8 @@ fn advance_runs(pass: &mut PlanningPass, context: &mut ServiceContext, policy: &
 /// Ends the runs that have exceeded the time limit. `clean_up` then stops their tasks.
 fn enforce_time_limit(pass: &mut PlanningPass, context: &mut ServiceContext) {
     let Some(limit) = context.service.spec().policy().job.timeout else { return };
-    let (id, now) = (context.service.id, pass.now);
+    let id = context.service.id;
+    let now = pass.now;
     let runs = context.service.schedule.iter().flat_map(|status| status.active_runs());
     for (number, end) in Vec::from_iter(runs.map(|run| (run.number, run.started_at.plus(limit)))) {
         if now < end {
@@ -114,7 +117,9 @@ fn enforce_time_limit(pass: &mut PlanningPass, context: &mut ServiceContext) {
         let task = pass.tables().tasks_of_service(id).find(is_unfinished).map(|task| task.id);
         context.edit(pass, |service| {
             schedule::edit_run(service, number, |run| {
-                (run.state, run.ended_at, run.task) = (JobRunState::Failed, Some(now), task);
+                run.state = JobRunState::Failed;
+                run.ended_at = Some(now);
+                run.task = task;
                 run.reason = format!("stopped at the time limit of {} s", limit.as_secs());
             });
         });
@@ -141,7 +146,8 @@ fn advance_run(
         tasks.into_values().filter_map(|tasks| advance_slot(pass, context, run, tasks)).collect();
     let active = slots.iter().filter(|slot| matches!(slot, RunSlot::Active)).count();
     if active == 0 && missing.is_empty() {
-        let (now, is_global) = (pass.now, policy.mode.is_global());
+        let now = pass.now;
+        let is_global = policy.mode.is_global();
         return context.edit(pass, |service| {
             schedule::edit_run(service, run, |run| {
                 record_result(run, &slots, is_global);
@@ -180,7 +186,8 @@ fn advance_slot(
 ) -> Option<RunSlot> {
     newest_first(&mut tasks);
     let task = tasks.first()?.clone();
-    let (state, node) = (task.status.state, pass.node_state(&task));
+    let state = task.status.state;
+    let node = pass.node_state(&task);
     if state == TaskState::Complete {
         return Some(RunSlot::Complete(task));
     }
@@ -247,7 +254,9 @@ fn record_result(run: &mut JobRun, slots: &[RunSlot], is_global: bool) {
         None if is_global => (JobRunState::Failed, None, "no node can run its tasks"),
         None | Some(RunSlot::Active) => (JobRunState::Complete, None, ""),
     };
-    (run.state, run.reason, run.task) = (state, reason.into(), task.map(|task| task.id));
+    run.state = state;
+    run.reason = reason.into();
+    run.task = task.map(|task| task.id);
     run.exit_code = task.and_then(|task| task.status.container.as_ref()?.exit_code);
 }
 
@@ -263,7 +272,8 @@ fn clean_up(pass: &mut PlanningPass, context: &ServiceContext) {
     // A run whose end is not stored yet would create deleted tasks again.
     let mut kept =
         pass.draft.before().services.get(service.id).map(|stored| active_runs(stored)).unwrap_or_default();
-    let (active, newest) = (active_runs(service), service.job.map(|job| job.iteration));
+    let active = active_runs(service);
+    let newest = service.job.map(|job| job.iteration);
     kept.extend(ended.iter().map(|run| run.number).chain(newest));
     let is_in = |runs: &BTreeSet<u64>, task: &Task| task.job_iteration.is_some_and(|run| runs.contains(&run));
     let tasks: Vec<_> =

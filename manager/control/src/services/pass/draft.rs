@@ -129,7 +129,8 @@ impl Draft {
             groups.insert(*id, Vec::new());
         }
         for id in &self.tasks {
-            let (before, after) = (self.before.tasks.get(*id), self.after.tasks.get(*id));
+            let before = self.before.tasks.get(*id);
+            let after = self.after.tasks.get(*id);
             let Some((task, write)) = after.or(before).zip(difference(before, after, *id)) else { continue };
             groups.entry(task.service).or_default().push((task.slot, task.id, ProposedChange::Task(write)));
         }
@@ -147,20 +148,23 @@ impl Draft {
         }
         pack.begin(false, self.attachments.len());
         for id in &self.attachments {
-            let (before, after) = (self.before.attachments.get(*id), self.after.attachments.get(*id));
+            let before = self.before.attachments.get(*id);
+            let after = self.after.attachments.get(*id);
             difference(before, after, *id)
                 .into_iter()
                 .for_each(|write| pack.push(ProposedChange::Attachment(write)));
         }
         pack.begin(false, self.copies.len());
         for id in &self.copies {
-            let (before, after) = (self.before.volume_copies.get(*id), self.after.volume_copies.get(*id));
+            let before = self.before.volume_copies.get(*id);
+            let after = self.after.volume_copies.get(*id);
             let write = difference(before, after, *id);
             write.into_iter().for_each(|write| pack.push(ProposedChange::VolumeCopy(write)));
         }
         pack.begin(false, self.volume_jobs.len());
         for id in &self.volume_jobs {
-            let (before, after) = (self.before.volume_jobs.get(*id), self.after.volume_jobs.get(*id));
+            let before = self.before.volume_jobs.get(*id);
+            let after = self.after.volume_jobs.get(*id);
             if let Some(write) = difference(before, after, *id) {
                 pack.push(ProposedChange::VolumeJob(write));
             }
@@ -169,7 +173,8 @@ impl Draft {
     }
 
     fn service_change(&self, id: ServiceId) -> Option<ProposedChange> {
-        let (before, after) = (self.before.services.get(id), self.after.services.get(id));
+        let before = self.before.services.get(id);
+        let after = self.after.services.get(id);
         difference(before, after, id).map(ProposedChange::Service)
     }
 }

@@ -274,9 +274,10 @@ impl Planner {
         }
         self.enter_phase(pass, &mut context);
         group::forget_removed_members(pass, &context);
-        match context.mode().has_slot_per_node() {
-            true => self.globals.insert(id),
-            false => self.globals.remove(&id),
+        if context.mode().has_slot_per_node() {
+            self.globals.insert(id)
+        } else {
+            self.globals.remove(&id)
         };
         let service = &context.service;
         if context.slot_order().is_some() || service.schedule.is_some() || service.rollout.is_some() {
@@ -348,7 +349,8 @@ impl Planner {
     /// Selects the tasks that a rebalance moves, if `service rebalance` requested it or a node has returned. Does
     /// nothing while an update is in progress: the rebalance starts after the update.
     fn start_rebalance(&mut self, pass: &mut PlanningPass, context: &ServiceContext) {
-        let (id, request) = (context.service.id, context.service.rebalance_requests);
+        let id = context.service.id;
+        let request = context.service.rebalance_requests;
         let is_requested =
             request != context.service.rebalance_completed && self.rebalancing.get(&id) != Some(&request);
         if !context.mode().moves_tasks() || context.phase().is_updating() {

@@ -223,11 +223,10 @@ impl<'a> CauseFinder<'a> {
 
     fn waiting(&self, service: &Service, slots: &[ServiceSlot<'_>]) -> Option<ServiceCause> {
         let reason = service.waiting.as_deref().filter(|reason| !reason.is_empty())?;
-        let (state, effect, since) = match slots.iter().any(|slot| slot.runs) {
-            true => ("Not updated", "Its old tasks run until this condition is met.", service.current.at),
-            false => {
-                ("Not started", "Its tasks start as soon as this condition is met.", service.meta.created_at)
-            }
+        let (state, effect, since) = if slots.iter().any(|slot| slot.runs) {
+            ("Not updated", "Its old tasks run until this condition is met.", service.current.at)
+        } else {
+            ("Not started", "Its tasks start as soon as this condition is met.", service.meta.created_at)
         };
         Some(ServiceCause {
             problem: Problem {

@@ -82,9 +82,10 @@ pub(crate) fn stopped_update(
             if was_automatic(service) && now.since(update.started_at) < PAST_FAILURE_SHOWN =>
         {
             let failed = last_failure(slots, |task| task.spec > current);
-            let effect = match update.state.is_in_progress() {
-                true => "The service is returning to its previous specification.",
-                false => "The service runs with its previous specification.",
+            let effect = if update.state.is_in_progress() {
+                "The service is returning to its previous specification."
+            } else {
+                "The service runs with its previous specification."
             };
             let line = format!("swarm service ps --no-trunc {}", service.name());
             let problem = problem(service, "update-rolled-back", ProblemSeverity::Warning, update.started_at);

@@ -193,7 +193,8 @@ fn progress_from_tasks(
     let serves = tasks.iter().any(|task| task.should_run() && task.is_serving());
     let replaces =
         tasks.iter().any(|task| task.id != newest.id && (task.should_run() || pass.is_alive(task)));
-    let (tried, waits) = (is_given_up(pass, context, newest), is_blocked(newest));
+    let tried = is_given_up(pass, context, newest);
+    let waits = is_blocked(newest);
     let midway = replaces && is_starting(newest);
     let phase = match serves {
         _ if midway => Disruption::AlreadyReplacing,

@@ -118,7 +118,8 @@ fn keep_one_task_per_slot(
     context: &mut ServiceContext,
     status: &RolloutStatus,
 ) -> bool {
-    let (id, mut is_done) = (context.service.id, true);
+    let id = context.service.id;
+    let mut is_done = true;
     for pair in pairs(pass.draft.before(), context, status.split).into_values() {
         let is_restored = pair.old.as_ref().is_some_and(|old| slots::is_current(pass, context, old));
         if let Some(task) = pair.surplus(status.phase == RolloutPhase::Keeping && !is_restored) {
@@ -137,7 +138,8 @@ fn keep_one_task_per_slot(
 /// Starts the new tasks of the current phase, and ends the phases that do not depend on traffic.
 pub(crate) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
     let Some(status) = context.service.rollout.clone() else { return };
-    let (id, now) = (context.service.id, pass.now);
+    let id = context.service.id;
+    let now = pass.now;
     if context.split().is_none() {
         return pass.wake(now, WakeTarget::Service(id)); // `prepare` ends the rollout
     }
@@ -190,7 +192,9 @@ pub(crate) fn advance(pass: &mut PlanningPass, context: &mut ServiceContext) {
 
 /// Returns `true` if all new tasks fit next to the old tasks. Pauses the update if they do not fit.
 fn has_capacity(pass: &mut PlanningPass, context: &mut ServiceContext, policy: &RolloutPolicy) -> bool {
-    let (tables, service, now) = (pass.tables(), &context.service, pass.now);
+    let tables = pass.tables();
+    let service = &context.service;
+    let now = pass.now;
     let Some(shortage) =
         FreeResources::default().forecast_additional(tables, service, policy.additional_tasks())
     else {
@@ -209,7 +213,8 @@ fn has_capacity(pass: &mut PlanningPass, context: &mut ServiceContext, policy: &
 /// Returns `true` if `wanted` new tasks are ready. Fails the rollout if this takes too long.
 fn start(pass: &mut PlanningPass, context: &mut ServiceContext, status: &RolloutStatus, wanted: u64) -> bool {
     add_new_tasks(pass, context, status.split, wanted);
-    let (id, config) = (context.service.id, context.update_config());
+    let id = context.service.id;
+    let config = context.update_config();
     let pairs = pairs(pass.tables(), context, status.split);
     let serving = pairs.values().filter_map(|pair| pair.new.as_ref()).filter(|task| task.is_serving());
     let mut ready_at: Vec<_> =
@@ -311,7 +316,9 @@ pub(crate) fn note_end(pass: &mut PlanningPass, context: &mut ServiceContext, ta
         status.ended_old += u64::from(!is_new);
     });
     let Some(status) = context.service.rollout.as_ref().filter(|_| is_new) else { return };
-    let (new, old, limit) = (status.ended_new, status.ended_old, policy.restarts_max());
+    let new = status.ended_new;
+    let old = status.ended_old;
+    let limit = policy.restarts_max();
     let new_tasks =
         pairs(pass.tables(), context, split).values().filter(|pair| pair.new.is_some()).count() as u64;
     let is_worse = new > limit && new.saturating_mul(policy.replicas) > old.saturating_mul(2 * new_tasks);
@@ -329,7 +336,9 @@ fn fail(pass: &mut PlanningPass, context: &mut ServiceContext, cause: String) {
     context.edit(pass, |service| {
         phase::enter(service, &policy, RolloutPhase::Failed(cause.clone()), "", now);
         if let Some(status) = &mut service.rollout {
-            (status.phase, status.ended_old, status.ended_new) = (RolloutPhase::Starting, 0, 0);
+            status.phase = RolloutPhase::Starting;
+            status.ended_old = 0;
+            status.ended_new = 0;
         }
     });
     failure::apply_failure_action(pass, context, UpdateCause::Rollout(cause));

@@ -73,7 +73,8 @@ pub(crate) fn specs(pass: &mut PlanningPass, context: &mut ServiceContext) {
     if service.earlier.len() <= SPEC_VERSIONS_KEPT {
         return;
     }
-    let (mut used, mut used_by_live) = (BTreeSet::new(), BTreeSet::new());
+    let mut used = BTreeSet::new();
+    let mut used_by_live = BTreeSet::new();
     for task in pass.tables().tasks_of_service(service.id) {
         used.insert(task.spec);
         if !task.status.state.is_final() {

@@ -70,9 +70,10 @@ pub(crate) fn end_tasks_on_removed_nodes(pass: &mut PlanningPass, context: &Serv
     let now = pass.now;
     for task in pass.tasks_of_slot(context.service.id, slot) {
         if pass.node_state(&task) == TaskNodeState::Removed && !task.status.state.is_final() {
-            let state = match task.status.state < TaskState::Assigned {
-                true => TaskState::Shutdown,
-                false => TaskState::Orphaned,
+            let state = if task.status.state < TaskState::Assigned {
+                TaskState::Shutdown
+            } else {
+                TaskState::Orphaned
             };
             pass.draft.edit_task(task.id, |task| mark_ended(task, state, now));
         }
@@ -141,7 +142,8 @@ pub(crate) fn job_awaits_node(pass: &mut PlanningPass, context: &ServiceContext,
 
 /// Starts the tasks of a slot that nothing holds back any more.
 pub(crate) fn release(pass: &mut PlanningPass, context: &ServiceContext, slot: TaskSlot) {
-    let (service, goal) = (context.service.id, context.mode().desired_state());
+    let service = context.service.id;
+    let goal = context.mode().desired_state();
     let tasks = pass.tasks_of_slot(service, slot);
     for task in tasks.iter().filter(|task| task.desired < goal && !task.status.state.is_final()) {
         match TaskHold::before_start(pass.tables(), &context.service, task, pass.now) {

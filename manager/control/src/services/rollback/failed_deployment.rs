@@ -48,9 +48,10 @@ impl FailedDeployment<'_> {
                 Some((&***member, member.version_at(deployment::rollback_target(tables, member)?)?))
             })
             .collect();
-        match members.iter().any(|member| member.id == service.id) {
-            true => obstacle::find(tables, service, &returning),
-            false => Some(format!("the version of {} is not from this deployment", service.name())),
+        if members.iter().any(|member| member.id == service.id) {
+            obstacle::find(tables, service, &returning)
+        } else {
+            Some(format!("the version of {} is not from this deployment", service.name()))
         }
     }
 
@@ -67,7 +68,8 @@ impl FailedDeployment<'_> {
     }
 
     fn end(&self, member: &Service, obstacle: Option<&str>) -> Service {
-        let (tables, mut next) = (self.tables, member.clone());
+        let tables = self.tables;
+        let mut next = member.clone();
         let is_cause = member.id == self.service.id;
         let cause =
             if is_cause { self.cause.clone() } else { UpdateCause::OtherService(self.service.name().into()) };
@@ -98,7 +100,8 @@ impl FailedDeployment<'_> {
                     next.update.get_or_insert_with(|| UpdateStatus::new(UpdateState::Paused, "", self.now));
                 (update.state, update.message) =
                     (UpdateState::Paused, format!("update paused due to {cause}"));
-                (update.cause, update.rollback_obstacle) = (Some(cause), obstacle.map(Into::into));
+                update.cause = Some(cause);
+                update.rollback_obstacle = obstacle.map(Into::into);
             }
         }
         next

@@ -64,9 +64,10 @@ fn failure_action(context: &ServiceContext) -> FailureAction {
     let update = context.service.update.as_ref();
     let is_rotation =
         update.is_some_and(|update| update.started_by_rotation && update.state == UpdateState::Updating);
-    match is_rotation || context.phase().is_canary() {
-        true => FailureAction::Rollback,
-        false => context.update_config().failure_action(),
+    if is_rotation || context.phase().is_canary() {
+        FailureAction::Rollback
+    } else {
+        context.update_config().failure_action()
     }
 }
 
@@ -106,7 +107,8 @@ pub(crate) fn apply_failure_action(
                 });
                 text
             } else {
-                let (now, text) = (pass.now, format!("update rolled back due to {cause}"));
+                let now = pass.now;
+                let text = format!("update rolled back due to {cause}");
                 context.edit(pass, |service| roll_back(service, target.number, cause, now));
                 text
             }

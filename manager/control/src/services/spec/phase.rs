@@ -32,9 +32,10 @@ impl ServicePhase {
             Some(UpdateState::Paused | UpdateState::RollbackPaused) => Self::Paused,
             Some(UpdateState::Completed | UpdateState::RollbackCompleted) | None => Self::Steady,
         };
-        match service.rollout.as_ref().is_some_and(|rollout| rollout.keeps_old_tasks()) {
-            true => Self::Canary { is_held: rolling.is_held() },
-            false => rolling,
+        if service.rollout.as_ref().is_some_and(|rollout| rollout.keeps_old_tasks()) {
+            Self::Canary { is_held: rolling.is_held() }
+        } else {
+            rolling
         }
     }
 

@@ -90,7 +90,8 @@ pub fn has_program(tables: &Tables, revision: &StackRevision, spec: &ServiceSpec
         let mut spec = portable(tables, spec);
         spec.task.force_update = 0;
         for secret in &mut spec.task.container.secrets {
-            (secret.version, secret.version_is_set) = (0, false);
+            secret.version = 0;
+            secret.version_is_set = false;
         }
         spec
     };

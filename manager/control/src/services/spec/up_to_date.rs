@@ -59,7 +59,8 @@ pub(crate) fn likeness_of(service: &Service, number: u64) -> SpecComparison {
 }
 
 pub(crate) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecComparison {
-    let (a, b) = (&earlier.task, &current.task);
+    let a = &earlier.task;
+    let b = &current.task;
     let same = a.runtime == b.runtime
         && has_same_container(&a.container, &b.container)
         && a.image_reference() == b.image_reference()
@@ -86,7 +87,8 @@ pub(crate) fn compare(earlier: &ServiceSpec, current: &ServiceSpec) -> SpecCompa
 
 /// Another port of an existing route needs new tasks, which prove that the port is right. A first route needs none.
 fn has_same_route_port(earlier: &ServiceSpec, current: &ServiceSpec) -> bool {
-    let (earlier, current) = (&earlier.policy().http, &current.policy().http);
+    let earlier = &earlier.policy().http;
+    let current = &current.policy().http;
     earlier.port == current.port || earlier.hosts.general().is_none() || current.hosts.general().is_none()
 }
 
@@ -96,7 +98,8 @@ fn has_same_container(left: &ContainerSpec, right: &ContainerSpec) -> bool {
     let without_versions = |spec: &ContainerSpec| {
         let mut spec = spec.clone();
         for (_, reference) in spec.references_mut().filter(|(_, reference)| reference.refresh.is_some()) {
-            (reference.version, reference.version_is_set) = (0, false);
+            reference.version = 0;
+            reference.version_is_set = false;
         }
         spec
     };

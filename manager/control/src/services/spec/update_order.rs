@@ -119,10 +119,7 @@ impl fmt::Display for OrderReason {
 
 /// Returns the rollback configuration during a rollback, even a paused one, and otherwise the update configuration.
 pub(crate) fn configured(service: &Service) -> Option<&UpdateConfig> {
-    match is_rolling_back(service) {
-        true => service.spec().rollback.as_ref(),
-        false => service.spec().update.as_ref(),
-    }
+    if is_rolling_back(service) { service.spec().rollback.as_ref() } else { service.spec().update.as_ref() }
 }
 
 pub(crate) fn is_rolling_back(service: &Service) -> bool {

@@ -74,7 +74,8 @@ pub fn start_run(
         (OverlapPolicy::Forbid | OverlapPolicy::Allow, _) => {}
         (OverlapPolicy::Replace, _) => active.into_iter().for_each(|earlier| {
             edit_run(service, earlier, |run| {
-                (run.state, run.ended_at) = (JobRunState::Replaced, Some(now));
+                run.state = JobRunState::Replaced;
+                run.ended_at = Some(now);
                 run.reason = format!("stopped for run {number}");
             });
         }),

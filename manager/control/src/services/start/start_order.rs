@@ -46,7 +46,8 @@ pub(crate) fn check(pass: &mut PlanningPass, context: &mut ServiceContext) -> Op
     {
         return None;
     }
-    let (id, spec) = (context.service.id, context.service.current.number);
+    let id = context.service.id;
+    let spec = context.service.current.number;
     let needs_tasks = needs_new_tasks(pass.tables(), context);
     let unmet = missing_main(pass.tables(), context.service.spec())
         .or_else(|| first_unmet(pass.tables(), context.service.spec()))

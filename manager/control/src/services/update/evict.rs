@@ -74,9 +74,10 @@ pub(crate) fn node(
 }
 
 fn move_away(pass: &PlanningPass, task: &Task, concerned: &mut AffectedByNode) {
-    match can_move(pass, task) {
-        true => drop(concerned.services.insert(task.service)),
-        false => drop(concerned.slots.insert((task.service, task.slot))),
+    if can_move(pass, task) {
+        concerned.services.insert(task.service);
+    } else {
+        concerned.slots.insert((task.service, task.slot));
     }
 }
 

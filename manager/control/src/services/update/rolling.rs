@@ -269,10 +269,12 @@ fn complete(pass: &mut PlanningPass, context: &mut ServiceContext, replacement: 
         pass.wake(due, WakeTarget::Progress(context.service.id));
         return;
     }
-    let (now, worked) = (pass.now, replacement.skipped.is_empty());
-    let (state, message) = match is_rolling_back(&context.service) {
-        true => (UpdateState::RollbackCompleted, "rollback completed"),
-        false => (UpdateState::Completed, "update completed"),
+    let now = pass.now;
+    let worked = replacement.skipped.is_empty();
+    let (state, message) = if is_rolling_back(&context.service) {
+        (UpdateState::RollbackCompleted, "rollback completed")
+    } else {
+        (UpdateState::Completed, "update completed")
     };
     context.edit(pass, |service| {
         service.current.worked |= worked;
@@ -289,7 +291,8 @@ fn complete(pass: &mut PlanningPass, context: &mut ServiceContext, replacement: 
 
 /// In the deployment of a stack, a passed check is sufficient, as for new services and for `docker compose up --wait`.
 fn final_monitoring_time(pass: &PlanningPass, context: &ServiceContext) -> Duration {
-    let (spec, config) = (context.service.spec(), context.update_config());
+    let spec = context.service.spec();
+    let config = context.update_config();
     let is_checked = config.monitor.is_none() && spec.task.has_check(&spec.labels);
     if is_checked && deployment::is_awaited(pass.tables(), &context.service) {
         Duration::ZERO

@@ -36,9 +36,10 @@ pub(crate) fn lost_copies(view: &ProblemView<'_>) -> Vec<Problem> {
         let kind = if copy.is_standby { "standby copy" } else { "data" };
         let summary =
             format!("the {kind} of {} on {} was deleted or replaced", service.name(), copy.hostname);
-        let effect = match copy.is_standby {
-            true => "The service cannot be recovered until the next update of the copy.",
-            false => "Its tasks do not start until you recover, restore, accept or release the volume.",
+        let effect = if copy.is_standby {
+            "The service cannot be recovered until the next update of the copy."
+        } else {
+            "Its tasks do not start until you recover, restore, accept or release the volume."
         };
         Some(Problem { effect: effect.into(), ..problem(copy, "data-lost", summary, since) })
     };

@@ -40,7 +40,8 @@ pub(crate) fn problems(view: &ProblemView<'_>) -> Vec<Problem> {
         for (index, second) in writers.iter().enumerate() {
             let is_rival = |first: &&DataWriter<'_>| is_second_server(first.service, second.service, &data);
             let Some(first) = writers[..index].iter().find(is_rival) else { continue };
-            let (other, hostname) = (first.service.name(), view.tables.hostname_or_id(node));
+            let other = first.service.name();
+            let hostname = view.tables.hostname_or_id(node);
             problems.entry(second.service.id).or_insert_with(|| Problem {
                 summary: format!(
                     "{other} seems to run the same program, and also writes to the {data} on {hostname}"

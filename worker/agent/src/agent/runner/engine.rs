@@ -20,7 +20,8 @@ impl TaskRunner {
 
     /// Returns when `update_impairment` would change the status.
     pub(super) fn wait_for_impairment(&self) -> impl Future<Output = ()> + use<> {
-        let (is_impaired, before) = (self.impairment(), self.status.is_impaired);
+        let is_impaired = self.impairment();
+        let before = self.status.is_impaired;
         let mut engine = self.shared.engine_health.subscribe();
         async move {
             loop {

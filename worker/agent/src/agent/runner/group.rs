@@ -60,7 +60,8 @@ impl TaskRunner {
         let main = self.main_task();
         let restarts = move |table: &TaskTable| Some(table.entries.get(&main?)?.local_restarts);
         self.main_restarts = self.main_restarts.or(restarts(&self.shared.table()));
-        let (shared, known) = (self.shared.clone(), self.main_restarts);
+        let shared = self.shared.clone();
+        let known = self.main_restarts;
         async move {
             match known {
                 Some(_) => wait_until(&shared, |table| restarts(table) > known).await,

@@ -52,8 +52,11 @@ impl TaskRunner {
         let (Some(health), Some(probe), Some(runtime)) = (&self.health, probe, self.runtime.clone()) else {
             return pending().boxed();
         };
-        let (known, progress, probe) = (health.current.clone(), health.progress.clone(), probe.clone());
-        let (shared, task) = (self.shared.clone(), self.task);
+        let known = health.current.clone();
+        let progress = health.progress.clone();
+        let probe = probe.clone();
+        let shared = self.shared.clone();
+        let task = self.task;
         Box::pin(async move {
             let mut progress = progress.lock().await;
             let started_at = *progress.started_at.get_or_insert_with(Instant::now);

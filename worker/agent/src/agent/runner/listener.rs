@@ -26,12 +26,15 @@ pub(super) struct OpenPorts {
 impl TaskRunner {
     /// Returns when the task listens on further ports. Never returns if all ports are open, or if the task has none.
     pub(super) fn wait_for_listener(&self) -> impl Future<Output = OpenPorts> + use<> {
-        let (status, spec) = (&self.status, &self.desired.spec);
+        let status = &self.status;
+        let spec = &self.desired.spec;
         let is_due = !status.listens && status.state == TaskState::Running && self.is_container();
         let container = status.container.clone().filter(|_| is_due);
         let published = spec.ports.iter().filter(|port| port.is_ingress_tcp());
         let published: Vec<u16> = published.map(|port| port.target).collect();
-        let (service, since, known) = (self.desired.assigned.service, self.running_since, status.open_ports);
+        let service = self.desired.assigned.service;
+        let since = self.running_since;
+        let known = status.open_ports;
         let mut http = self.shared.http.subscribe();
         async move {
             let Some(container) = container else { return std::future::pending().await };
@@ -51,7 +54,9 @@ impl TaskRunner {
                 }
                 ports.sort_unstable();
                 ports.dedup();
-                let (id, pid, wanted) = (container.id.clone(), container.pid, ports.len());
+                let id = container.id.clone();
+                let pid = container.pid;
+                let wanted = ports.len();
                 let check = tokio::task::spawn_blocking(move || {
                     let processes = container_processes(&id, Some(pid));
                     processes.first().map(|process| socket_table::count_listeners((*process).into(), &ports))

@@ -23,9 +23,10 @@ impl TaskRunner {
     /// Waits until the task has changed other project files than its status lists. Allocates nothing for a task without
     /// writable project files.
     pub(super) fn watch_files<'a>(&self, runtime: &'a dyn TaskRuntime) -> BoxFuture<'a, Box<ChangedFiles>> {
-        match has_writable_files(&self.desired.spec.task.container) {
-            true => next_changed_files(runtime, self.task, self.status.changed_files.clone()).boxed(),
-            false => pending().boxed(),
+        if has_writable_files(&self.desired.spec.task.container) {
+            next_changed_files(runtime, self.task, self.status.changed_files.clone()).boxed()
+        } else {
+            pending().boxed()
         }
     }
 

@@ -21,7 +21,8 @@ impl TaskRunner {
         let (Some(runtime), Some(seen)) = (self.runtime.clone(), self.observed.clone()) else { return };
         let check = self.desired.spec.task.container.extra.ready.clone();
         let check = check.filter(|_| self.status.state == TaskState::Running);
-        let (intent, payloads) = (self.desired.intent(), self.desired.payloads.clone());
+        let intent = self.desired.intent();
+        let payloads = self.desired.payloads.clone();
         let mut changed = runtime.wait_until_changed(self.task, &seen);
         let mut compared = self.watch_files(&*runtime);
         let mut foreign = self.watch_foreign_writers(&*runtime);
@@ -70,7 +71,8 @@ impl TaskRunner {
                     return self.publish();
                 }
                 open = &mut listening => {
-                    (self.status.open_ports, self.status.listens) = (open.count, open.is_complete);
+                    self.status.open_ports = open.count;
+                    self.status.listens = open.is_complete;
                     return self.publish();
                 }
                 verdict = next_readiness(&*runtime, self.shared.port_owners(), self.task, &mut addresses, check.as_ref(), self.next_check) => {

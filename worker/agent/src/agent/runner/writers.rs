@@ -117,13 +117,14 @@ impl TaskRunner {
     /// Returns the error of a change. Adds the reason if the task was killed because of its lease.
     pub(super) fn with_expired_lease(&self, change: &StatusChange) -> TaskError {
         let error = change.error.clone();
-        match change.state == TaskState::Failed
+        if change.state == TaskState::Failed
             && self.leases().is_some_and(|leases| leases.expires_within(self.task, Duration::ZERO))
         {
-            true => error.describe(|text| {
+            error.describe(|text| {
                 format!("{text}: killed, because the node could not renew the lease of its data")
-            }),
-            false => error,
+            })
+        } else {
+            error
         }
     }
 

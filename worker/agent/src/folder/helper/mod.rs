@@ -96,7 +96,8 @@ pub(crate) fn changed_files(
     mount_points: &BTreeSet<String>,
     verified: &mut VerifiedFiles,
 ) -> io::Result<Vec<String>> {
-    let (mount_points, known) = (mount_points.clone(), std::mem::take(verified));
+    let mount_points = mount_points.clone();
+    let known = std::mem::take(verified);
     match FolderHelper::start(top)?.request(&HelperRequest::Compare {
         archive,
         mount_points,

@@ -39,7 +39,8 @@ pub(super) async fn follow(inner: Arc<MeshState>, address: IpAddr, bridge: watch
     if !nix::unistd::geteuid().is_root() || address.is_loopback() {
         return;
     }
-    let (mut listeners, mut probe) = (inner.listeners.subscribe(), None);
+    let mut listeners = inner.listeners.subscribe();
+    let mut probe = None;
     loop {
         let published = published_ports(&listeners.borrow_and_update());
         let closed = closed_ports(&inner, &mut probe, address, &published).await.unwrap_or_else(|error| {

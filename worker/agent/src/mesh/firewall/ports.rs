@@ -92,7 +92,8 @@ impl PortProbe {
     }
 
     async fn send(&self, address: IpAddr, ports: &BTreeSet<PublishedPort>) -> std::io::Result<()> {
-        let (namespace, ports) = (self.namespace.try_clone()?, ports.clone());
+        let namespace = self.namespace.try_clone()?;
+        let ports = ports.clone();
         let address = Some(address).filter(|address| address.is_ipv4() && !address.is_unspecified());
         let address = address.unwrap_or(self.node_address.into());
         in_own_thread(move || {
@@ -130,7 +131,8 @@ iifname \"{name}\" add @{stage}_udp {{ udp dport }} {verdict}
 "
         )
     };
-    let (arrived, passed) = (stage("arrived", -10_000, "accept"), stage("passed", 10_000, "drop"));
+    let arrived = stage("arrived", -10_000, "accept");
+    let passed = stage("passed", 10_000, "drop");
     format!("{}table ip {name} {{\n{arrived}{passed}}}\n", nft::delete_table("ip", name))
 }
 

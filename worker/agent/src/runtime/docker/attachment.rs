@@ -189,7 +189,8 @@ impl TaskRuntime for Attachments {
             let Some(found) = self.find(task).await? else {
                 self.names.set_addresses(task, None);
                 if self.awaited_for(task).is_some() {
-                    let (container, ports) = (ContainerStatus::default(), Vec::new());
+                    let container = ContainerStatus::default();
+                    let ports = Vec::new();
                     return Ok(ObservedTask::Running { container, ports, health: TaskHealth::Starting });
                 }
                 self.no_more_awaited(task);

@@ -104,7 +104,8 @@ impl NamedVolumes {
         let (client, id, started) =
             self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, start).await?;
         let StartExecResults::Attached { mut output, mut input } = started else { return Err(missing()) };
-        let (mut errors, mut first_line) = (Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut first_line = Vec::new();
         // A command that stops reading has exited, and its exit code is the result.
         let feeding = async {
             let mut bytes = vec![0; 64 << 10];

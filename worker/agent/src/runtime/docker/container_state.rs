@@ -135,9 +135,10 @@ fn health(found: &ContainerInspectResponse, state: &ContainerState) -> TaskHealt
     match health.status {
         // The engine reports a container as unhealthy from a pause until the next successful check.
         Some(HealthStatusEnum::UNHEALTHY) if health.failing_streak.is_some_and(|failed| failed < retries) => {
-            match health.log.iter().flatten().any(|check| check.exit_code == Some(0)) {
-                true => TaskHealth::Healthy,
-                false => TaskHealth::Starting,
+            if health.log.iter().flatten().any(|check| check.exit_code == Some(0)) {
+                TaskHealth::Healthy
+            } else {
+                TaskHealth::Starting
             }
         }
         Some(HealthStatusEnum::STARTING) => TaskHealth::Starting,

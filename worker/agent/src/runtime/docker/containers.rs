@@ -194,7 +194,8 @@ impl TaskContainers {
         if stage(&found)? != ContainerStage::Running {
             return Ok(());
         }
-        let (id, grace) = (found.id.unwrap_or_default(), grace.unwrap_or(GRACE_DEFAULT));
+        let id = found.id.unwrap_or_default();
+        let grace = grace.unwrap_or(GRACE_DEFAULT);
         let seconds = i32::try_from(whole_seconds(grace)).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::default().t(seconds).build();
         let limit = grace.saturating_add(ENGINE_STEP_TIME_MAX);

@@ -255,7 +255,8 @@ fn ulimits(spec: &ContainerSpec) -> Option<Vec<ResourcesUlimits>> {
 
 fn set_resources(config: &mut HostConfig, resources: &Requirements) {
     let if_positive = |amount: i64| (amount > 0).then_some(amount);
-    let (limits, kept) = (&resources.limits, &resources.reservations);
+    let limits = &resources.limits;
+    let kept = &resources.reservations;
     config.nano_cpus = if_positive(limits.nano_cpus);
     config.memory = if_positive(limits.memory_bytes);
     config.pids_limit = if_positive(limits.pids);

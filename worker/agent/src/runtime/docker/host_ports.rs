@@ -45,7 +45,8 @@ pub async fn record(
         if ports.any(|port| port.public_port == Some(published)) {
             continue;
         }
-        let (foreign, users) = (foreign.clone(), users(setup));
+        let foreign = foreign.clone();
+        let users = users(setup);
         blocking(move || {
             if let Some(holder) =
                 holder::port_holder(protocol, None, published).filter(|holder| !holder.is_swarm())

@@ -114,7 +114,8 @@ impl DeliveredMessages {
         if self.newest == Some(message.at) {
             self.of_newest += 1;
         } else if self.newest < Some(message.at) {
-            (self.newest, self.of_newest) = (Some(message.at), 1);
+            self.newest = Some(message.at);
+            self.of_newest = 1;
         }
     }
 

@@ -41,7 +41,8 @@ pub async fn remove(bridge: &str) {
 /// Only the family `bridge` sees the link of a container, but on some kernels, it cannot match the name of the bridge.
 /// Packets are dropped instead of rejected, so that a container that is exempted after its start only has to repeat them.
 fn rules(bridge: &str) -> String {
-    let (delete, table) = (delete_tables(bridge), table(bridge));
+    let delete = delete_tables(bridge);
+    let table = table(bridge);
     format!(
         r#"{delete}table bridge {table} {{
 chain exempt {{ type filter hook prerouting priority -290;

@@ -171,7 +171,8 @@ impl DockerRuntime {
         let engine = Arc::new(EngineClient::at(&settings.socket));
         let known = Arc::new(KnownContainers::of(settings.node));
         let network = Arc::new(NodeNetwork::of(settings.node, engine.clone()));
-        let (followed, returned) = (network.clone(), known.reconnected());
+        let followed = network.clone();
+        let returned = known.reconnected();
         tasks.spawn_until_stopped(async move { followed.follow(returned).await });
         tasks.spawn_until_stopped(watch::follow(engine.clone(), known.clone()));
         let exchange = Arc::new(ImageExchange::new(engine.clone(), settings.image_records));
@@ -231,7 +232,8 @@ impl DockerRuntime {
     }
 
     pub fn named_volumes(&self) -> NamedVolumes {
-        let (engine, projects) = (self.containers.engine.clone(), self.projects.clone());
+        let engine = self.containers.engine.clone();
+        let projects = self.projects.clone();
         NamedVolumes { engine, node: self.containers.known.node, projects }
     }
 
@@ -251,9 +253,12 @@ impl DockerRuntime {
         mounts: Vec<FileMount>,
         image: LocalImage,
     ) -> Result<(), RunError> {
-        let (containers, network, names) =
-            (self.containers.clone(), self.network.clone(), self.names.clone());
-        let (files, log_rotation, setup) = (self.files.clone(), self.log_rotation.clone(), setup.clone());
+        let containers = self.containers.clone();
+        let network = self.network.clone();
+        let names = self.names.clone();
+        let files = self.files.clone();
+        let log_rotation = self.log_rotation.clone();
+        let setup = setup.clone();
         self.steps
             .run(setup.task, async move {
                 files.write_files(&setup, FileConsumer::Engine).await?;
@@ -283,9 +288,12 @@ impl DockerRuntime {
         host_ports::check(&self.foreign_ports, setup)?;
         // After a restart of the machine, the container still exists, but its sockets do not.
         api_sockets::open(&*self.api_sockets, setup)?;
-        let (original, setup) = (setup, project::with_local_paths(&self.projects, setup)?);
-        let (containers, files) = (self.containers.clone(), self.files.clone());
-        let (network, names) = (self.network.clone(), self.names.clone());
+        let original = setup;
+        let setup = project::with_local_paths(&self.projects, setup)?;
+        let containers = self.containers.clone();
+        let files = self.files.clone();
+        let network = self.network.clone();
+        let names = self.names.clone();
         let started = self.steps.run(setup.task, async move {
             let mut gateway = None;
             if sandbox::joins_node_network(&setup) {
@@ -333,7 +341,8 @@ impl TaskRuntime for DockerRuntime {
             if self.containers.find_by_name(setup).await?.is_some() {
                 return Ok(());
             }
-            let (original, local) = (setup.clone(), project::with_local_paths(&self.projects, setup)?);
+            let original = setup.clone();
+            let local = project::with_local_paths(&self.projects, setup)?;
             let setup = &api_sockets::open(&*self.api_sockets, &local)?;
             let mounts = self.files.mounts(setup)?;
             // Reject an invalid spec before pulling its image.
@@ -344,7 +353,8 @@ impl TaskRuntime for DockerRuntime {
             let auth = setup.spec.registry_auth.as_ref().filter(|auth| !auth.reveal().is_empty());
             let found = self.images.ensure(&image, auth, progress).await?;
             let image = self.exchange.local_image(&setup.spec.container.image, found).await?;
-            let (volumes, exchange) = (self.named_volumes(), self.exchange.clone());
+            let volumes = self.named_volumes();
+            let exchange = self.exchange.clone();
             let provide = async move {
                 project::provide(&volumes, exchange.cluster_nodes(), &original).await?;
                 project::check_updates(&volumes, &original).await

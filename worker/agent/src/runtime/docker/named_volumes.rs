@@ -125,9 +125,12 @@ impl NamedVolumes {
     }
 
     pub async fn set_paused(&self, container: &str, is_paused: bool) -> Result<(), EngineCallError> {
-        let change = async |client: bollard::Docker| match is_paused {
-            true => client.pause_container(container).await,
-            false => client.unpause_container(container).await,
+        let change = async |client: bollard::Docker| {
+            if is_paused {
+                client.pause_container(container).await
+            } else {
+                client.unpause_container(container).await
+            }
         };
         // These calls must not wait for slow changes of other containers.
         self.engine.call(EngineCallKind::Query, ENGINE_CALL_TIME_MAX, change).await

@@ -30,7 +30,8 @@ pub fn with_local_paths(folders: &ProjectFolders, setup: &TaskSetup) -> Result<T
         local.files.retain(|file| !is_archive_of(file, mount));
         if mount.kind == MountKind::Project {
             let source = folders.content(&folder_name(setup, mount)?.to_string()).to_string_lossy().into();
-            let (target, read_only) = (mount.target.clone(), mount.read_only);
+            let target = mount.target.clone();
+            let read_only = mount.read_only;
             Arc::make_mut(&mut local.spec).container.mounts[index] =
                 Mount { kind: MountKind::Bind, source, target, read_only, ..Mount::default() };
         }
@@ -69,7 +70,8 @@ pub async fn provide(
     if folders.is_empty() {
         return Ok(());
     }
-    let (task, projects) = (setup.task, volumes.projects.clone());
+    let task = setup.task;
+    let projects = volumes.projects.clone();
     on_disk("unpack the project files", move || {
         let folders: Vec<_> =
             folders.iter().map(|(claim, archive)| (claim.clone(), archive.reveal())).collect();
@@ -123,12 +125,14 @@ async fn update_mount(
 ) -> Result<bool, RunError> {
     let action = format!("update the project files in {}", mount.target);
     if mount.kind == MountKind::Project {
-        let (projects, claim) = (volumes.projects.clone(), claim(setup, mount, &folder_name(setup, mount)?));
+        let projects = volumes.projects.clone();
+        let claim = claim(setup, mount, &folder_name(setup, mount)?);
         return on_disk(action, move || projects.update(&claim, archive.reveal(), blobs.as_ref())).await;
     }
     let volume = volumes.find(&mount.source).await?.filter(|volume| volume.is_plain);
     let volume = volume.ok_or_else(|| refused(mount, "its volume was removed"))?;
-    let (service, number) = (setup.service, setup.spec_number);
+    let service = setup.service;
+    let number = setup.spec_number;
     on_disk(action, move || update_volume(&volume.folder, service, number, archive.reveal(), blobs.as_ref()))
         .await
 }

@@ -41,7 +41,8 @@ pub async fn claim_volumes(volumes: &NamedVolumes, setup: &TaskSetup) -> Result<
         .iter()
         .filter(|mount| mount.kind == MountKind::Volume && !mount.source.is_empty());
     for mount in named.filter(|mount| !sandbox.is_shared(&mount.source)) {
-        let (stack, name) = (&sandbox.stack, &mount.source);
+        let stack = &sandbox.stack;
+        let name = &mount.source;
         let mut labels = mount.volume.as_ref().map(|volume| volume.labels.to_map()).unwrap_or_default();
         labels.insert(VOLUME_OWNER_LABEL.into(), stack.clone());
         let volume = match volumes.find(name).await? {

@@ -207,7 +207,9 @@ fn mount_volumes(mounts: &mut Vec<EngineMount>, available: BTreeMap<String, Stri
                 }
             }
             None if declared.iter().any(|declared| without_slash(declared) == path) => {
-                let (typ, source, target) = (Some(MountType::VOLUME), Some(name), Some(path));
+                let typ = Some(MountType::VOLUME);
+                let source = Some(name);
+                let target = Some(path);
                 mounts.push(EngineMount { typ, source, target, ..EngineMount::default() });
             }
             None => {}

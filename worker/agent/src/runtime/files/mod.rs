@@ -126,7 +126,9 @@ impl TaskFiles {
         if setup.files.is_empty() {
             return Ok(());
         }
-        let (files, task, wanted) = (self.clone(), setup.task, setup.files.clone());
+        let files = self.clone();
+        let task = setup.task;
+        let wanted = setup.files.clone();
         blocking(move || files.write_files_now(task, &wanted, reader)).await
     }
 
@@ -134,7 +136,9 @@ impl TaskFiles {
     /// the task, including unsent signals of earlier refreshes. After sending the signals, the caller must call
     /// `signals_sent`.
     pub async fn refresh(self: &Arc<Self>, setup: &TaskSetup) -> Result<Vec<String>, RunError> {
-        let (files, task, wanted) = (self.clone(), setup.task, setup.files.clone());
+        let files = self.clone();
+        let task = setup.task;
+        let wanted = setup.files.clone();
         blocking(move || files.refresh_now(task, &wanted)).await
     }
 
@@ -293,14 +297,16 @@ fn write_new(path: &Path, file: &TaskFile) -> Result<(), RunError> {
 /// as root, files that should belong to root keep the daemon's user. This is sufficient, because this user is root in
 /// the containers of a rootless Docker Engine, and also runs the process tasks.
 fn set_owner(opened: &File, file: &TaskFile) -> Result<(), RunError> {
-    let (us, ours) = (nix::unistd::geteuid(), nix::unistd::getegid());
+    let us = nix::unistd::geteuid();
+    let ours = nix::unistd::getegid();
     if (file.uid, file.gid) == (us.as_raw(), ours.as_raw())
         || (!us.is_root() && (file.uid, file.gid) == (0, 0))
     {
         return Ok(());
     }
     fchown(opened, Some(file.uid), Some(file.gid)).map_err(|error| {
-        let (uid, gid) = (file.uid, file.gid);
+        let uid = file.uid;
+        let gid = file.gid;
         RunError::Fatal(
             format!(
                 "{} cannot be given to user {uid} and group {gid} by user {us}: {error}",
@@ -315,7 +321,8 @@ fn set_owner(opened: &File, file: &TaskFile) -> Result<(), RunError> {
 fn has_content(place: &OwnedFd, name: &str, file: &TaskFile) -> bool {
     let flags = OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
     let Ok(opened) = openat(place, name, flags, Mode::empty()) else { return false };
-    let (opened, wanted) = (File::from(opened), file.data.reveal());
+    let opened = File::from(opened);
+    let wanted = file.data.reveal();
     if !opened.metadata().is_ok_and(|found| found.is_file() && found.len() == wanted.len() as u64) {
         return false;
     }

@@ -60,7 +60,8 @@ impl ProcessRuntime {
 
     pub async fn processes(&self, task: TaskId) -> Result<Vec<TaskProcess>, ProcessTaskError> {
         let (running, _) = self.running(task).await?;
-        let (helpers, now) = (self.helpers(task, &running), self.inner.clock.now());
+        let helpers = self.helpers(task, &running);
+        let now = self.inner.clock.now();
         Ok(blocking(move || Ok(usage::processes(&helpers, now))).await?)
     }
 

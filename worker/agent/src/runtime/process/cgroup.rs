@@ -341,9 +341,11 @@ impl<'a> CgroupMount<'a> {
     pub fn parse(line: &'a str) -> Option<Self> {
         let (left, right) = line.split_once(" - ")?;
         let mut left = left.split(' ').skip(3);
-        let (root, point) = (left.next()?, left.next()?);
+        let root = left.next()?;
+        let point = left.next()?;
         let mut right = right.split(' ');
-        let (kind, options) = (right.next()?, right.nth(1)?);
+        let kind = right.next()?;
+        let options = right.nth(1)?;
         let two = match kind {
             "cgroup" => false,
             "cgroup2" => true,

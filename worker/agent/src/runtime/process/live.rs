@@ -152,7 +152,8 @@ impl ProcessTaskWatcher {
         let mut program = launch.program.clone();
         program.command = line;
         let clock = &self.inner.clock;
-        let (age_at_first, first) = (task_state::age(running, clock.now()), clock.monotonic());
+        let age_at_first = task_state::age(running, clock.now());
+        let first = clock.monotonic();
         let age = || age_at_first.saturating_add(clock.monotonic().since(first));
         let mut checks = HealthChecks::new(check, self.known.clone());
         let mut saved = self.known.clone();

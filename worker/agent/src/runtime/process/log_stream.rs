@@ -34,20 +34,13 @@ pub async fn open(
         return Err(RunError::Fatal("the task has no log, because its log driver is 'none'".into()));
     }
     // Subscribe before the first read, so that no line that is written after this read is missed.
-    let follow = match options.follow {
-        false => None,
-        true => {
-            let grown = inner.logs.follow(&folder.log(), &inner.tasks);
-            let grown = grown.map_err(|error| {
-                RunError::Temporary(format!("cannot follow a task's log: {error}").into())
-            })?;
-            Some(LogFollower {
-                grown,
-                changes: inner.live(task).subscribe(),
-                until: options.until,
-                ended: false,
-            })
-        }
+    let follow = if options.follow {
+        let grown = inner.logs.follow(&folder.log(), &inner.tasks);
+        let grown = grown
+            .map_err(|error| RunError::Temporary(format!("cannot follow a task's log: {error}").into()))?;
+        Some(LogFollower { grown, changes: inner.live(task).subscribe(), until: options.until, ended: false })
+    } else {
+        None
     };
     let LogOptions { stdout, stderr, follow: _, since, until, tail } = options;
     let filter = LogLineFilter { stdout, stderr, since, until };

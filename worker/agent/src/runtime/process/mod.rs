@@ -381,7 +381,8 @@ impl ProcessRuntimeState {
             ProcessTaskState::Absent => return Err(RunError::Fatal("the task was not prepared".into())),
         }
         let folder = self.folder(task);
-        let (inner, copy) = (self.clone(), folder.clone());
+        let inner = self.clone();
+        let copy = folder.clone();
         let launch = blocking(move || {
             let launch = copy.launch().map_err(task_state::run_error)?;
             launch.iter().for_each(|launch| inner.attached.announce(task, launch));
@@ -527,9 +528,11 @@ impl TaskRuntime for ProcessRuntime {
     ) -> BoxFuture<'a, Result<(), RunError>> {
         async move {
             let task = setup.task;
-            let (inner, setup) = (self.inner.clone(), setup.clone());
+            let inner = self.inner.clone();
+            let setup = setup.clone();
             let step = async move {
-                let (creator, copy) = (inner.clone(), setup.clone());
+                let creator = inner.clone();
+                let copy = setup.clone();
                 blocking(move || creator.prepare(&copy)).await?;
                 inner.place_files(&setup).await?;
                 inner.notify(setup.task);
@@ -646,7 +649,8 @@ impl TaskRuntime for ProcessRuntime {
             let addresses = task_address(&launch).into_iter().chain([Ipv4Addr::LOCALHOST]).map(IpAddr::V4);
             // `host_process` must be an ancestor of all processes that the task's program starts. The supervisor always
             // is, because it adopts orphaned processes.
-            let (addresses, host_process) = (addresses.collect(), Some(running.supervisor.pid));
+            let addresses = addresses.collect();
+            let host_process = Some(running.supervisor.pid);
             Ok(TaskAddresses { exposed_port: None, addresses, host_process, host_ports: launch.ports })
         }
         .boxed()

@@ -83,7 +83,9 @@ impl PortAllocator {
 /// Maps a number to one of eight million loopback addresses between 127.128.0.1 and 127.254.255.254, a range that other
 /// programs rarely use.
 fn loopback(number: u64) -> Ipv4Addr {
-    let (network, place, host) = (number >> 16, number >> 8, number);
+    let network = number >> 16;
+    let place = number >> 8;
+    let host = number;
     Ipv4Addr::new(127, 128 + (network % 127) as u8, (place % 256) as u8, 1 + (host % 254) as u8)
 }
 

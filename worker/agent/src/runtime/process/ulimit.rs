@@ -36,7 +36,8 @@ pub fn checked(requested: &container::Ulimit) -> Result<ProcessUlimit, ProcessSe
     }
     let amount = |value: i64| u64::try_from(value).ok();
     let hard = if requested.hard == 0 { requested.soft } else { requested.hard };
-    let (soft, hard) = (amount(requested.soft), amount(hard));
+    let soft = amount(requested.soft);
+    let hard = amount(hard);
     if hard.is_some_and(|hard| soft.is_none_or(|soft| soft > hard)) {
         return Err(format!("ulimit {}: the soft limit exceeds the hard limit", requested.name).into());
     }

@@ -105,7 +105,8 @@ impl ProcessTimes {
 
 /// Returns the name of a terminal, such as `pts/0`, as `ps` shows it.
 fn terminal_name(device: u32) -> Option<String> {
-    let (major, minor) = (device >> 8 & 0xfff, device & 0xff | device >> 12 & 0xf_ff00);
+    let major = device >> 8 & 0xfff;
+    let minor = device & 0xff | device >> 12 & 0xf_ff00;
     match major {
         0 => None,
         4 => Some(format!("tty{minor}")),
@@ -129,7 +130,8 @@ fn command_line(pid: i32) -> Option<String> {
 fn own_pages(pid: i32) -> Option<u64> {
     let text = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
     let mut fields = text.split_ascii_whitespace().skip(1).map(|field| field.parse::<u64>().ok());
-    let (resident, shared) = (fields.next()??, fields.next()??);
+    let resident = fields.next()??;
+    let shared = fields.next()??;
     Some(resident.saturating_sub(shared))
 }
 

@@ -82,7 +82,8 @@ impl AddressAllocator {
     }
 
     pub fn noted_service(&mut self, before: Option<&Service>, after: Option<&Service>) {
-        let (had, has) = (of_service(before), of_service(after));
+        let had = of_service(before);
+        let has = of_service(after);
         had.iter().filter(|address| !has.contains(address)).for_each(|(network, _)| self.released(*network));
         if let Some(service) = before
             && after.is_none_or(|after| after.removed)
@@ -92,7 +93,8 @@ impl AddressAllocator {
     }
 
     pub fn noted_task(&mut self, before: Option<&Task>, after: Option<&Task>) {
-        let (had, has) = (of_task(before), of_task(after));
+        let had = of_task(before);
+        let has = of_task(after);
         had.iter().filter(|address| !has.contains(address)).for_each(|(network, _)| self.released(*network));
         let Some(task) = after.or(before) else { return };
         match after.is_some_and(lacks) {
@@ -105,7 +107,8 @@ impl AddressAllocator {
 
     /// Assigns the virtual IPs that the service's spec requires, as far as addresses are available.
     pub fn virtual_ips(&mut self, pass: &mut PlanningPass, context: &mut ServiceContext) {
-        let (service, spec) = (context.service.clone(), context.service.spec().clone());
+        let service = context.service.clone();
+        let spec = context.service.spec().clone();
         let wanted: Vec<NetworkId> = match spec.endpoint_mode() {
             EndpointMode::Vip => spec.address_networks(pass.tables().ingress()).collect(),
             EndpointMode::Dnsrr => Vec::new(),
@@ -114,7 +117,8 @@ impl AddressAllocator {
             return;
         }
         let holder = AddressHolder::Service(service.id);
-        let (mut assigned, mut lacking) = (Vec::with_capacity(wanted.len()), None);
+        let mut assigned = Vec::with_capacity(wanted.len());
+        let mut lacking = None;
         for network in wanted {
             match self.virtual_ip(pass, &service, network) {
                 Ok(address) => assigned.push((network, address)),

@@ -170,7 +170,8 @@ fn replace_host_address(hosts: &Path, old: Ipv4Addr, new: Ipv4Addr) -> io::Resul
     if text.len() as u64 == HOSTS_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    let (old, new) = (format!("\n{old}\t"), format!("\n{new}\t"));
+    let old = format!("\n{old}\t");
+    let new = format!("\n{new}\t");
     if !text.contains(&old) {
         return Ok(text.contains(&new));
     }

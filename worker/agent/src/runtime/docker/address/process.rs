@@ -131,7 +131,8 @@ fn destinations_behind(routes: &str, gateway: Ipv4Addr) -> Vec<Ipv4Addr> {
     let address = |hex: &str| Some(Ipv4Addr::from(u32::from_str_radix(hex, 16).ok()?.to_ne_bytes()));
     let destination = |line: &str| {
         let mut columns = line.split_whitespace().skip(1).map(address);
-        let (destination, through) = (columns.next()??, columns.next()??);
+        let destination = columns.next()??;
+        let through = columns.next()??;
         (through == gateway).then_some(destination)
     };
     routes.lines().filter_map(destination).collect()

@@ -79,7 +79,8 @@ pub fn rules(link: &BridgeLink, addresses: &[ClusterAddress]) -> String {
             "ip daddr set {address} fib daddr type local socket transparent {{ 0, 1 }} dnat to {address}\n"
         )
     };
-    let (mut listeners, mut callers) = (String::new(), String::new());
+    let mut listeners = String::new();
+    let mut callers = String::new();
     for (subnet, base, address) in subnets(addresses) {
         let aliases = format!("{}/{}", caller::alias(base), subnet.length().max(8));
         let first_byte = base.octets()[0];

@@ -62,7 +62,8 @@ impl ImageCleaner {
 
     /// Runs one round. The next round repeats what has failed.
     pub async fn clean(&mut self, disk: DiskLevel) -> Result<(), EngineCallError> {
-        let (records, started_at) = (&self.exchange.records, SystemClock.monotonic());
+        let records = &self.exchange.records;
+        let started_at = SystemClock.monotonic();
         let images = list(&self.exchange.engine, &self.tag_prefix).await?;
         let keys = images.iter().flat_map(|image| image.keys(records.get(&image.id).as_ref())).collect();
         let Some(plan) = self.request_plan(&ImagePlanRequest { keys }).await else { return Ok(()) };
@@ -130,7 +131,8 @@ impl ImageCleaner {
         }
         // A user may have tagged the image since the list.
         let Some(found) = find_image(engine, &image.id).await? else { return Ok(()) };
-        let (tags, digests) = (found.repo_tags.unwrap_or_default(), found.repo_digests.unwrap_or_default());
+        let tags = found.repo_tags.unwrap_or_default();
+        let digests = found.repo_digests.unwrap_or_default();
         let image = ListedImage::new(image.id.clone(), tags, digests, &self.tag_prefix);
         match decide(&image) {
             ImageAction::Keep => {}

@@ -39,7 +39,9 @@ impl<R: AsyncRead + Unpin, W: AsyncWrite + Unpin> ArchiveCopy<'_, R, W> {
     /// Copies the archive up to its end marker, and returns the size of the copy. The end marker is only written if the
     /// archive contains the expected image. Does not shut down the output.
     pub async fn run(mut self) -> Result<u64, ArchiveError> {
-        let (mut layers, mut digests, mut has_index) = (None, None, false);
+        let mut layers = None;
+        let mut digests = None;
+        let mut has_index = false;
         while let Some(entry) = within_limit(tar::read_entry(&mut self.input)).await? {
             match entry_action(&entry, &self.content.config, self.dropped)? {
                 EntryAction::Copy => self.copy_entry(&entry).await?,

@@ -104,7 +104,8 @@ pub async fn load_archive(
     };
     let client = engine.client().await?;
     let mut responses = pin!(client.import_image_stream(ImportImageOptions::default(), body, None));
-    let (mut copied, mut is_copied) = (pin!(copied), false);
+    let mut copied = pin!(copied);
+    let mut is_copied = false;
     let mut output = Vec::new();
     loop {
         tokio::select! {
@@ -187,7 +188,8 @@ async fn check_platform(engine: &EngineClient, start: &ImageTransferStart) -> Re
             client.version().await
         });
     let version = version.await?;
-    let (os, architecture) = (version.os.unwrap_or_default(), version.arch.unwrap_or_default());
+    let os = version.os.unwrap_or_default();
+    let architecture = version.arch.unwrap_or_default();
     if runs_on(&start.os, &os) && runs_on(&start.architecture, &architecture) {
         return Ok(());
     }

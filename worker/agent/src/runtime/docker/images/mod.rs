@@ -124,7 +124,8 @@ impl fmt::Display for ImageProgress {
             ImageProgress::Waiting => formatter.write_str("waiting for a node that has the image"),
             ImageProgress::Receiving { hostname, received_bytes, image_bytes } => {
                 let megabytes = |bytes: u64| bytes.div_ceil(1_000_000);
-                let (received, all) = (megabytes(*received_bytes), megabytes(*image_bytes));
+                let received = megabytes(*received_bytes);
+                let all = megabytes(*image_bytes);
                 write!(formatter, "receiving {} of {all} MB from {hostname}", received.min(all))
             }
             ImageProgress::Loading => formatter.write_str("unpacking"),
@@ -176,9 +177,10 @@ impl ImageExchange {
         let name = written.split('@').next().unwrap_or_default();
         let named = if name.is_empty() { None } else { find_image(&self.engine, name).await? };
         let id = find_image(&self.engine, &found).await?.and_then(|image| image.id);
-        match named.is_some_and(|image| image.id == id) {
-            true => Ok(LocalImage { name: name.into(), id }),
-            false => Ok(LocalImage { name: found, id: None }),
+        if named.is_some_and(|image| image.id == id) {
+            Ok(LocalImage { name: name.into(), id })
+        } else {
+            Ok(LocalImage { name: found, id: None })
         }
     }
 

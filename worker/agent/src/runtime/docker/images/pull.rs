@@ -130,7 +130,9 @@ impl ImagePuller {
         let pull = ImagePull { image: image.into(), auth: auth.cloned(), state: watch::Sender::default() };
         let state = pull.state.subscribe();
         active_pulls.push(pull.clone());
-        let (exchange, turns, list) = (self.exchange.clone(), self.turns.clone(), self.active_pulls.clone());
+        let exchange = self.exchange.clone();
+        let turns = self.turns.clone();
+        let list = self.active_pulls.clone();
         self.tasks
             .spawn_until_stopped(async move { run_while_awaited(&exchange, &turns, &list, pull).await });
         state

@@ -68,7 +68,8 @@ impl ImageRecords {
             record.is_owned |= is_new;
             record.keys.extend(references.iter().map(|reference| image_key(reference)));
             record.was_needed = purpose == ImagePurpose::StoredSpec;
-            (record.history, record.used_at) = (None, SystemClock.monotonic());
+            record.history = None;
+            record.used_at = SystemClock.monotonic();
         });
         self.added.notify_one();
     }

@@ -303,7 +303,9 @@ impl ImageExchange {
                     }
                     warn!(image = request.image, error = %Report(&error), "image was not received, requesting it again");
                     attempts += 1;
-                    (offer, is_sent, failure) = (None, false, Some(error));
+                    offer = None;
+                    is_sent = false;
+                    failure = Some(error);
                     request.layers.clear(); // the missing layers can be the cause
                     write_message(&mut stream.send, &request).await.map_err(lost)?;
                 }

@@ -82,7 +82,8 @@ impl ListedImage {
 impl ImageRecord {
     pub fn note_plan(&mut self, history: StoreHistory, is_needed: bool, now: Monotonic) {
         if is_needed {
-            (self.was_needed, self.used_at) = (true, now);
+            self.was_needed = true;
+            self.used_at = now;
         }
         if is_needed || self.history.is_none() {
             self.history = Some(history);
