@@ -359,11 +359,15 @@ impl RandomOperations {
             expected.earlier.retain(|number, _| value.earlier.contains_key(number));
             assert_eq!(*value, expected);
         }
+        while let Some(proposals) = self.world.pass() {
+            assert!(proposals.is_empty(), "rest of the full pass: {proposals:?}");
+        }
         self.world.control.request_full_pass();
         assert_eq!(self.world.pass(), NOTHING, "second full pass");
         self.world.new_leader();
         assert_eq!(self.world.pass(), NOTHING, "first pass of a new leader");
         assert_eq!(self.world.pass(), NOTHING, "first check of the gates");
+        assert_eq!(self.world.pass(), NOTHING, "first check of maintenance");
         let passes = self.world.passes;
         self.world.run(Duration::from_secs(600));
         assert_eq!(self.world.passes, passes, "the planner must not run while nothing changes");
