@@ -15,10 +15,10 @@ use crate::machine::{ProcessUsage, milliseconds};
 use crate::options::BenchmarkOptions;
 use crate::silent;
 
-use simulator::world::GossipWorld;
+use simulator::GossipWorld;
 
 #[allow(dead_code, reason = "simulations use the rest")]
-#[path = "../simulation/simulator/mod.rs"]
+#[path = "../simulation/gossip/cluster/mod.rs"]
 mod simulator;
 
 const SIZES: [usize; 2] = [100, 1_000];

@@ -1,6 +1,7 @@
 //! Simulations in virtual time, without processes, sockets or pauses. Runs with the same seed are identical.
 //!
-//! - `gossip`: failure detection. `decisions`: node states and roles. `scenarios`: services, as readable scripts.
+//! - `gossip`: failure detection. `nodes`: node states. `roles`: promotions and demotions.
+//! - `scenarios`: services, as readable scripts.
 //! - `clusters`: whole clusters with the real agents of the nodes.
 //! - `stacks`: deployments during which the leader is killed.
 //! - `rollouts`: canary and blue-green rollouts, with new leaders and faults.
@@ -12,17 +13,16 @@
 //! A small number of seeds runs by default. `SWARM_SIM_SEEDS=1000` runs more, and `SWARM_SIM_SEED=17` repeats one.
 
 mod clusters;
-mod decide;
-mod decisions;
 mod features;
 mod formats;
 mod gossip;
 mod invariants;
+mod nodes;
+mod roles;
 mod rollouts;
 mod scenarios;
 mod schedules;
 mod services;
-mod simulator;
 mod stacks;
 mod upgrades;
-mod whole;
+mod world;

@@ -15,7 +15,7 @@ use model::random::{Random, SeededRandom};
 use crate::services::cluster::{ServiceWorld, serves};
 use crate::services::traffic::{SimulatedTraffic, promote};
 use crate::services::worker::TaskBehaviour;
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 const REPLICAS: usize = 4;
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use harness::sample;
 
 use crate::services::{self, script};
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 const RULE: &str = "----\n";
 

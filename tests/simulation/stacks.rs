@@ -17,7 +17,7 @@ use model::time::Timestamp;
 use serde_json::{Value, json};
 use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange};
 
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 const STACK: &str = "shop";
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);

@@ -14,7 +14,7 @@ use model::time::Timestamp;
 
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const VALID_TIME: Duration = Duration::from_secs(9 * 24 * 3600);

@@ -13,7 +13,7 @@ use store::Tables;
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 struct SimulatedWriter {
     task: TaskId,

@@ -11,7 +11,7 @@ use model::wire::load::{LoadReport, LoadSample};
 
 use super::{one_in, spec};
 use crate::services::cluster::ServiceWorld;
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 const CPU: i64 = 1_000_000_000;
 

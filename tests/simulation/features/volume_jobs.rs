@@ -16,7 +16,7 @@ use model::random::{Random, SeededRandom};
 use super::{create_cluster, one_in, spec};
 use crate::services::cluster::ServiceWorld;
 use crate::services::worker::TaskBehaviour;
-use crate::simulator::seeds;
+use crate::world::seeds;
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,7 +4,7 @@
 
 use control::roles::steps::RoleStep;
 
-use crate::decide::group::{GroupSeats, SimulatedGroup};
+use crate::roles::group::{GroupSeats, SimulatedGroup};
 
 /// Checks the group after every event.
 pub fn check(group: &SimulatedGroup) {

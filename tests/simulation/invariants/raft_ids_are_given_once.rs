@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::object::NodeId;
 use store::Tables;
 
-use crate::decide::group::SimulatedGroup;
+use crate::roles::group::SimulatedGroup;
 
 #[derive(Debug, Default)]
 pub struct RaftIds {

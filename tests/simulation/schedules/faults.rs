@@ -17,11 +17,11 @@ use model::wire::assignment::TaskReport;
 use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
 use super::{ONE_TASK, spec};
+use crate::clusters::planted::{self, PlantedBug};
 use crate::services::cluster::ServiceWorld;
 use crate::services::worker::{SimulatedWorker, TaskBehaviour};
-use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
-use crate::simulator::{seconds, seeds};
-use crate::whole::planted::{self, PlantedBug};
+use crate::world::control::{DECISIONS_PER_MOMENT_MAX, next_decision, peer};
+use crate::world::{seconds, seeds};
 
 const HOUR: Duration = seconds(3_600);
 const STEP: Duration = seconds(600);

@@ -11,7 +11,7 @@ use store::{ObjectWrite, ProposedChange};
 use super::{ONE_TASK, spec};
 use crate::services::cluster::ServiceWorld;
 use crate::services::worker::TaskBehaviour;
-use crate::simulator::seconds;
+use crate::world::seconds;
 
 const EVERY_MINUTE: (&str, &str) = ("swarm.schedule", "* * * * *");
 

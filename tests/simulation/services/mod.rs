@@ -14,6 +14,7 @@ mod node_age;
 mod operations;
 pub mod random;
 mod reboot;
+mod rules;
 pub mod script;
 mod secrets;
 pub mod show;

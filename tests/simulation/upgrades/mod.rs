@@ -5,7 +5,7 @@
 //!
 //! Not here: the files and messages of real daemons (`cluster::upgrades`).
 
-mod world;
+mod cluster;
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use control::upgrades::level::{FINISH_DELAY, raise};
 use harness::sample;
 use model::object::{FeatureLevel, NodeId};
 
-use self::world::{MANAGERS, NODES, VersionedCluster};
-use crate::simulator::seeds;
+use self::cluster::{MANAGERS, NODES, VersionedCluster};
+use crate::world::seeds;
 
 const OLD: FeatureLevel = FeatureLevel::NEWEST;
 const NEXT: FeatureLevel = FeatureLevel::TRIAL;

@@ -7,9 +7,9 @@ use model::object::NodeStateReason;
 use model::random::Random;
 
 use super::{NodeSimulation, NodeSimulationEvent, RAFT_LOOKS};
+use crate::gossip::cluster::MANAGERS;
 use crate::invariants::silent_is_down_soon;
-use crate::simulator::ms;
-use crate::simulator::world::MANAGERS;
+use crate::world::ms;
 
 impl NodeSimulation {
     pub(super) fn has_quorum(&self, manager: usize) -> bool {

@@ -4,6 +4,8 @@
 //! same on any machine. The limits in the tests are higher than the measured values, but never higher than the
 //! guaranteed ones.
 
+pub mod cluster;
+
 use std::collections::BTreeSet;
 
 use gossip::{GossipEvent, RemovedNode};
@@ -11,10 +13,10 @@ use harness::sample;
 use model::member_state::MemberState;
 use model::time::{Monotonic, Timestamp};
 
-use crate::simulator::network::SimulatedNetwork;
-use crate::simulator::table::DurationSummary;
-use crate::simulator::world::{GossipWorld, MANAGERS};
-use crate::simulator::{ms, seconds, seeds};
+use self::cluster::network::SimulatedNetwork;
+use self::cluster::{GossipWorld, MANAGERS};
+use crate::world::durations::DurationSummary;
+use crate::world::{ms, seconds, seeds};
 
 /// Index of the manager for which the detection time is measured.
 const LEADER: usize = 0;

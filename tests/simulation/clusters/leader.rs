@@ -14,7 +14,7 @@ use store::{ProposedChange, Tables};
 use super::cluster::SimulatedCluster;
 use super::link::MessageToNode;
 use crate::invariants::acknowledged_is_stored;
-use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
+use crate::world::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
 
 /// Node of the leader. It is not one of the machines.
 const LEADER: NodeId = NodeId(0);

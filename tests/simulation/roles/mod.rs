@@ -4,32 +4,33 @@
 //! The leader runs the real control loop for roles. Gossip is reduced to a flag for each node, which changes with a
 //! delay.
 
-mod people;
+pub mod group;
+mod operations;
+mod raft;
+mod steps;
+mod tests;
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use control::ControlTopic;
-use control::machine::{ControlMachine, ControlSettings};
-use control::roles::steps::RoleStep;
-use control::topic::{ControlEvent, ControlView, GossipSighting, PlannedRoleStep};
-use model::limits::{LEADER_WAIT, ROLE_STEP_WAIT};
+use control::machine::ControlMachine;
+use control::topic::{ControlEvent, GossipSighting};
 use model::object::cluster::Authority;
 use model::object::node::ManagerRecord;
 use model::object::sensitive::Sensitive;
 use model::object::{Cluster, ClusterId, NodeId, NodeRole};
 use model::random::{Random, SeededRandom};
 use model::time::{Monotonic, Timestamp};
-use store::{ApplyResult, ClusterStore, MemberStatus, ObjectWrite, Proposal, ProposedChange, Tables};
+use store::{ApplyResult, ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use transport::Peer;
 
-use super::group::{GroupSeat, SimulatedGroup, SimulatedMembershipChange};
-use super::schedule::EventSchedule;
+use self::group::{GroupSeat, SimulatedGroup};
 use crate::invariants::group_is_never_lost;
 use crate::invariants::raft_ids_are_given_once::RaftIds;
 use crate::invariants::time_goes_forward::TimeGoesForward;
-use crate::simulator::control::{gossip_node, next_topic};
-use crate::simulator::ms;
+use crate::world::control::gossip_node;
+use crate::world::events::EventSchedule;
+use crate::world::ms;
 
 const TICK: Duration = ms(50);
 
@@ -237,148 +238,6 @@ impl RoleSimulation {
         }
     }
 
-    fn turn(&mut self) {
-        let view = ControlView::new(&self.store, self.now, self.wall());
-        let Some(lead) = &mut self.lead else { return };
-        let Some(topic) = next_topic(&mut lead.control, &view) else { return };
-        let (seats, leader) = (self.group.seats(), self.machines[lead.machine].id);
-        let member = |(raft_id, seat): (&u64, &GroupSeat)| {
-            let lag = if self.group.leader == Some(*raft_id) {
-                Some(0)
-            } else {
-                self.lag.get(raft_id).copied().flatten()
-            };
-            let GroupSeat { node, addr, voter } = seat.clone();
-            let matched = lag.and(Some(0));
-            MemberStatus {
-                raft_id: *raft_id,
-                node,
-                addr,
-                voter,
-                matched,
-                lag,
-                since_contact: None,
-                reverted: false,
-            }
-        };
-        let machine = |node: NodeId| self.machines.iter().find(|machine| machine.id == node);
-        let view = ControlView {
-            gossip: &|node| machine(node).map(RoleMachine::in_gossip),
-            members: &seats.iter().map(member).collect::<Vec<_>>(),
-            ..view
-        };
-        let Some(planned) = lead.control.decide(topic, &view, &mut self.random).0.role_step else { return };
-        let is_seen = |node| node == leader || machine(node).is_some_and(|machine| machine.seen);
-        group_is_never_lost::check_step(&planned.step, &self.group, &|raft_id| is_seen(seats[&raft_id].node));
-        self.begin_step(planned);
-    }
-
-    fn begin_step(&mut self, PlannedRoleStep { step, changes }: PlannedRoleStep) {
-        self.steps.0 += 1;
-        let (number, term, now) = (self.steps.0 as u64, self.group.term, self.now);
-        let lead = self.lead.as_mut().expect("there is a leader");
-        assert!(lead.step.is_none(), "a step is already running");
-        lead.step = Some(RunningRoleStep { number, began: now, then: changes });
-        self.schedule.at(now.plus(ROLE_STEP_WAIT), RoleSimulationEvent::StepTimeout { term, number });
-        let ask = match step {
-            RoleStep::Admit { .. } | RoleStep::Dismiss { .. } => return self.group_changed(),
-            RoleStep::TransferLeadership { to } => {
-                let at = now.plus(ms(50) + ms(350).mul_f64(self.random.fraction()));
-                return self.schedule.at(at, RoleSimulationEvent::HandOver { term, number, to });
-            }
-            RoleStep::UpdateAddress { raft_id, addr, .. } => {
-                SimulatedMembershipChange::Move { raft_id, addr }
-            }
-            RoleStep::AddLearner { raft_id, node, addr } => {
-                SimulatedMembershipChange::Learner { raft_id, node, addr }
-            }
-            RoleStep::AddVoter { raft_id } => SimulatedMembershipChange::Voter { raft_id },
-            RoleStep::Remove { raft_id } => SimulatedMembershipChange::Remove { raft_id },
-        };
-        if self.random.fraction() * 100.0 < self.refused_percent {
-            return self.end_step(false);
-        }
-        match self.group.request(&ask) {
-            Err(_) => self.end_step(false),
-            Ok(false) => self.group_changed(),
-            Ok(true) => {
-                let late = self.random.fraction() * 100.0 < self.late_percent;
-                let wait = if late { ms(15_000) } else { ms(40) }.mul_f64(self.random.fraction());
-                self.schedule.at(now.plus(wait), RoleSimulationEvent::Commit { term });
-            }
-        }
-    }
-
-    fn commit(&mut self, term: u64) {
-        if self.group.term != term || self.group.leader.is_none() || self.group.pending.is_none() {
-            return;
-        }
-        if !self.has_majority() {
-            self.schedule.at(self.now.plus(ms(100)), RoleSimulationEvent::Commit { term });
-            return;
-        }
-        self.group.committed = self.group.pending.take().expect("a change is pending");
-        let leader = self.group.leader.expect("there is a leader");
-        if self.group.committed.get(&leader).is_some_and(|seat| seat.voter) {
-            self.group_changed();
-        } else {
-            // The leader is no longer a voter, because its removal was requested before it became the leader. It steps
-            // down, as Raft requires.
-            self.lose_leader();
-        }
-    }
-
-    /// Completes the running step after its membership change, or writes its remaining changes.
-    fn group_changed(&mut self) {
-        let step = self.lead.as_mut().and_then(|lead| lead.step.as_mut());
-        let Some(step) = step else { return };
-        let then = std::mem::take(&mut step.then);
-        if then.is_empty() { self.end_step(true) } else { self.write_later(then) }
-    }
-
-    fn write_later(&mut self, changes: Vec<ProposedChange>) {
-        let number =
-            self.lead.as_ref().and_then(|lead| lead.step.as_ref()).expect("a step is running").number;
-        let at = self.now.plus(ms(1) + ms(9).mul_f64(self.random.fraction()));
-        self.schedule.at(at, RoleSimulationEvent::Write { term: self.group.term, number, changes });
-    }
-
-    fn write(&mut self, term: u64, number: u64, changes: Vec<ProposedChange>) {
-        if self.group.term != term || self.lead.is_none() {
-            return; // the write is lost together with its leader
-        }
-        if self.has_majority() {
-            let written = self.apply(changes).is_ok();
-            if self.running(term, number).is_some() {
-                self.end_step(written);
-            }
-            return;
-        }
-        // The step times out, but its entry remains in the log. It can still be committed when there is a quorum again.
-        if self.running(term, number).is_some_and(|step| self.now.since(step.began) > LEADER_WAIT) {
-            self.end_step(false);
-        }
-        self.schedule.at(self.now.plus(ms(50)), RoleSimulationEvent::Write { term, number, changes });
-    }
-
-    fn running(&self, term: u64, number: u64) -> Option<&RunningRoleStep> {
-        let lead = self.lead.as_ref().filter(|lead| lead.term == term)?;
-        lead.step.as_ref().filter(|step| step.number == number)
-    }
-
-    fn end_step(&mut self, succeeded: bool) {
-        self.steps.1 += usize::from(!succeeded);
-        self.lead.as_mut().expect("there is a leader").step = None;
-        self.notify_leader(ControlEvent::RoleStepEnded { succeeded });
-    }
-
-    fn notify_leader(&mut self, event: ControlEvent) {
-        if let Some(lead) = &mut self.lead {
-            lead.control.receive(event);
-            self.schedule.at(self.now, RoleSimulationEvent::Turn);
-        }
-    }
-
     fn apply(&mut self, changes: Vec<ProposedChange>) -> ApplyResult {
         let before = self.store.snapshot();
         let (id, at) = (self.random.next_u64().max(1), self.wall());
@@ -429,60 +288,6 @@ impl RoleSimulation {
     fn notice_later(&mut self, machine: usize, soonest: Duration, more: Duration) {
         let at = self.now.plus(soonest + more.mul_f64(self.random.fraction()));
         self.schedule.at(at, RoleSimulationEvent::Notice { machine });
-    }
-
-    // The following methods simulate Raft, as far as it affects roles.
-
-    fn is_up(&self, raft_id: u64) -> bool {
-        self.machines.iter().any(|machine| machine.up && machine.raft_id == Some(raft_id))
-    }
-
-    fn has_majority(&self) -> bool {
-        self.group.has_majority(&|raft_id| self.is_up(raft_id))
-    }
-
-    fn elect(&mut self) {
-        if self.group.leader.is_some() {
-            return;
-        }
-        let seats = self.group.pending.as_ref().unwrap_or(&self.group.committed);
-        let able: Vec<u64> =
-            seats.iter().filter(|(id, seat)| seat.voter && self.is_up(**id)).map(|(id, _)| *id).collect();
-        if able.is_empty() || !self.has_majority() {
-            self.schedule.at(self.now.plus(ms(100)), RoleSimulationEvent::Elect);
-            return;
-        }
-        self.group.leader = Some(able[self.random_below(able.len())]);
-        self.group.term += 1;
-        self.begin_lead();
-    }
-
-    fn begin_lead(&mut self) {
-        let leader = self.group.leader.expect("there is a leader");
-        let machine = self.machines.iter().position(|machine| machine.raft_id == Some(leader));
-        let (machine, term) = (machine.expect("the leader runs on a machine"), self.group.term);
-        self.lag.clear();
-        let me = self.machines[machine].peer();
-        let settings = ControlSettings { topics: &[ControlTopic::Roles], ..ControlSettings::new(me) };
-        let control = ControlMachine::new(settings, &self.store.snapshot(), self.now);
-        self.lead = Some(RoleLeader { term, machine, control, step: None });
-        // The first entry of the new leader also commits the pending change of the previous leader.
-        self.schedule.at(self.now.plus(ms(20)), RoleSimulationEvent::Commit { term });
-        self.schedule.at(self.now.plus(ms(20)), RoleSimulationEvent::Turn);
-    }
-
-    /// Reduces the replication lag of all available members.
-    fn replicate(&mut self) {
-        for raft_id in self.group.seats().into_keys() {
-            let caught_up = (self.random.fraction() * 600.0) as u64;
-            let up = self.is_up(raft_id);
-            let lag = self.lag.entry(raft_id).or_default();
-            *lag = match *lag {
-                None if up => Some(3_000),
-                Some(lag) if up => Some(lag.saturating_sub(caught_up)),
-                other => other.map(|lag| lag + 1),
-            };
-        }
     }
 
     fn wall(&self) -> Timestamp {

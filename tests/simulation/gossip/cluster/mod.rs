@@ -1,5 +1,7 @@
 //! Simulated nodes with gossip, and the queue of future events.
 
+pub mod network;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::net::SocketAddr;
@@ -13,7 +15,7 @@ use model::random::{Random, SeededRandom};
 use model::time::Monotonic;
 use transport::Peer;
 
-use super::network::SimulatedNetwork;
+use self::network::SimulatedNetwork;
 
 /// Number of managers in every simulated cluster. The nodes with the lowest indexes are managers.
 pub const MANAGERS: usize = 3;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use control::topic::{ControlEvent, SessionEvent, SessionId};
-use model::limits::{DECISION_TASKS_MAX, RESYNC_PAUSE};
+use control::topic::ControlEvent;
+use model::limits::DECISION_TASKS_MAX;
 use model::object::cluster::Authority;
 use model::object::sensitive::Sensitive;
 use model::object::{
@@ -15,18 +15,16 @@ use model::object::{
 };
 use model::random::{Random, SeededRandom};
 use model::time::Timestamp;
-use server::dispatch::{affected, mesh};
 use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 use traffic::table::MeshTable;
 
-use super::link::{MessageToLeader, MessageToNode, SimulatedClusterSession, SimulatedLink};
+use super::leader::ClusterLeadership;
+use super::link::SimulatedLink;
 use super::machine::SimulatedMachine;
 use super::planted::PlantedBug;
 use super::rules::ClusterInvariants;
-use super::writes::ClusterLeadership;
 use crate::invariants::nothing_is_lost::ActualNodeTasks;
 use crate::invariants::payloads_stay_close::NodePayloads;
-use crate::simulator::control::peer;
 
 pub const NODES: u128 = 5;
 /// Duration of one step of the simulation.
@@ -60,12 +58,12 @@ pub struct SimulatedCluster {
     pub(super) next_leader_at: Duration,
     pub(super) random: SeededRandom,
     pub(super) ids: SeededRandom,
-    rules: ClusterInvariants,
+    pub(super) rules: ClusterInvariants,
     pub(super) tamper: PlantedBug,
     index: u64,
-    sessions: u64,
+    pub(super) sessions: u64,
     /// Newest version of the store whose changes were passed to the sessions.
-    followed: Version,
+    pub(super) followed: Version,
 }
 
 impl SimulatedCluster {
@@ -174,97 +172,6 @@ impl SimulatedCluster {
         outcome.is_ok()
     }
 
-    /// Breaks the session of a node. Some of the pending messages still arrive.
-    pub fn break_link(&mut self, node: NodeId) {
-        let pause = Duration::from_millis(100 + self.below(900));
-        let link = self.links.get_mut(&node).expect("every node has a link");
-        let session = link.session.as_ref().map(|session| session.number);
-        let (up, down) = link.close(self.now, pause, &mut self.random);
-        for message in up {
-            self.handle_node_message(node, session.unwrap_or_default(), message);
-        }
-        if session.is_some() {
-            self.notify_leader(ControlEvent::Session(SessionEvent::Closed(node)));
-        }
-        for message in down {
-            self.deliver(node, message);
-        }
-    }
-
-    fn connect(&mut self, node: NodeId) {
-        let (leads, is_up) = (self.leader.is_some(), self.machines[&node].is_up());
-        let link = self.links.get_mut(&node).expect("every node has a link");
-        let may = leads && is_up && !link.is_cut;
-        if link.session.is_some() && !may {
-            return self.break_link(node);
-        }
-        if may && link.session.is_none() && self.now >= link.retry_at {
-            self.sessions += 1;
-            link.open(self.sessions);
-            self.machines[&node].with_agent(|agent| agent.session_opened());
-            self.note(format_args!("node {} opened a session", node.0));
-            let (description, addr) = (Box::new(description(node)), peer(node).addr.to_string());
-            self.notify_leader(ControlEvent::Session(SessionEvent::Described { node, description, addr }));
-            self.notify_leader(ControlEvent::Session(SessionEvent::Opened(node)));
-        }
-        let link = self.links.get_mut(&node).expect("every node has a link");
-        if may && link.session.is_some() {
-            link.heard_at = Some(self.now);
-        }
-    }
-
-    /// Sends the reports of a node's agent, and delivers messages that have arrived at the leader.
-    fn receive_from_node(&mut self, node: NodeId) {
-        let link = self.links.get_mut(&node).expect("every node has a link");
-        let Some(session) = &mut link.session else { return };
-        let machine = &self.machines[&node];
-        if let Some((number, reports)) = machine.with_agent(|agent| agent.take_reports()).flatten() {
-            session.up.send(
-                self.now,
-                MessageToLeader::Reports { number, reports },
-                &mut self.random,
-                self.unkind.doubled,
-            );
-        }
-        if session.is_lost && self.now >= session.may_ask_at {
-            (session.is_lost, session.may_ask_at) = (false, self.now + RESYNC_PAUSE);
-            session.up.send(self.now, MessageToLeader::Resync, &mut self.random, 0);
-        }
-        let number = session.number;
-        let mut arrived = Vec::new();
-        while let Some(message) = session.up.arrived(self.now) {
-            arrived.push(message);
-        }
-        for message in arrived {
-            self.handle_node_message(node, number, message);
-        }
-    }
-
-    fn handle_node_message(&mut self, node: NodeId, session: u64, message: MessageToLeader) {
-        let text = match &message {
-            MessageToLeader::Reports { number, reports } => {
-                let states: Vec<String> =
-                    reports.iter().map(|report| format!("{} {}", report.task, report.status.state)).collect();
-                format!("node {} reports {number}: {}", node.0, states.join(", "))
-            }
-            MessageToLeader::Resync => format!("node {} requests all assignments", node.0),
-        };
-        self.note(text);
-        match (message, &mut self.leader) {
-            (MessageToLeader::Reports { number, reports }, Some(leader)) => {
-                let ended = reports.iter().filter(|report| report.status.state.is_final());
-                self.rules.ended.extend(ended.map(|report| report.task));
-                leader.receive_reports(SessionId { node, session }, number, reports);
-            }
-            (MessageToLeader::Resync, Some(_)) => {
-                if let Some(open) = self.links.get_mut(&node).and_then(|link| link.session.as_mut()) {
-                    open.resync = true;
-                }
-            }
-            (_, None) => {}
-        }
-    }
-
     /// Updates the state of a node in gossip, which detects a failure after `GOSSIP_LAG`.
     fn update_gossip(&mut self, node: NodeId) {
         let link = self.links.get_mut(&node).expect("every node has a link");
@@ -272,80 +179,6 @@ impl SimulatedCluster {
         let is_down = !reachable && link.heard_at.is_none_or(|heard| self.now > heard + GOSSIP_LAG);
         if std::mem::replace(&mut link.is_down, is_down) != is_down {
             self.notify_leader(ControlEvent::GossipChanged(node));
-        }
-    }
-
-    /// Marks the sessions whose assignments may have changed, like `manager::dispatch::follow`.
-    fn follow(&mut self) {
-        let tables = self.store.snapshot();
-        let (changes, version) = match self.store.feed().changes_after(self.followed) {
-            Ok(fed) => fed,
-            Err(error) => {
-                self.broken.get_or_insert(error.to_string());
-                return;
-            }
-        };
-        self.followed = version;
-        let mut sessions: BTreeMap<NodeId, &mut SimulatedClusterSession> =
-            self.links.iter_mut().filter_map(|(node, link)| Some((*node, link.session.as_mut()?))).collect();
-        let mut mesh = mesh::DirtyMesh::default();
-        for change in &changes {
-            affected::mark_mesh_change(&mut mesh, &tables, change);
-            affected::for_each_affected_node(&tables, change, |node, part| match node {
-                None => sessions.values_mut().for_each(|session| session.look.mark(part)),
-                Some(node) => {
-                    if let Some(session) = sessions.get_mut(&node) {
-                        session.look.mark(part);
-                    }
-                }
-            });
-        }
-        sessions.values_mut().for_each(|session| session.look.mesh.add(&mesh));
-    }
-
-    /// Sends the changed assignments to a node, and delivers messages that have arrived at the node.
-    fn send_to_node(&mut self, node: NodeId) {
-        let link = self.links.get_mut(&node).expect("every node has a link");
-        let Some(session) = &mut link.session else { return };
-        let tables = self.store.snapshot();
-        let look = std::mem::take(&mut session.look);
-        let updates = if std::mem::take(&mut session.resync) {
-            session.sent.resync(&tables, node)
-        } else {
-            session.sent.update_of(&tables, node, &look)
-        };
-        for update in updates {
-            session.down.send(
-                self.now,
-                MessageToNode::Assignments(Box::new(update)),
-                &mut self.random,
-                self.unkind.doubled,
-            );
-        }
-        let mut arrived = Vec::new();
-        while let Some(message) = session.down.arrived(self.now) {
-            arrived.push(message);
-        }
-        for message in arrived {
-            self.deliver(node, message);
-        }
-    }
-
-    fn deliver(&mut self, node: NodeId, message: MessageToNode) {
-        let machine = &self.machines[&node];
-        match message {
-            MessageToNode::Reported(number) => {
-                machine.with_agent(|agent| agent.acknowledge_reports(number));
-            }
-            MessageToNode::Assignments(update) => {
-                let gap = machine.with_agent(|agent| agent.update(*update).err()).flatten();
-                if let Some(gap) = gap {
-                    if let Some(session) = self.links.get_mut(&node).and_then(|link| link.session.as_mut()) {
-                        session.is_lost = true;
-                    }
-                    self.note(format_args!("node {} cannot apply an update: {gap}", node.0));
-                }
-            }
         }
     }
 
@@ -381,7 +214,7 @@ fn node(id: NodeId) -> Node {
 }
 
 /// Returns the description that a node sends when it opens a session.
-fn description(id: NodeId) -> NodeDescription {
+pub fn description(id: NodeId) -> NodeDescription {
     let (hostname, runtimes) = (format!("n{}", id.0), vec!["fake".into()]);
     let mut description = NodeDescription { hostname, runtimes, ..NodeDescription::default() };
     description.resources.nano_cpus = 8_000_000_000;

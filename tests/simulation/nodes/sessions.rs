@@ -7,12 +7,13 @@ use control::nodes::liveness::SessionActivity;
 use control::topic::{ControlEvent, SessionEvent};
 use model::limits::SESSION_CONNECT_WAIT;
 use model::object::NodeDescription;
+use model::random::Random;
 use model::time::Monotonic;
 
+use super::reconnect::{NodeSessionPhase, SimulatedNodeSession};
 use super::{IDLE, NodeSimulation, NodeSimulationEvent, PROBE};
-use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};
-use crate::simulator::ms;
-use crate::simulator::world::MANAGERS;
+use crate::gossip::cluster::MANAGERS;
+use crate::world::ms;
 
 /// Interval at which a health check is repeated until the node responds.
 const PING_RETRY: Duration = ms(100);
@@ -119,5 +120,61 @@ impl NodeSimulation {
             self.send(to, node, NodeSimulationEvent::Asked { node, to, number });
             self.schedule.at(self.world.now.plus(PING_RETRY), NodeSimulationEvent::Ask { node, to, number });
         }
+    }
+
+    /// Processes the leader that a node has learned through gossip.
+    pub(super) fn leader_learned(&mut self, node: usize, leader: usize) {
+        if self.sessions[node].gossip == Some(leader) {
+            return;
+        }
+        let session = &mut self.sessions[node];
+        session.gossip = Some(leader);
+        session.gossip_changed = true;
+        match session.line {
+            NodeSessionPhase::Waiting => self.wait(node),
+            NodeSessionPhase::Open(to) => self.follow_hint(node, to),
+            NodeSessionPhase::Off | NodeSessionPhase::Knocking(_) => {}
+        }
+    }
+
+    pub(super) fn follow_hint(&mut self, node: usize, to: usize) {
+        let session = &mut self.sessions[node];
+        if !std::mem::take(&mut session.gossip_changed) || session.gossip == Some(to) {
+            return;
+        }
+        session.hint = session.gossip;
+        let number = session.number;
+        self.send(node, to, NodeSimulationEvent::Ended { node, to, number, goodbye: None });
+        self.wait(node);
+    }
+
+    pub(super) fn wait(&mut self, node: usize) {
+        let fraction = self.random.fraction();
+        let session = &mut self.sessions[node];
+        let number = session.begin(NodeSessionPhase::Waiting);
+        let pause = session.next_pause(fraction);
+        let pause = if session.gossip_changed { Duration::ZERO } else { pause };
+        self.schedule.at(self.world.now.plus(pause), NodeSimulationEvent::Knock { node, number });
+    }
+
+    /// Schedules the arrival of a message. Returns `false` if there is no connection. Lost packets only delay a
+    /// message, because they are sent again.
+    pub(super) fn send(&mut self, from: usize, to: usize, what: NodeSimulationEvent) -> bool {
+        let reached = self.runs(to) && self.world.network.connects(from, to);
+        if reached {
+            let at = self.world.now.plus(self.travel());
+            self.schedule.at(at, what);
+        }
+        reached
+    }
+
+    pub(super) fn travel(&mut self) -> Duration {
+        let mut delay = self.world.network.delay + self.world.network.jitter.mul_f64(self.random.fraction());
+        let mut again = ms(40);
+        while self.random.fraction() * 100.0 < self.world.network.loss_percent {
+            delay += again;
+            again *= 2;
+        }
+        delay
     }
 }

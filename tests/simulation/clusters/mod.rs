@@ -11,9 +11,12 @@
 //! - `story`: random operations and faults. `planted`: wrong decisions that the invariants must detect.
 
 pub mod cluster;
+mod leader;
 mod link;
 mod machine;
+mod operations;
 pub mod planted;
 mod rules;
+mod sessions;
 pub mod story;
-mod writes;
+mod tests;

@@ -7,10 +7,10 @@ use model::random::Random;
 use model::wire::session::GoodbyeReason;
 use store::{ObjectWrite, ProposedChange};
 
+use super::reconnect::{NodeSessionPhase, SimulatedNodeSession};
 use super::{NodeSimulation, NodeSimulationEvent};
-use crate::decide::sessions::{NodeSessionPhase, SimulatedNodeSession};
-use crate::simulator::ms;
-use crate::simulator::world::MANAGERS;
+use crate::gossip::cluster::MANAGERS;
+use crate::world::ms;
 
 impl NodeSimulation {
     pub fn crash(&mut self, index: usize) {

@@ -1,4 +1,4 @@
-//! Tests of the leader's decisions about node states and roles, in virtual time and with faults.
+//! Tests of the leader's decisions about node states, in virtual time and with faults.
 //!
 //! A small number of seeds runs by default. `SWARM_SIM_SEEDS` runs more, and `SWARM_SIM_SEED` repeats one.
 
@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use harness::sample;
 use model::limits::STOPPED_NODE_WAIT;
-use model::object::{NodeRole, NodeState};
+use model::object::NodeState;
 use model::wire::session::GoodbyeReason;
 
-use crate::decide::nodes::NodeSimulation;
-use crate::decide::roles::RoleSimulation;
+use super::NodeSimulation;
 use crate::invariants::silent_is_down_soon::{MEDIAN, WORST};
-use crate::simulator::table::DurationSummary;
-use crate::simulator::world::MANAGERS;
-use crate::simulator::{ms, seconds, seeds};
+use crate::world::durations::DurationSummary;
+use crate::world::{ms, seconds, seeds};
 
 /// Repeatedly crashes `at_once` nodes. Returns the times from each crash until the leader marked the node down.
 fn measure_detection(cluster: &mut NodeSimulation, crashes: usize, at_once: usize) -> DurationSummary {
@@ -263,154 +261,4 @@ fn returning_node_is_ready_quickly() {
             assert!(took.is_some_and(|took| took <= seconds(3)), "away for {away} s: {took:?}");
         }
     });
-}
-
-#[test]
-fn node_states_are_correct_after_random_faults() {
-    seeds(sample::rounds(2, 4), |seed| {
-        for (count, faults) in [(5, 120), (20, 60), (60, 20)] {
-            let mut cluster = NodeSimulation::ready(seed, count);
-            cluster.world.network.loss_percent = 1.0;
-            cluster.silence_bound = WORST + seconds(1); // extra time for stalls and lost messages
-            cluster.self_doubt_bound = seconds(15);
-            cluster.stall_at_random(seconds(3), ms(300));
-            let mut cuts = Vec::new();
-            for _ in 0..faults {
-                random_fault(&mut cluster, &mut cuts);
-                let wait = ms(cluster.random_below(3_000) as u64);
-                cluster.run(wait);
-            }
-            cuts.into_iter().for_each(|(one, other)| cluster.heal_link(one, other));
-            cluster.run(seconds(9)); // the longest pause of a node ends within this time
-            let gone: Vec<usize> = (0..count).filter(|index| !cluster.runs(*index)).collect();
-            gone.into_iter().for_each(|index| cluster.restart(index));
-            let took = cluster.settle(seconds(10));
-            let states =
-                |cluster: &NodeSimulation| (0..count).map(|index| cluster.state(index)).collect::<Vec<_>>();
-            assert!(took.is_some(), "{count} nodes: {:?} {}", states(&cluster), cluster.describe());
-        }
-    });
-}
-
-/// Causes one random fault. At most one manager is unavailable at a time.
-fn random_fault(cluster: &mut NodeSimulation, cuts: &mut Vec<(usize, usize)>) {
-    let count = cluster.world.nodes.len();
-    let node = cluster.random_below(count);
-    let well = |cluster: &NodeSimulation, index: usize| cluster.runs(index) && !cluster.is_paused(index);
-    let spared = node < MANAGERS && (0..MANAGERS).any(|index| index != node && !well(cluster, index));
-    match cluster.random_below(10) {
-        0 if !spared && cluster.runs(node) => cluster.crash(node),
-        1 if !spared && well(cluster, node) => {
-            let length = ms(500 + cluster.random_below(7_500) as u64);
-            cluster.pause(node, length);
-        }
-        2 if !spared && well(cluster, node) => {
-            let parting =
-                if cluster.random_below(2) == 0 { GoodbyeReason::Stops } else { GoodbyeReason::Leaves };
-            cluster.stop(node, parting);
-        }
-        3 => {
-            if let Some(leader) = cluster.leader().filter(|leader| *leader != node && node >= MANAGERS) {
-                cluster.cut_link(leader, node);
-                cuts.push((leader, node));
-            }
-        }
-        4 => cuts.pop().into_iter().for_each(|(one, other)| cluster.heal_link(one, other)),
-        5 => cluster.transfer_leadership(),
-        6 => {
-            let minutes = cluster.random_below(240) as i64 - 120;
-            cluster.skew[node % MANAGERS] = minutes * 60_000_000_000;
-        }
-        7 => cluster.break_session(node),
-        8 => cluster.edit(node),
-        _ if !cluster.runs(node) => cluster.restart(node),
-        _ => {}
-    }
-}
-
-#[test]
-fn requested_roles_are_applied() {
-    println!("managers, workers   time until a requested role is applied");
-    seeds(1, |seed| {
-        for (managers, workers) in [(1, 2), (3, 4), (5, 2)] {
-            let mut took = Vec::new();
-            let mut roles = RoleSimulation::new(seed, managers, workers);
-            for _ in 0..20 {
-                let machine = roles.random_below(managers + workers);
-                let role = if roles.random_below(2) == 0 { NodeRole::Manager } else { NodeRole::Worker };
-                roles.request_role(machine, role);
-                let done = roles.run_until(seconds(10), |roles| roles.unfulfilled().is_empty());
-                took.push(done.unwrap_or_else(|| panic!("after 10 s: {:?}", roles.unfulfilled())));
-            }
-            let took = DurationSummary::new(took);
-            println!("{managers:>8}, {workers:>7}   {}", took.line());
-            assert!(took.worst() <= seconds(4), "{:?}", took.worst());
-        }
-    });
-}
-
-#[test]
-fn raft_group_survives_random_role_changes() {
-    seeds(sample::rounds(10, 30), |seed| {
-        for (managers, workers) in [(1, 3), (3, 3), (5, 3)] {
-            let mut roles = RoleSimulation::new(seed, managers, workers);
-            roles.refused_percent = 10.0;
-            roles.late_percent = 15.0;
-            let mut happened = [0; 8];
-            for _ in 0..150 {
-                happened[random_role_event(&mut roles)] += 1;
-                let wait = roles.random_below(2_500) as u64;
-                roles.run(ms(wait));
-            }
-            roles.refused_percent = 0.0;
-            roles.late_percent = 0.0;
-            let gone = |roles: &RoleSimulation| {
-                (0..roles.machines.len()).find(|machine| !roles.machines[*machine].up)
-            };
-            while let Some(machine) = gone(&roles) {
-                roles.restart(machine, false);
-            }
-            // A membership change can complete after its step has timed out. Only the next full pass of the leader
-            // notices this.
-            let took = roles.run_until(seconds(120), |roles| roles.unfulfilled().is_empty());
-            assert!(took.is_some(), "{managers}, {workers}: {:#?}", roles.unfulfilled());
-            let done = roles.steps.0 - roles.steps.1;
-            assert!(done >= 10, "too few steps for a meaningful test: {:?} {happened:?}", roles.steps);
-        }
-    });
-}
-
-/// Performs a random operation or fault and returns its kind, or 0 if it had no effect.
-fn random_role_event(roles: &mut RoleSimulation) -> usize {
-    let machine = roles.random_below(roles.machines.len());
-    let kind = roles.random_below(12);
-    let came_of_it = match kind {
-        0..=2 => roles.request_role(machine, NodeRole::Manager),
-        3..=5 => roles.request_role(machine, NodeRole::Worker),
-        6 if roles.machines[machine].up => {
-            roles.crash(machine);
-            true
-        }
-        7 | 8 => {
-            let gone = (0..roles.machines.len()).find(|machine| !roles.machines[*machine].up);
-            gone.into_iter().for_each(|machine| roles.restart(machine, kind == 8));
-            gone.is_some()
-        }
-        9 if roles.is_leader(machine) => {
-            roles.lose_leader();
-            true
-        }
-        10 if roles.machines.len() < 14 => {
-            roles.join(if machine < 4 { NodeRole::Manager } else { NodeRole::Worker });
-            true
-        }
-        11 => roles.remove(machine),
-        _ => false,
-    };
-    match kind {
-        _ if !came_of_it => 0,
-        0..=2 => 1,
-        3..=5 => 2,
-        _ => kind.min(9) - 3,
-    }
 }

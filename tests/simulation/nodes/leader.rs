@@ -11,11 +11,11 @@ use model::time::Monotonic;
 use server::leader::from_gossip;
 use store::{ObjectWrite, ProposedChange};
 
-use super::talk::SimulatedLeaderSession;
+use super::sessions::SimulatedLeaderSession;
 use super::{NodeSimulation, NodeSimulationEvent, NodeStateChange};
 use crate::invariants::heard_is_never_down::{self, ActualNodeState};
-use crate::simulator::control::{next_decision, peer};
-use crate::simulator::ms;
+use crate::world::control::{next_decision, peer};
+use crate::world::ms;
 
 /// A manager that acts as the leader. It may not have noticed yet that a newer leader exists.
 pub struct LeadingManager {

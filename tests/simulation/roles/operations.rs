@@ -9,7 +9,7 @@ use model::random::Random;
 use store::{ObjectWrite, ProposedChange};
 
 use super::{RoleMachine, RoleSimulation, RoleSimulationEvent};
-use crate::simulator::ms;
+use crate::world::ms;
 
 impl RoleSimulation {
     /// Requests a role for a node in the same way as the API. Returns `false` if the request is rejected or there is no

@@ -8,9 +8,9 @@
 
 use harness::sample;
 
-use crate::simulator::seeds;
-use crate::whole::planted::{self, PlantedBug};
-use crate::whole::story::run_story;
+use super::planted::{self, PlantedBug};
+use super::story::run_story;
+use crate::world::seeds;
 
 /// Number of seeds of which at least one must reveal a planted bug.
 const PLANTED_SEEDS: u64 = 100;

@@ -22,7 +22,7 @@ use store::format::{FormatError, encode_proposal, read_tables, write_tables};
 use store::levels::check_features;
 use store::{ClusterStore, ObjectWrite, Proposal, ProposedChange, Tables};
 
-use crate::simulator::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
+use crate::world::control::{DECISIONS_PER_MOMENT_MAX, gossip_node, next_decision, peer};
 
 /// The nodes with the IDs up to `MANAGERS` are managers.
 pub const MANAGERS: u128 = 3;

@@ -8,9 +8,8 @@
 //! - `table`: summarizes measured durations.
 
 pub mod control;
-pub mod network;
-pub mod table;
-pub mod world;
+pub mod durations;
+pub mod events;
 
 use std::time::Duration;
 
